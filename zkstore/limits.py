@@ -127,12 +127,20 @@ SEGMENT_TXNS_MAX: Final = 4_096
 SEGMENT_BYTES_MAX: Final = 8 << 20
 """The most data in one segment. The check follows each addition, so a request of any size fits."""
 
-CLOSE_SESSION_PATHS_MAX: Final = 1_000
-"""The ephemerals that one closeSession deletes. Each KiB of their paths counts as one more.
+CLOSE_SESSION_PATHS_MAX: Final = 50_000
+"""The default for the ephemerals that one closeSession deletes. All clients wait for that txn, some tenths of a second.
 
-If a session has more, they are deleted in slices first. Otherwise the txn would hold up all clients, and could grow too
-large to read (ZOOKEEPER-4306).
+If a session has more, they are deleted in slices first.
 """
+
+CLOSE_SESSION_BYTES_MAX: Final = 32 << 20
+"""The same for the total size of their paths, because a txn could grow too large to read (ZOOKEEPER-4306).
+
+Servers hold several copies of a txn. So a leader with little memory allows less, down to `SEGMENT_BYTES_MAX`.
+"""
+
+CLOSING_BATCH_PATHS: Final = 1_000
+"""The ephemerals that can be deleted without a noticeable delay for other clients. Larger closes take turns."""
 
 REMOVE_RECURSIVE_BYTES_MAX: Final = FRAME_BYTES_MAX
 """The total size of the paths that one request may delete by removeRecursive, because they go into one txn.

@@ -63,6 +63,12 @@ def closing_session_id(timeout_ms: int, password: bytes) -> int | None:
     return int.from_bytes(password.removeprefix(_TOMBSTONE_PREFIX), signed=True)
 
 
+def tombstones_in(records: Mapping[int, SessionRecord]) -> dict[int, int]:
+    """Return the ids of the closing sessions among a tree's records, by the ids of their tombstones."""
+    marked = ((number, closing_session_id(*each)) for number, each in records.items() if not each.timeout_ms)
+    return {number: session_id for number, session_id in marked if session_id is not None}
+
+
 def without_tombstones(records: Mapping[int, SessionRecord]) -> Mapping[int, SessionRecord]:
     """Return the clients' sessions among a tree's records, for counting and listing. Any thread may call this."""
     if all(map(attrgetter("timeout_ms"), records.values())):

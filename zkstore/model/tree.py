@@ -69,7 +69,7 @@ class Tree:
         acls_held: The ACLs that those znodes have had since loading. It stops growing beyond `ACLS_HELD_MAX`.
         reserved_acls_held: The same for the other ACLs that only /zookeeper and the znodes below it have had.
         children: The full child paths of each parent, in order of creation. Childless znodes have no entry.
-        ephemerals: The paths that each session owns.
+        ephemerals: The paths that each session owns, in order of creation.
         reapable: The containers and TTL znodes, with their stored owners.
         overflowed: The znodes whose sequence counter has passed 2147483647 and is negative.
         overflowed_zxid: The last txn since loading that changed the sign of a sequence counter.
@@ -228,6 +228,10 @@ class Tree:
         records = self.records
         for path in odd:
             self._index_owner(path, records[path])
+        for owner, owned in self.ephemerals.items():
+            if len(owned) > 1:  # A Stat begins with the czxid, in big-endian order.
+                by_age = sorted(owned, key=lambda path: records_.stat_bytes_of(records[path])[:8])
+                self.ephemerals[owner] = dict.fromkeys(by_age)
         self.data_bytes -= sum(len(records[path]) - records_.image_end(records[path]) for path in self.special)
         if b"/" not in records:
             raise DamageError("there is no root znode")

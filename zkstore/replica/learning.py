@@ -73,6 +73,7 @@ class LearnerRole:
         "_has_long_identities",
         "_link",
         "_replica",
+        "_resuming",
         "_revalidating",
         "_send_queue",
         "_sent",
@@ -102,6 +103,7 @@ class LearnerRole:
         self._sent_bytes = 0
         self._has_long_identities = False  # Identities are measured only once some client has long ones.
         self._revalidating: dict[int, tuple[ClientConnection, ConnectRequest]] = {}
+        self._resuming: dict[tuple[int, bytes | None], ClientConnection] = {}  # The latest, by id and password.
         self._syncs: dict[int, PendingSync] = {}
         self._touched: dict[int, None] = {}
 
@@ -255,6 +257,7 @@ class LearnerRole:
 
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Ask the leader to revalidate the session, and to record this server as its owner."""
+        self._resuming[request.session_id, request.password] = connection
         connection.state = ConnectionState.CONNECTING
         self._ticket += 1
         self._revalidating[self._ticket] = connection, request
@@ -308,11 +311,16 @@ class LearnerRole:
             self._replica.syncs.complete_due(self._replica.tree.zxid)
         elif isinstance(message, Revalidated) and message.ticket in self._revalidating:
             connection, request = self._revalidating.pop(message.ticket)
+            if self._resuming.get((request.session_id, request.password)) is connection:
+                del self._resuming[request.session_id, request.password]
+            elif message.timeout_ms > 0:
+                # Its writes would follow the later request, which may reach the leader only after a further move.
+                connection.end(None)
             if connection.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
                 password = request.password or b""
-                sessions.admit(self._replica, connection, request.session_id, message.timeout_ms, password)
+                sessions.readmit(self._replica, connection, request.session_id, message.timeout_ms, password)
             else:
                 sessions.refuse(self._replica, connection)
         else:

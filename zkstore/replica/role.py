@@ -157,7 +157,7 @@ class Role(Protocol):
         """Create a session. This leads to `clients.sessions.admit`, or closes the connection."""
 
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
-        """Resume a session. This leads to `clients.sessions.admit` or `refuse`, or closes the connection."""
+        """Resume a session. This leads to `clients.sessions.readmit` or `refuse`, or closes the connection."""
 
     def on_identified(self, connection: ClientConnection) -> None:
         """Called when a client has obtained its session or a new identity."""

@@ -45,7 +45,8 @@ class ReplicaSettings:
         turn_ns: the work of one turn (`turns`), or None if the caller does not take turns.
         keeper_features_off: the features of ClickHouse Keeper that are neither announced nor served.
         availability_zone: where this server runs, for clients that prefer a near one, or "".
-        close_session_paths_max, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.
+        close_session_paths_max: the most ephemerals that the end of a session deletes in one txn.
+        closing_batch_paths, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.
         reconfig_enabled: whether clients may change the membership.
         standalone_enabled: whether a reconfig must leave at least two voters.
         eager_acl_check: whether the receiving server rejects unauthorized writes (`clients.eager_acl_check`).
@@ -91,6 +92,7 @@ class ReplicaSettings:
     requests: RequestLimits | None = None
     turn_ns: int | None = None
     close_session_paths_max: int = limits.CLOSE_SESSION_PATHS_MAX
+    closing_batch_paths: int = limits.CLOSING_BATCH_PATHS
     crowd_watchers_min: int = limits.CROWD_WATCHERS_MIN
 
     def is_authenticated(self, identities: Iterable[Identity]) -> bool:

@@ -58,7 +58,7 @@ class PendingSync:
     """A sync that waits until `zxid` is applied, and a quorum has confirmed the leader since the request.
 
     The commit of a later proposal from the same leader also confirms it, because a quorum has accepted that. `on_done`
-    sends the reply.
+    sends the reply. A sync that the server has started for a resumed session is not `is_requested`, and has none.
     """
 
     zxid: int
@@ -68,6 +68,7 @@ class PendingSync:
     body: bytes
     is_complete: bool = False
     started_ms: int = 0
+    is_requested: bool = True
 
     def complete(self) -> None:
         """Called when there is nothing left to wait for."""

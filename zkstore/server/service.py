@@ -46,6 +46,7 @@ from zkstore.server.limiting.worker import LimitWorker
 from zkstore.server.load_monitor import LoadMonitor
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
+from zkstore.server.member.closing_sessions import finish_closing_sessions
 from zkstore.server.member.host import Host
 from zkstore.server.member.scrubber import Scrubber
 from zkstore.server.runtime import descriptors, memory
@@ -215,6 +216,7 @@ class Service:
                 await self._stopping.wait()
                 self.checkpoints.begin_shutdown()
                 self.port.stop_accepting()
+                await finish_closing_sessions(self.replica, self._dispatch_and_seal)
                 await self.cluster.peers.resign()
                 nursery.cancel_scope.cancel()
             await self._finish()
@@ -408,6 +410,7 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         keeper_features_off=config.keeper_features_off,
         availability_zone=config.availability_zone or "",
         container_check_interval_ms=config.container_check_ms,
+        close_session_paths_max=config.close_session_ephemerals_max,
         container_never_used_ms=config.container_unused_ms,
         container_reaps_per_minute=config.container_reaps,
         throttle=config.connection_throttle(),

@@ -1,4 +1,4 @@
-"""Sessions end in slices, whatever happens meanwhile, and never come back to life."""
+"""Sessions end in one txn, or huge ones in slices, whatever happens meanwhile, and never come back to life."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import pytest
 from tests.replica.client import Client, Reply, WatchEvent
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
+from zkstore import limits
+from zkstore.model.tree import Tree
 from zkstore.model.txns import paths_of
 from zkstore.model.watches import EventType
 from zkstore.protocol import segment
@@ -17,12 +19,13 @@ from zkstore.protocol.versions import DEFAULT_SUPPORT
 
 PATHS_MAX = 8
 IN_FLIGHT_MAX = 2 * PATHS_MAX
+TXN_PATHS_MAX = 40
 COUNT = 100
 
 
 @pytest.fixture
 def world() -> World:
-    return World(turn_ns=200_000, close_session_paths_max=PATHS_MAX)
+    return World(turn_ns=200_000, close_session_paths_max=TXN_PATHS_MAX, closing_batch_paths=PATHS_MAX)
 
 
 def fill(client: Client, count: int = COUNT, padding: int = 0) -> list[bytes]:
@@ -58,7 +61,7 @@ def ask_to_resume(client: Client, raw_client: Callable[[], Client]) -> Client:
     return again
 
 
-def test_ephemerals_go_in_slices_and_in_order_before_the_reply(world: World) -> None:
+def test_ephemerals_go_in_slices_and_newest_first_before_the_reply(world: World) -> None:
     client = world.client()
     paths = fill(client)
     client.add_watch(b"/", AddWatchMode.PERSISTENT_RECURSIVE)
@@ -66,7 +69,7 @@ def test_ephemerals_go_in_slices_and_in_order_before_the_reply(world: World) -> 
     assert max(finish(world)) <= IN_FLIGHT_MAX
     *events, reply = client.take()
     assert [event[:2] for event in events if isinstance(event, WatchEvent)] == [
-        (EventType.NODE_DELETED, path) for path in paths
+        (EventType.NODE_DELETED, path) for path in reversed(paths)
     ]
     assert isinstance(reply, Reply) and reply.code == 0
     assert client.is_ended and not world.tree.sessions and not world.tree.ephemerals
@@ -74,10 +77,15 @@ def test_ephemerals_go_in_slices_and_in_order_before_the_reply(world: World) -> 
     assert world.check_chain().digest == world.tree.digest
 
 
-@pytest.mark.parametrize(("count", "padding", "txns"), [(PATHS_MAX, 0, 1), (2, 5_000, 5)])
+@pytest.mark.parametrize(
+    ("count", "padding", "txns"),
+    [(TXN_PATHS_MAX, 200, 1), (TXN_PATHS_MAX + 1, 0, TXN_PATHS_MAX + 4), (2, 5_000, 5)],
+)
 def test_a_session_ends_in_one_txn_if_its_paths_are_few_and_short(
-    world: World, count: int, padding: int, txns: int
+    world: World, count: int, padding: int, txns: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(limits, "SEGMENT_BYTES_MAX", 2_500)
+    monkeypatch.setattr(limits, "CLOSE_SESSION_BYTES_MAX", 10_000)
     client = world.client()
     fill(client, count, padding)
     zxid = world.tree.zxid
@@ -93,9 +101,9 @@ def test_others_delete_and_replace_the_ephemerals_meanwhile(world: World) -> Non
     client.send.create(b"/in-flight", flags=1)
     client.send.close()
     step(world)
-    assert other.delete(paths[-1]).code == other.delete(paths[-2]).code == other.create(paths[-2], flags=1).code == 0
+    assert other.delete(paths[0]).code == other.delete(paths[1]).code == other.create(paths[1], flags=1).code == 0
     finish(world)
-    assert world.tree.ephemerals == {other.session_id: {paths[-2]: None}}
+    assert world.tree.ephemerals == {other.session_id: {paths[1]: None}}
     assert [reply.code for reply in client.replies()] == [0, 0]
 
 
@@ -186,7 +194,9 @@ def test_a_restarted_server_finishes_what_it_has_begun(world: World) -> None:
 
 @pytest.mark.parametrize("is_leader_lost", [False, True])
 def test_an_ensemble_finishes_a_close_at_a_follower_even_under_a_new_leader(is_leader_lost: bool) -> None:
-    ensemble = Ensemble(1, 2, 3, abilities=dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT), close_session_paths_max=1)
+    ensemble = Ensemble(
+        1, 2, 3, abilities=dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT), close_session_paths_max=1, closing_batch_paths=1
+    )
     ensemble.settle()
     follower = ensemble.followers()[0]
     client = follower.client()
@@ -212,3 +222,50 @@ def test_a_session_ends_in_one_txn_while_a_member_knows_no_tombstones(world: Wor
     client.send.close()
     assert finish(world) == [COUNT]
     assert client.is_ended and not world.tree.sessions
+
+
+def test_ephemerals_that_are_about_to_be_deleted_do_not_count_against_one_txn(world: World) -> None:
+    client = world.client()
+    paths = fill(client, TXN_PATHS_MAX + 1)
+    zxid = world.tree.zxid
+    client.send.delete(paths[0])
+    client.send.close()
+    finish(world)
+    assert world.tree.zxid == zxid + 2 and not world.tree.sessions
+
+
+@pytest.mark.parametrize("expires", [False, True])
+def test_heavy_sessions_end_whole_and_one_in_each_commit(world: World, expires: bool) -> None:
+    clients = [world.client() for _ in range(4)]
+    for client in clients:
+        fill(client, TXN_PATHS_MAX)
+    if expires:
+        world.pass_time(40_000)
+    else:
+        for client in clients:
+            client.send.close()
+    assert [count for count in finish(world) if count] == [TXN_PATHS_MAX] * len(clients)
+
+
+def test_the_newest_go_first_also_in_a_tree_that_was_loaded_in_order_of_paths(world: World) -> None:
+    client, tree = world.client(), world.tree
+    paths = fill(client)
+    loaded = Tree.load(sorted(tree.records.items()), dict(tree.sessions), tree.zxid, tree.digest)
+    restarted = World(loaded, close_session_paths_max=TXN_PATHS_MAX)
+    restarted.leading.close_session(client.session_id)
+    finish(restarted)
+    assert [path for each in restarted.segments for txn in segment.txns(each) for path in paths_of(txn)] == paths[::-1]
+
+
+def test_a_leader_that_stops_hurries_with_what_it_has_begun_and_leaves_other_sessions_whole(world: World) -> None:
+    early, late = world.client(), world.client()
+    fill(early)
+    kept = fill(late)
+    early.send.close()
+    step(world)
+    world.leading.sessions.closer.begin_shutdown()
+    late.send.close()
+    world.pass_time(40_000)
+    assert len(finish(world)) == 1
+    assert list(world.tree.sessions) == [late.session_id]
+    assert list(world.tree.ephemerals[late.session_id]) == kept

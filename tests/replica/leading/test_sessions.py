@@ -172,7 +172,8 @@ def test_an_expiring_session_with_very_many_long_ephemerals_makes_no_segment_tha
 ) -> None:
     """With a part of 50,000 ephemerals, that part of the limits has to hold."""
     monkeypatch.setattr(limits, "SEGMENT_BYTES_MAX", limits.SEGMENT_BYTES_MAX // part)
-    world = World(close_session_paths_max=limits.CLOSE_SESSION_PATHS_MAX // part)
+    monkeypatch.setattr(limits, "CLOSE_SESSION_BYTES_MAX", limits.CLOSE_SESSION_BYTES_MAX // part)
+    world = World(closing_batch_paths=limits.CLOSING_BATCH_PATHS // part)
     client = world.client()
     count = 50_000 // part
     for number in range(count):

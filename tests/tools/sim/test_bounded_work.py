@@ -11,6 +11,8 @@ from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
 from tools.sim import simulation
 from tools.sim.world import with_clients
+from zkstore.replica.leading.closing import SessionCloser
+from zkstore.replica.outstanding import Outstanding
 
 
 def greedy_case() -> Case:
@@ -49,3 +51,12 @@ def test_no_step_exceeds_its_bound() -> None:
 def test_a_server_that_does_everything_at_once_is_found(monkeypatch: pytest.MonkeyPatch, limit: str, text: str) -> None:
     monkeypatch.setattr(with_clients, "SMALL_LIMITS", with_clients.SMALL_LIMITS._replace(**{limit: 1 << 40}))
     assert any(text in violation.text for violation in simulation.run(greedy_case()).violations)
+
+
+@pytest.mark.python_alone
+def test_ephemerals_that_go_apart_or_oldest_first_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SessionCloser, "_fits_one_txn", lambda self, session_id: False)
+    monkeypatch.setattr(Outstanding, "ephemeral_candidates", lambda self, owner: (self.ephemerals(owner)[:2][::-1], ()))
+    texts = " ".join(violation.text for violation in simulation.run(greedy_case()).violations)
+    assert "do not go together" in texts
+    assert "which is newer" in texts

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import ClassVar, Final, NamedTuple
 
@@ -15,6 +16,7 @@ from tools.crash.nemesis.case import NemesisCase, NemesisOutcome
 from tools.crash.nemesis.run import Run, ensemble_of
 from tools.crash.nemesis.sandbox import Sandbox
 from tools.harness import old_releases
+from tools.harness.checkers.check import Tolerances
 from tools.harness.command_line import Reporter
 from tools.harness.real_runs.faults import Restart
 from tools.harness.servers.ensemble import EnsembleServer
@@ -104,3 +106,6 @@ class _UpgradeRun(Run):
         if not all_serve():
             self._context.find(f"not all servers serve after {starts} starts")
         self._run_for(_WORK_US)
+
+    def _allowances(self) -> Tolerances:
+        return replace(super()._allowances(), has_old_servers=True)

@@ -29,6 +29,7 @@ class Tolerances:
         behind_us: how stale a server may be and still serve reads.
         serve_us: how soon after the last fault writes must be served.
         reply_us: how long a reply may take at the end of a run.
+        has_old_servers: whether a release up to 0.4.0 takes part. A resumed session may miss its writes there.
     """
 
     tick_us: int
@@ -38,6 +39,7 @@ class Tolerances:
     behind_us: int = 60_000_000
     serve_us: int = 60_000_000
     reply_us: int = 5_000_000
+    has_old_servers: bool = False
 
 
 def check(history: RunHistory, tolerances: Tolerances) -> Verdict:
@@ -51,6 +53,8 @@ def check(history: RunHistory, tolerances: Tolerances) -> Verdict:
     replay.run()
     for session in history.sessions.values():
         _check_order(session, replay.applied, verdict)
+        if not tolerances.has_old_servers:
+            _check_own_writes(session, replay.applied, verdict)
         _check_monotonic_reads(session, verdict)
     _check_syncs(history, verdict)
     _check_expiry(history, tolerances, verdict)
@@ -90,6 +94,23 @@ def _check_order(session: ClientSession, applied: dict[tuple[int, int], tuple[in
             if last is not None and zxid <= last[0]:
                 verdict.violate("request order", zxid, f"{call!r} was applied before {last[1]!r}")
             last = zxid, call
+
+
+def _check_own_writes(
+    session: ClientSession, applied: dict[tuple[int, int], tuple[int, int]], verdict: Verdict
+) -> None:
+    """Check that no request overtakes a write from before a reconnect, whether or not that write got a reply."""
+    written_zxid = 0
+    for channel in session.connections:
+        for item in channel.received:
+            if isinstance(item, Call) and item.opcode not in (Opcode.PING, Opcode.AUTH) and item.zxid != -1:
+                verdict.counts["own writes"] += 1
+                if item.zxid < written_zxid:
+                    verdict.violate("own writes", item.zxid, f"{item!r} overtook its own write at {written_zxid:#x}")
+        for call in channel.calls:
+            zxid, code = applied.get((session.session_id, call.xid), (0, 0))
+            if not code:
+                written_zxid = max(written_zxid, zxid)
 
 
 def _check_monotonic_reads(session: ClientSession, verdict: Verdict) -> None:

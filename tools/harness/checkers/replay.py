@@ -122,8 +122,7 @@ class Replay:
             if txn.session_id in self._tree.sessions:
                 self._verdict.violate("sessions", zxid, f"session {txn.session_id:#x} begins a second time")
             if (closing_id := closing_session_id(txn.timeout_ms, txn.password)) is not None:
-                self._verdict.seen["sessions closed in slices"] += 1
-                self._closing.add(closing_id)
+                self._begin_closing(zxid, closing_id)
             apply.apply(self._tree, zxid, txn)
             return
         call = self._origin(zxid, txn)
@@ -258,10 +257,21 @@ class Replay:
 
     # --- closing sessions -----------------------------------------------------------------------------
 
+    def _begin_closing(self, zxid: int, session_id: int) -> None:
+        self._verdict.seen["sessions closed in slices"] += 1
+        self._closing.add(session_id)
+        count = len(self._owned.get(session_id, ()))
+        if count <= self._history.close_session_paths_max:
+            self._verdict.violate("ephemerals", zxid, f"the {count} of session {session_id:#x} do not go together")
+
     def _check_slice(self, zxid: int, txn: DeleteTxn) -> None:
         self._verdict.counts["ephemerals"] += 1
         if txn.session_id not in self._closing or self._owners.get(txn.path) != txn.session_id:
             self._verdict.violate("ephemerals", zxid, f"{txn!r} deletes what no closing session owns")
+            return
+        newest = next(reversed(self._tree.ephemerals[txn.session_id]))
+        if self._tree.stat(txn.path).czxid < self._tree.stat(newest).czxid:
+            self._verdict.violate("ephemerals", zxid, f"{txn.path!r} goes before {newest!r}, which is newer")
 
     def _close(self, zxid: int, txn: CloseSessionTxn) -> None:
         self._verdict.counts["ephemerals"] += 1

@@ -22,6 +22,7 @@ from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.peer import Peer
 from zkstore.protocol.messages import ENROLLED, FORWARD, POSITION, Forward, Position, Propose, SnapshotEnd, Vote
 from zkstore.protocol.opcodes import Opcode
+from zkstore.replica.clients import sessions
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.member import StateMachine
@@ -397,6 +398,20 @@ def carried_out_twice(patches: Patches) -> None:
     original = patches.set(LearnerRole, "_forward", forward)
 
 
+@mutant(
+    "a read overtakes its session's write after a reconnect",
+    origin="zkstore, up to 0.4.0",
+    violates={"own writes"},
+    seeds_max=50,
+    is_bare=False,
+)
+def read_overtakes_write(patches: Patches) -> None:
+    """Reads waited only for the writes of their own connection. A client that had lost the reply to a create did not
+    find its znode, and made another. The first then blocked the lock for as long as the session lived.
+    """
+    patches.set(sessions, "readmit", sessions.admit)
+
+
 # --- releases -------------------------------------------------------------------------------------
 
 
@@ -459,6 +474,7 @@ SERVER_MUTANTS = (
     committed_by_counting,
     replies_swapped,
     carried_out_twice,
+    read_overtakes_write,
     downgrade_ignores_tree,
     downgrade_ignores_log,
 )

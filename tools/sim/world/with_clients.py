@@ -57,6 +57,7 @@ class StepLimits(NamedTuple):
 
     turn_ns: int
     close_session_paths_max: int
+    closing_batch_paths: int
     crowd_watchers_min: int
     step_ns_max: int
     closed_paths_max: int
@@ -66,11 +67,12 @@ class StepLimits(NamedTuple):
 REAL_LIMITS: Final = StepLimits(
     limits.TURN_NS,
     limits.CLOSE_SESSION_PATHS_MAX,
+    limits.CLOSING_BATCH_PATHS,
     limits.CROWD_WATCHERS_MIN,
     step_ns_max=3 * limits.TURN_NS,
-    closed_paths_max=3 * limits.CLOSE_SESSION_PATHS_MAX,
+    closed_paths_max=3 * limits.CLOSING_BATCH_PATHS,
 )
-SMALL_LIMITS: Final = StepLimits(60_000, 4, 2, step_ns_max=400_000, closed_paths_max=12)
+SMALL_LIMITS: Final = StepLimits(60_000, 8, 4, 2, step_ns_max=400_000, closed_paths_max=12)
 """The limits beside greedy clients. One of their batches, or the end of one of their sessions, exceeds the bounds."""
 
 
@@ -144,6 +146,7 @@ class ServingWorld(World):
         step = SMALL_LIMITS if case.greedy_clients else REAL_LIMITS
         if isinstance(node, MixedNode):  # Beside an older release, even a large session ends in one txn.
             step = step._replace(step_ns_max=REAL_LIMITS.step_ns_max, closed_paths_max=REAL_LIMITS.closed_paths_max)
+        self.history.close_session_paths_max = step.close_session_paths_max
         settings = ReplicaSettings(
             server_id=node.server_id,
             tick_ms=case.tick_ms,
@@ -152,6 +155,7 @@ class ServingWorld(World):
             outstanding_max=OUTSTANDING_MAX,
             turn_ns=step.turn_ns,
             close_session_paths_max=step.close_session_paths_max,
+            closing_batch_paths=step.closing_batch_paths,
             crowd_watchers_min=step.crowd_watchers_min,
             reconfig_enabled=True,
             super_digest=digest_id(reconfig.CREDENTIAL),

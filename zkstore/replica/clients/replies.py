@@ -135,6 +135,9 @@ def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: Pen
     sync.is_complete = True
     first = connection.waiting.popleft()
     assert first is sync, f"{connection!r} expected a reply to {first}, not to {sync}"
+    if not sync.is_requested:
+        serve_deferred(replica, connection)
+        return
     connection.deferred_bytes -= len(sync.body)
     replica.turns.remove_backlog(connection, costs.SYNC_NS)
     if replica.now_ms - sync.started_ms >= replica.load.slow.threshold_ms:

@@ -1,7 +1,7 @@
 """Handles a ConnectRequest: creates a session, resumes one, or refuses the client.
 
 Local sessions are handled here. A global session is requested through the server's role (`Role.open_session`,
-`Role.resume_session`), and `admit` or `refuse` is called when the outcome is known.
+`Role.resume_session`), and `admit`, `readmit` or `refuse` is called when the outcome is known.
 """
 
 from __future__ import annotations
@@ -117,6 +117,20 @@ def admit(
     replica.just_connected[connection] = None
 
 
+def readmit(
+    replica: ReplicaState, connection: ClientConnection, session_id: int, timeout_ms: int, password: bytes
+) -> None:
+    """Like `admit`, for a resumed session. Its reads wait for a sync, so that none overtakes one of its own writes.
+
+    By now, the session's earlier connections can add no write: one on this server has ended, and the leader refuses
+    what another server still forwards. Pings need not wait, so a slow commit does not cost the client its session.
+    """
+    admit(replica, connection, session_id, timeout_ms, password)
+    if connection.state is not ConnectionState.ENDED and (sync := replica.role.sync(connection, 0, b"")) is not None:
+        sync.is_requested, sync.started_ms = False, replica.now_ms
+        connection.waiting.append(sync)
+
+
 def refuse(replica: ReplicaState, connection: ClientConnection, reason: str | None = None) -> None:
     """Tell the client that its session has expired, and close the connection. A wrong password ends here too."""
     _respond(replica, connection, 0, 0, bytes(limits.PASSWORD_BYTES))
@@ -155,7 +169,7 @@ def _resume_local(
         return
     replica.local_sessions.tracker.touch(request.session_id, replica.now_ms, timeout_ms)
     connection.is_local = True
-    admit(replica, connection, request.session_id, timeout_ms, password)
+    readmit(replica, connection, request.session_id, timeout_ms, password)
 
 
 def expire_local(replica: ReplicaState) -> None:

@@ -1,10 +1,10 @@
-"""Ends sessions, by request or by expiry, without holding up other clients.
+"""Ends sessions, by request or by expiry.
 
-A session normally ends in one closeSession txn, which also deletes its ephemeral znodes. One that owns too many for
-that ends in steps:
+A session ends in one closeSession txn, which also deletes its ephemeral znodes. So a client that sees one of them go
+knows that all are gone. Only a session that owns too many for one txn ends in steps:
 
     createSession   of a tombstone (`model.sessions`), which says that the session is closing
-    delete, ...     its ephemerals in order of creation, in slices
+    delete, ...     its ephemerals in slices, newest first, because programs take their lock before the rest
     closeSession    of the session, and then of the tombstone; only now does its client get a reply
 
 The tombstone is replicated state, so a later leader finishes the job. Otherwise it would let the client resume a
@@ -12,7 +12,7 @@ session that has silently lost some of its locks. A leader of an older release w
 one txn while the ensemble has such a member.
 
 Every other write waits behind the txns in flight, so their total weight is limited. Deleting an ordinary znode has a
-weight of 1. Sessions that have to wait for room take turns.
+weight of 1. A heavy close fills the room alone. Sessions that have to wait for room take turns.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from zkstore.model.sessions import closing_session_id, tombstone_of
+from zkstore import limits
+from zkstore.model.sessions import tombstone_of, tombstones_in
 from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, CloseSessionTxn, CreateSessionTxn
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients.sessions import new_session_id
@@ -47,13 +48,13 @@ class _Closing:
     Attributes:
         proposal: that closeSession, with the client that waits for it.
         tombstone_id: the id of its tombstone, or 0 if it fits into one txn.
-        paths: the ephemerals that are still to be deleted, from its first slice on.
+        paths: the ephemerals that are still to be deleted, oldest first, from its first slice on.
         afterwards: what has to wait until the closeSession is proposed.
     """
 
     proposal: Proposal
     tombstone_id: int
-    paths: deque[bytes] | None = None
+    paths: list[bytes] | None = None
     afterwards: list[Callable[[], None]] = field(default_factory=list)
 
 
@@ -65,7 +66,7 @@ class SessionCloser:
         self._replica = replica
         self._queue = queue
         self._opening = opening
-        self._txn_weight_max = most = replica.settings.close_session_paths_max
+        self._batch_weight = most = replica.settings.closing_batch_paths
         self._slice_weight = 1 + most // 8
         self._session_weight = 1 + most // 128  # A session itself costs about as much as eight znodes.
         self._light_weight_max = most // 64  # Such a close costs no more than other requests, so it never waits.
@@ -73,7 +74,7 @@ class SessionCloser:
         self._in_flight: deque[tuple[int, int]] = deque()  # Each entry is (last zxid, weight).
         self._in_flight_weight = 0
         self._closings: OrderedDict[int, _Closing] = OrderedDict()
-        self._is_running = False
+        self._is_running = self._is_stopping = False
         # Sessions expire as of the last tick, because only a tick notices that the server itself has stood still.
         self._tick_ms = self._retry_ms = replica.now_ms
         self._find_tombstones()
@@ -86,14 +87,16 @@ class SessionCloser:
         replica = self._replica
         if self.postpone(session_id, partial(self.close, session_id, proposal)):
             return
+        needs_slices = not self._fits_one_txn(session_id) and not replica.keeper.old_servers()
+        if needs_slices and self._is_stopping:
+            return  # It stays whole, as if the request had come a moment later.
         replica.tracker.remove(session_id)
         self._opening.discard(session_id)
         proposal = proposal or self._unrequested()
-        weight = self._weight_of(session_id)
-        if weight > self._txn_weight_max and not replica.keeper.old_servers():  # They know no tombstones either.
+        if needs_slices:
             self._enqueue(session_id, proposal, self._propose_tombstone(session_id, proposal.xid))
             self._wake()
-        elif weight <= self._light_weight_max or self._has_room():
+        elif self._may_close_now(weight := self._weight_of(session_id)):
             self._propose_close(session_id, proposal.xid, proposal)
             # Requests for light closes are not limited, so they must not take the room of the others.
             self._note_proposed(weight if weight > self._light_weight_max or proposal.connection is None else 0)
@@ -114,6 +117,17 @@ class SessionCloser:
         self._tick_ms = self._replica.now_ms
         self._wake()
 
+    def session_ids(self) -> set[int]:
+        """Return the ids of the sessions whose closeSession is still to be proposed, with those of their tombstones."""
+        return {*self._closings, *(each.tombstone_id for each in self._closings.values() if each.tombstone_id)}
+
+    def begin_shutdown(self) -> None:
+        """Hurry with the closes that have begun. Expire no more sessions, and begin no close that needs slices."""
+        self._is_stopping = True
+        self._slice_weight = limits.SEGMENT_TXNS_MAX
+        self._in_flight_weight_max = 2 * self._slice_weight
+        self._wake()
+
     def abort(self, fail: Callable[[Proposal], None]) -> None:
         """Fail the waiting closes, after all proposals were lost. Those with a committed tombstone go on later."""
         closings, self._closings = self._closings, OrderedDict()
@@ -130,23 +144,38 @@ class SessionCloser:
     def _find_tombstones(self) -> None:
         """Queue the sessions that have begun to close, and stop tracking them."""
         replica = self._replica
-        for tombstone_id, session in replica.tree.sessions.items():
-            session_id = closing_session_id(*session)
-            if session_id is not None:
-                replica.tracker.remove(tombstone_id)
-                replica.tracker.remove(session_id)
-                self._enqueue(session_id, self._unrequested(), tombstone_id)
+        for tombstone_id, session_id in tombstones_in(replica.tree.sessions).items():
+            replica.tracker.remove(tombstone_id)
+            replica.tracker.remove(session_id)
+            self._enqueue(session_id, self._unrequested(), tombstone_id)
 
     def _enqueue(self, session_id: int, proposal: Proposal, tombstone_id: int) -> None:
         # This txn is never proposed. It keeps the cxid, and names the session if the proposal has to be failed.
         proposal.txn = CloseSessionTxn(CLOSE_SESSION, session_id, proposal.xid, self._replica.time_ms, ())
         self._closings[session_id] = _Closing(proposal, tombstone_id)
 
+    def _fits_one_txn(self, session_id: int) -> bool:
+        replica = self._replica
+        outstanding, count_max = replica.outstanding, replica.settings.close_session_paths_max
+        if len(replica.tree.ephemerals.get(session_id, ())) - len(outstanding) > count_max:
+            return False  # This spares listing a million.
+        paths = outstanding.ephemerals(session_id)
+        size = sum(map(len, paths))
+        return len(paths) <= count_max and (
+            size <= limits.SEGMENT_BYTES_MAX
+            or size <= min(limits.CLOSE_SESSION_BYTES_MAX, replica.outstanding_bytes_max)
+        )
+
+    def _may_close_now(self, weight: int) -> bool:
+        if weight <= self._light_weight_max or self._is_stopping:
+            return True
+        return weight <= self._batch_weight and self._has_room()
+
     def _weight_of(self, session_id: int) -> int:
-        """Return the weight of a session's ephemerals, or any number above the limit for one txn."""
+        """Return the weight of a session's ephemerals. Beyond one batch, their number is exact enough."""
         held, proposed = self._replica.outstanding.ephemeral_candidates(session_id)
         count = len(held) + len(proposed)
-        if not count or count > self._txn_weight_max:
+        if not count or count > self._batch_weight:
             return count
         return count + (sum(map(len, held)) + sum(map(len, proposed))) // _PATH_BYTES_PER_WEIGHT
 
@@ -175,7 +204,7 @@ class SessionCloser:
 
     def _is_expiry_due(self) -> bool:
         due_ms = self._replica.tracker.next_due_ms
-        return due_ms is not None and due_ms <= self._tick_ms
+        return due_ms is not None and due_ms <= self._tick_ms and not self._is_stopping
 
     def _has_room(self) -> bool:
         self._drop_applied()
@@ -222,11 +251,10 @@ class SessionCloser:
         replica, queue, weight = self._replica, self._queue, 0
         if closing.paths is None:
             held, proposed = replica.outstanding.ephemeral_candidates(session_id)
-            closing.paths = deque(held)
-            closing.paths.extend(proposed)
+            closing.paths = [*held, *proposed]
         paths, context = closing.paths, self._context(session_id, 0)
         while paths and weight < self._slice_weight:
-            path = paths.popleft()
+            path = paths.pop()
             watchers = replica.watches.count_listed(path)
             weight += 1 + len(path) // _PATH_BYTES_PER_WEIGHT + watchers // _WATCHERS_PER_WEIGHT
             context.zxid = queue.proposed_zxid + 1

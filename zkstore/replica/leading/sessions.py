@@ -1,7 +1,8 @@
 """The leader's part in sessions: it opens and resumes them, and knows their owners. `closing` ends them.
 
 A session outlives its connections. It is created and closed by txns, so every server knows it. Only the leader knows
-which server owns it and when its client was last active; the learners report that.
+which server owns it and when its client was last active; the learners report that. Only the owner may
+forward a session's writes. So those that are still on their way when it moves fail, and cannot follow its next read.
 """
 
 from __future__ import annotations
@@ -46,18 +47,17 @@ class _PendingRevalidation:
     here, or a newer leader may exist. So the request waits like a sync, and is then checked again.
     """
 
-    __slots__ = ("_lookup", "_on_done", "is_complete", "is_confirmed", "zxid")
+    __slots__ = ("_on_done", "is_complete", "is_confirmed", "zxid")
 
-    def __init__(self, look: Callable[[], int], tell: Callable[[int], None]) -> None:
+    def __init__(self, on_done: Callable[[], None]) -> None:
         self.zxid = 0
         self.is_confirmed = self.is_complete = False
-        self._lookup = look
-        self._on_done = tell
+        self._on_done = on_done
 
     def complete(self) -> None:
-        """Look up the session again, now that the tree is up to date, and report the result."""
+        """Decide, now that the tree is up to date."""
         self.is_complete = True
-        self._on_done(self._lookup())
+        self._on_done()
 
 
 @compiled
@@ -72,12 +72,13 @@ class LeaderSessions:
         closer: proposes the txns that end sessions.
     """
 
-    __slots__ = ("_queue", "_replica", "_syncs", "closer", "opening", "owners")
+    __slots__ = ("_queue", "_replica", "_syncs", "_undecided", "closer", "opening", "owners")
 
     def __init__(self, replica: ReplicaState, queue: ProposalQueue, syncs: LeaderSyncs) -> None:
         self._replica = replica
         self._queue = queue
         self._syncs = syncs
+        self._undecided: dict[int, _PendingRevalidation] = {}  # The last one of each session.
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
         replica.tracker = SessionTracker(replica.settings.tick_ms)
@@ -177,7 +178,7 @@ class LeaderSessions:
             if connection.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if granted_ms:
-                sessions.admit(replica, connection, session_id, granted_ms, password)
+                sessions.readmit(replica, connection, session_id, granted_ms, password)
             else:
                 sessions.refuse(replica, connection)
 
@@ -192,14 +193,24 @@ class LeaderSessions:
         `_PendingRevalidation`. The client of a closing session is refused only once its ephemerals are gone.
         """
         look = partial(self._touch_and_set_owner, session_id, password, timeout_ms, server_id)
-        granted_ms = look()
+        # An earlier request must not be overtaken, or it would take the session back to a server that it has left.
+        granted_ms = 0 if session_id in self._undecided else look()
         session = self._replica.tree.sessions.get(session_id)
-        is_certain = granted_ms > 0 or (session is not None and session.password != password)
-        retry = partial(self.revalidate, session_id, password, timeout_ms, server_id, tell)
-        if not is_certain and self.closer.postpone(session_id, retry):
-            return
-        if is_certain or not self._syncs.queue_if_needed(_PendingRevalidation(look, tell)):
+        if granted_ms or (session is not None and session.password != password):
             tell(granted_ms)
+            return
+        retry = partial(self.revalidate, session_id, password, timeout_ms, server_id, tell)
+        if self.closer.postpone(session_id, retry):
+            return
+
+        def decide() -> None:
+            if self._undecided.get(session_id) is pending:
+                del self._undecided[session_id]
+            tell(look())
+
+        pending = self._undecided[session_id] = _PendingRevalidation(decide)
+        if not self._syncs.queue_if_needed(pending):
+            decide()
 
     def _touch_and_set_owner(self, session_id: int, password: bytes, timeout_ms: int, server_id: int) -> int:
         """Touch a session and record its new owner. Return the timeout, or 0 for a dead session or a wrong password."""

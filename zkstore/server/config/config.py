@@ -96,6 +96,9 @@ class Config:
         "ms from which a request is in the slow log (`zkstore top --slow`); 0: no slow log")
     frame_bytes_max: int = setting(limits.FRAME_BYTES_MAX, "jute.maxbuffer", parse.frame_bytes,
         "largest request, in bytes; must be the same on all servers")
+    close_session_ephemerals_max: int = setting(
+        limits.CLOSE_SESSION_PATHS_MAX, "zkstore.closeSessionEphemeralsMax", parse.whole_number(1, 1_000_000),
+        "most ephemerals that go in one txn when their session ends; more go in several, newest first")
     outstanding_requests_max: int = setting(
         limits.OUTSTANDING_REQUESTS_MAX, "globalOutstandingLimit", parse.at_least(1),
         "most writes in progress before the server stops reading requests")

@@ -18,7 +18,7 @@ from zkstore.apache.txns import DIGEST_VERSION
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import ROOT
-from zkstore.model.sessions import closing_session_id, without_tombstones
+from zkstore.model.sessions import tombstones_in, without_tombstones
 from zkstore.model.stat import children_created
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.model.zxid import epoch_of
@@ -139,7 +139,7 @@ def _pieces(
 ) -> Iterator[bytes]:
     yield _HEADER.pack(MAGIC, FORMAT_VERSION, -1)
     # Apache knows no tombstones. Without a timeout, it expires a closing session at once, and so finishes the job.
-    closing = {closing_session_id(*session) for session in content.sessions.values()}
+    closing = set(tombstones_in(content.sessions).values())
     yield jute.vector(
         _SESSION.pack(number, 0 if number in closing else session.timeout_ms)
         for number, session in without_tombstones(content.sessions).items()

@@ -1,0 +1,48 @@
+"""Delays a clean stop until the sessions that have begun to close are gone (`replica.leading.closing`).
+
+A release before 0.4.0 knows no tombstones. On data with one, it would resume a session that has lost some ephemerals.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+import trio
+
+from zkstore.model.sessions import tombstones_in
+from zkstore.replica.leading.leader import LeaderRole
+from zkstore.replica.replica import Replica
+
+logger = logging.getLogger(__name__)
+
+_POLL_S: Final = 0.02
+_IDLE_POLLS_MAX: Final = 250  # Polls are counted, not seconds, so that a long step of this server is no standstill.
+
+
+async def finish_closing_sessions(replica: Replica, dispatch: Callable[[Callable[[], None]], None]) -> None:
+    """Wait for as long as these closes advance. A follower waits too, because the leader may need it for its quorum."""
+    tombstones = tombstones_in(replica.tree.sessions)
+    session_ids = {*tombstones, *tombstones.values()}
+    if isinstance(replica.role, LeaderRole):
+        closer = replica.role.sessions.closer
+        session_ids |= closer.session_ids()
+        dispatch(closer.begin_shutdown)
+
+    def count_left() -> int:
+        tree = replica.tree
+        return sum(1 + len(tree.ephemerals.get(each, ())) for each in session_ids if each in tree.sessions)
+
+    left, idle_polls = count_left(), 0
+    if left:
+        logger.info("before it stops, this server waits for the sessions that have begun to close")
+    while left and idle_polls < _IDLE_POLLS_MAX and replica.role.is_serving:
+        await trio.sleep(_POLL_S)
+        before, left = left, count_left()
+        idle_polls = idle_polls + 1 if left == before else 0
+    if left and tombstones_in(replica.tree.sessions):
+        logger.warning(
+            "a session stays half closed, because its txns do not commit. The next leader finishes that, unless it"
+            " runs a release before 0.4.0"
+        )
