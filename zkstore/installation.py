@@ -131,6 +131,8 @@ def compile_extension(directory: Path, target: Path) -> bool:
         except subprocess.CalledProcessError as error:
             sys.stderr.write(error.stdout)
             why = _describe(error)
+        except SyntaxError as error:
+            why = str(error)
         except Exception as error:  # noqa: BLE001 - No fault of an optional part may prevent the installation.
             traceback.print_exc()
             why = f"the build failed ({error!r})"

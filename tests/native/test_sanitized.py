@@ -44,7 +44,9 @@ def run_sanitized(folder: Path, runtime: str, *tests: str, is_whole: bool) -> No
         patch.setenv("CFLAGS", FLAGS)
         if not is_whole:
             patch.setattr(translation, "compiled_modules", list)
-        build.build(["gcc"], folder / "build", system.usable_cores()).rename(folder / "_extension.so")
+        build.build(["gcc"], folder / "build", system.usable_cores(), checks_overflow=True).rename(
+            folder / "_extension.so"
+        )
     # Python's own allocator would hide its objects from the sanitizer. Leaks are counted by a test that needs it.
     watched = {"LD_PRELOAD": runtime, "PYTHONMALLOC": "malloc", "CI": "", "ZKSTORE_COMPILED": "true"}
     watched["ASAN_OPTIONS"] = "detect_leaks=0:malloc_context_size=0:quarantine_size_mb=32"

@@ -1,13 +1,19 @@
-"""The rules by which a module becomes Cython's input, on a small sample."""
+"""The rules by which a module becomes Cython's input, what they refuse, and that compiled code does the same."""
 
 from __future__ import annotations
 
 import ast
+import json
 import re
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
-from zkstore.native import translation
+from tests.native.sample import results
+from tests.trials import require
+from zkstore.native import build, translation
 from zkstore.native.translation import Source, Translated
 
 SAMPLE = """\
@@ -122,3 +128,64 @@ def test_a_struct_is_unpacked_field_by_field_unless_c_cannot_or_an_argument_coul
 def test_a_field_is_read_by_index_only_if_each_class_of_the_union_has_it_there(sample: Translated) -> None:
     line = line_of(sample, "print(change").replace("_native_primitives__", "")
     assert line == "print(item_at(change, 4), txn.path, item_at(either, 3), either.data, change.count)"
+
+
+FUNCTION = "BIG: Final = 1 << 40\n@compiled\ndef f(x):\n    "
+CLASS = "@compiled\nclass C:\n    __slots__ = ()\n    "
+REFUSED = {
+    "the decorator `guarded`": "@compiled\n@guarded  # here\ndef f():\n    pass",
+    "the decorator `staticmethod`": CLASS + "@staticmethod  # here\n    @compiled\n    def f():\n        pass",
+    "the decorator `total_ordering`": "@total_ordering  # here\n" + CLASS,
+    "a class that inherits from `Base`": "@compiled\nclass C(Base):  # here\n    __slots__ = ()",
+    "a class without slots": "@compiled\nclass C:  # here\n    pass",
+    "a second definition": CLASS + "@compiled\n    def f(self):\n        pass\n    def f(self): ...  # here",
+    "a definition that is neither": "class C:\n    @compiled\n    def f(self): ...  # here",
+    "`return` in `__init__`": CLASS + "@compiled\n    def __init__(self):\n        return  # here",
+    "the Python variable `n`": CLASS + "@compiled\n    def __len__(self):  # here\n        n: int = 1",
+    "an async function": "@compiled\nasync def f(): ...  # here",
+    "a body on the line": "@compiled\ndef f(): ...  # here",
+    "`*args`": "@compiled\ndef f(*rest):  # here\n    pass",
+    "a default": "@compiled\ndef f(x=[]):  # here\n    pass",
+    "`BIG * BIG`, which overflows": FUNCTION + "return x + BIG * BIG  # here",
+    "`BIG`, which a `global`": FUNCTION + "return BIG  # here\ndef g():\n    global BIG",
+    "`**`": FUNCTION + "return 2**x  # here",
+    "`min` or `max`": FUNCTION + "return max(len(x), 0.5)  # here",
+    "a lambda": FUNCTION + "return lambda: x  # here",
+    "a generator expression": FUNCTION + "return sum(each for each in x)  # here",
+    "`yield`": FUNCTION + "yield x  # here",
+    "`globals`": FUNCTION + "return globals()  # here",
+    "the mangled name": FUNCTION + "return x.__secret  # here",
+    "a `cast`": FUNCTION + "return cast(  # here\n        int, x)",
+}
+
+
+@pytest.mark.parametrize("what", REFUSED)
+def test_what_would_change_its_meaning_is_refused_with_file_and_line(what: str, tmp_path: Path) -> None:
+    path, text = tmp_path / "wrong.py", REFUSED[what]
+    path.write_text(text, "utf-8")
+    line = text[: text.index("# here")].count("\n") + 1
+    with pytest.raises(SyntaxError, match=re.escape(f"{path}:{line}: cannot compile {what}")):
+        translation._Translator(Source("zkstore.s", path)).run()
+
+
+RUN_COMPILED = """
+import json, sys, zkstore.native as native
+native.__path__.insert(0, sys.argv[1])
+from tests.native import sample
+print(json.dumps([sample.results(), sample.outcome(sample.squared, 1 << 32)]))
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("extension")
+def test_compiled_code_has_the_results_of_python_and_a_test_build_notices_overflow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    require("gcc")
+    monkeypatch.setenv("CFLAGS", "-O0")
+    monkeypatch.setattr(translation, "compiled_modules", lambda: ["tests.native.sample"])
+    build.build(["gcc"], tmp_path / "build", 2, checks_overflow=True).rename(tmp_path / "_extension.so")
+    output = subprocess.check_output([sys.executable, "-c", RUN_COMPILED, tmp_path], cwd=translation.ROOT)
+    compiled_results, overflow = json.loads(output)
+    assert compiled_results == results()
+    assert overflow == "OverflowError"

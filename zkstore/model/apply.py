@@ -61,7 +61,7 @@ def create(tree: Tree, zxid: i64, txn: CreateTxn) -> bytes:
 def delete(tree: Tree, zxid: i64, path: bytes) -> None:
     """Delete a znode and update its parent's Stat."""
     parent = parent_of(path)
-    data_bytes = records_.image_end(tree.records[path]) - IMAGE_OVERHEAD if tree.quotas else 0
+    data_bytes: i64 = records_.image_end(tree.records[path]) - IMAGE_OVERHEAD if tree.quotas else 0
     tree.remove(path, parent)
     _count_child(tree, parent, zxid, -1)
     if tree.quotas:

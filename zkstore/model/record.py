@@ -66,7 +66,7 @@ def make(
 @compiled
 def new(data: bytes | None, zxid: i64, time_ms: i64, acl: AclEntries | None, owner: i64) -> bytes:
     """Build the record of a znode that txn `zxid` creates. `acl` is None for the open ACL."""
-    shown_owner = 0 if is_stored_only(owner) else owner
+    shown_owner: i64 = 0 if is_stored_only(owner) else owner
     image = new_image(data, zxid, time_ms, shown_owner)
     if owner == shown_owner and (acl is None or acl == OPEN_ACL):
         return image

@@ -6,6 +6,7 @@ extension, or with ZKSTORE_COMPILED=false, it does nothing. The choice holds for
 
     primitives.py, primitives.h   the few routines on bytes and sockets that have a body in both languages
     translation.py                turns a module into Cython's input, and has the rules for compiled code
+    checks.py                     finds the code that breaks them
     units.py                      joins the translated modules into a few translation units
     build.py                      runs Cython and the C compiler
 """

@@ -37,12 +37,17 @@ def check_compiler(compiler: list[str]) -> None:
     _run([*_command(compiler), "-fsyntax-only", "-x", "c", "-"], stdin="#include <Python.h>\n")
 
 
-def build(compiler: list[str], directory: Path, cores: int = 1) -> Path:
-    """Build in `directory`, and return the binary's path. Raises CalledProcessError, whose `stdout` has the reason."""
+def build(compiler: list[str], directory: Path, cores: int = 1, *, checks_overflow: bool = False) -> Path:
+    """Build in `directory`, and return the binary's path.
+
+    With `checks_overflow`, a word that overflows raises OverflowError. That is slower, and meant for tests.
+    Raises SyntaxError, or CalledProcessError, whose `stdout` has the reason.
+    """
+    cython = (*_CYTHON, "-X", f"overflowcheck={checks_overflow}")
     directory = directory.absolute()
     sources, command = _write_sources(directory), _command(compiler)
     options = directory / "options"
-    _write(options, shlex.join([*command, *_CYTHON, cython_version(), sys.version]))
+    _write(options, shlex.join([*command, *cython, cython_version(), sys.version]))
     declarations = [options, *directory.glob("**/*.pxd")]
 
     def run(*words: str | Path) -> None:
@@ -52,7 +57,7 @@ def build(compiler: list[str], directory: Path, cores: int = 1) -> Path:
     def compile_one(path: Path) -> None:
         generated, code, target = path.with_suffix(".c"), path.with_suffix(".final.c"), path.with_suffix(".o")
         if _is_outdated(generated, path, *declarations):
-            run(sys.executable, *_CYTHON, path)
+            run(sys.executable, *cython, path)
         text, unit = generated.read_text("utf-8"), sources[path]
         _write(code, text if unit is None else units.with_real_lines(text, unit))
         if _is_outdated(target, code, options, directory / "primitives.h"):

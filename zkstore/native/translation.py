@@ -3,6 +3,9 @@
 The declarations come from the ordinary annotations, and these rules follow from them:
 
 - `i64` and `bool` are machine words. `int` stays Python's, without a limit.
+- Arithmetic on words alone is C's, and wraps. A `len`, a literal and a constant below 2**62 count as words there.
+- A variable without an annotation is a word only if all its values are computed from words. One that is ever given a
+  constant or a float stays Python's, so annotate a hot counter.
 - `bytes`, `dict`, `list`, `set`, `frozenset` and `tuple` mean exactly that class, or None. A subclass is a TypeError.
 - A marked class is a C struct. Its slots get their types from their first assignment. Its unmarked methods stay Python.
   It inherits nothing.
@@ -13,10 +16,14 @@ The declarations come from the ordinary annotations, and these rules follow from
 - `get(key)` on an attribute named `records` is a C call if that is a dict. Cython cannot know, as it may not be one.
 - `LAYOUT.unpack_from(data, offset)` reads its fields in C, if `LAYOUT` is a constant big-endian `Struct` of `i`, `q`
   and `x`, and the arguments contain no call.
-- Marked code has no closures, lambdas or generators, and its parameters' defaults are literals.
+- Marked code has no closures, lambdas or generators, and its parameters' defaults are immutable literals. Its only
+  other decorators are `property`, `final` and `dataclass`.
 - Marked code reads the module's globals once, at `use_compiled`. So a test cannot patch them, and runs in Python alone
   if it has to. An attribute of an imported module, such as `limits.X`, is read each time.
 - A table that is built before `use_compiled` holds the module's Python functions, so build it afterwards.
+
+`checks` lists what is refused, with its file and line. Add no further rule that matches a spelling, as that for
+`records` does: call a primitive instead.
 """
 
 from __future__ import annotations
@@ -30,6 +37,7 @@ from struct import calcsize
 from typing import Final, NamedTuple
 
 from zkstore.native import binder_name
+from zkstore.native.checks import Fault, faults_in, has_decorator, has_float, is_marked
 
 ROOT: Final = Path(__file__).parents[2]
 PRIMITIVES: Final = "zkstore.native.primitives"
@@ -86,9 +94,13 @@ class Translated(NamedTuple):
     primitives: Set[str] = frozenset()
 
 
+def _path_of(module: str) -> Path:
+    return ROOT / f"{module.replace('.', '/')}.py"
+
+
 @cache
 def _source(module: str) -> Source | None:
-    path = ROOT / f"{module.replace('.', '/')}.py"
+    path = _path_of(module)
     return Source(module, path) if module.startswith("zkstore.") and path.exists() else None
 
 
@@ -99,10 +111,8 @@ def compiled_modules() -> list[str]:
 
 
 def translate(module: str) -> Translated:
-    """Translate a module that calls `use_compiled`."""
-    source = _source(module)
-    assert source is not None, f"{module} is not a module of this package"
-    return _Translator(source).run()
+    """Translate a module that calls `use_compiled`. Raises SyntaxError."""
+    return _Translator(_source(module) or Source(module, _path_of(module))).run()
 
 
 def translate_primitives() -> Translated:
@@ -134,12 +144,24 @@ def _replaced(line: str, start: int, stop: int, text: str) -> str:
     return (line.encode()[:start] + text.encode() + line.encode()[stop:]).decode()
 
 
-def _has_decorator(node: ast.stmt, name: str) -> bool:
-    return any(ast.unparse(each) == name for each in getattr(node, "decorator_list", ()))
-
-
-def _is_marked(node: ast.stmt) -> bool:
-    return _has_decorator(node, "compiled")
+def _assignments(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
+    """Yield each variable that is assigned within a node, with its value."""
+    pairs: list[tuple[ast.expr, ast.expr]] = []
+    for each in ast.walk(node):
+        if isinstance(each, ast.Assign):
+            pairs += [(target, each.value) for target in each.targets]
+        elif isinstance(each, ast.NamedExpr):
+            pairs.append((each.target, each.value))
+        elif isinstance(each, ast.AugAssign):
+            pairs.append((each.target, ast.BinOp(each.target, each.op, each.value)))
+    while pairs:
+        target, value = pairs.pop()
+        if isinstance(value, ast.IfExp):
+            pairs += [(target, value.body), (target, value.orelse)]
+        elif isinstance(target, ast.Tuple) and isinstance(value, ast.Tuple):
+            pairs += zip(target.elts, value.elts, strict=False)
+        elif isinstance(target, ast.Name):
+            yield target.id, value
 
 
 def _arguments(node: ast.FunctionDef) -> list[tuple[ast.arg, ast.expr | None]]:
@@ -170,14 +192,20 @@ class _Translator:
         self._annotations: dict[str, ast.expr | None] = {}  # Those of the function that is being copied.
 
     def run(self) -> Translated:
+        self._refuse(*faults_in(self._source.body))
         marked = [node for node in self._source.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
-        marked = [node for node in marked if _is_marked(node)]
+        marked = [node for node in marked if is_marked(node)]
         declarations = [f"cdef class {self._own(node.name)}" for node in marked if isinstance(node, ast.ClassDef)]
         for node in marked:
             declarations += self._class(node) if isinstance(node, ast.ClassDef) else self._function(node, "")
         replaced = [node.name for node in marked if isinstance(node, ast.ClassDef) or not node.name.startswith("_")]
         code = as_text([*self._lines, *self._binder(replaced)])
         return Translated(code, as_text(declarations), self._paths, self._uses, self._primitives)
+
+    def _refuse(self, *faults: Fault) -> None:
+        if faults:
+            places = [f"{self._source.path}:{line}: cannot compile {what}" for line, what in sorted(faults)]
+            raise SyntaxError("\n".join([*places, "Write it another way, or remove the mark `@compiled`."]))
 
     def _binder(self, replaced: list[str]) -> Iterator[str]:
         """Yield the function that `use_compiled` calls. It reads the module's globals, and returns the replacements."""
@@ -208,7 +236,7 @@ class _Translator:
 
     def _c_name(self, found: Definition | None) -> str | None:
         """Return the name under which C code reaches a marked definition or a primitive, or None for any other."""
-        if found is None or not (_is_marked(found.node) or found.source.name == PRIMITIVES):
+        if found is None or not (is_marked(found.node) or found.source.name == PRIMITIVES):
             return None
         if found.source.name == PRIMITIVES:
             return self._primitive(found.name)
@@ -248,6 +276,34 @@ class _Translator:
             return "i64" if is_word else "bytes" if type(constant) is bytes else "object"
         return "object"
 
+    def _word_value(self, node: ast.expr) -> int | None:
+        """Return the value of an expression that has only literals and constants which are words, or else None."""
+        values = {}
+        for each in ast.walk(node):
+            if isinstance(each, ast.Name):
+                found = self._resolve(each)
+                value = getattr(found.node, "value", None) if found and self._global_type(found) == "i64" else None
+                if value is None or not all(isinstance(part, _ARITHMETIC) for part in ast.walk(value)):
+                    return None
+                values[each.id] = eval(ast.unparse(value))
+            elif not isinstance(each, (*_ARITHMETIC, ast.Load)):
+                return None
+        result = eval(ast.unparse(node), values)
+        return result if type(result) is int else None
+
+    def _local_types(self, node: ast.FunctionDef) -> dict[str, str]:
+        """Return the types of the variables for which Cython must not infer one."""
+        parameters = {each.arg for each, _ in _arguments(node)}
+        kinds = {
+            name: "object"
+            for name, value in _assignments(node)
+            if name not in parameters and (has_float(value) or self._word_value(value) is not None)
+        }
+        annotated = (each for each in ast.walk(node) if isinstance(each, ast.AnnAssign))
+        return kinds | {
+            each.target.id: self._type(each.annotation) for each in annotated if isinstance(each.target, ast.Name)
+        }
+
     # --- declarations -----------------------------------------------------------------------------
 
     def parameters(self, node: ast.FunctionDef) -> str:
@@ -264,12 +320,12 @@ class _Translator:
         name = self._own(node.name)
         self._lines[node.lineno - 1] = f"class {name}:"
         self._lines[node.lineno] = "    pass"
-        if _has_decorator(node, "final"):
+        if has_decorator(node, "final"):
             yield "@cython.final"
         yield f"cdef class {name}:"
         yield from (f"    cdef public {kind} {slot}" for slot, kind in self._slots(node).items())
         for method in node.body:
-            if isinstance(method, ast.FunctionDef) and _is_marked(method):
+            if isinstance(method, ast.FunctionDef) and is_marked(method):
                 yield from (f"    {line}" for line in self._function(method, name))
 
     def _slots(self, node: ast.ClassDef) -> dict[str, str]:
@@ -293,15 +349,16 @@ class _Translator:
     def _function(self, node: ast.FunctionDef, owner: str) -> Iterator[str]:
         name = _C_INIT if node.name == "__init__" else node.name if owner else self._own(node.name)
         self._copy(node, name)
-        if _has_decorator(node, "property"):
-            self._lines[node.lineno - 2] = "    @property"
+        kinds = self._local_types(node)
+        is_property = has_decorator(node, "property")
+        if is_property or (node.name.startswith("__") and node.name != "__init__"):
+            # Cython turns these into slots of the type, and wants no declaration. So it would infer every type.
+            if numbers := [name for name, kind in kinds.items() if kind == "object"]:
+                self._refuse((node.lineno, f"the Python variable `{numbers[0]}` in a property or a special method"))
+            self._lines[node.lineno - 2] = "    @property" * is_property
             return
-        if node.name.startswith("__") and node.name != "__init__":
-            return  # Cython turns a special method into a slot of the type, and wants no declaration.
-        annotated = (each for each in ast.walk(node) if isinstance(each, ast.AnnAssign))
-        kinds = {each.target.id: self._type(each.annotation) for each in annotated if isinstance(each.target, ast.Name)}
-        if typed := ", ".join(f"{each}={kind}" for each, kind in kinds.items() if kind != "object"):
-            yield f"@cython.locals({typed})"
+        if kinds:
+            yield f"@cython.locals({', '.join(f'{each}={kind}' for each, kind in kinds.items())})"
         # Python callers of a private function keep the Python body, which saves compiling a wrapper.
         yield f"{'cdef' if node.name.startswith('_') else 'cpdef'} {self.signature(node, name, owner)}"
 
@@ -328,7 +385,11 @@ class _Translator:
     def _edits(self, node: ast.AST, local: set[str]) -> Iterator[tuple[int, int, int, str]]:
         """Yield the replacements within a node as (line, start, stop, text), and collect the globals that it reads."""
         children = [each for each in ast.iter_child_nodes(node) if each is not getattr(node, "annotation", None)]
+        if isinstance(node, ast.BinOp) and not -(1 << 63) <= (self._word_value(node) or 0) < 1 << 63:
+            self._refuse((node.lineno, f"`{ast.unparse(node)}`, which overflows a word; give it a constant of its own"))
         if isinstance(node, ast.Call) and ast.unparse(node.func) == "cast":
+            if node.args[1].lineno != node.lineno:
+                self._refuse((node.lineno, "a `cast` whose value begins on another line"))
             yield node.lineno, node.col_offset, node.args[1].col_offset, "("
             children = [node.args[1]]
         elif isinstance(node, ast.Call) and ast.unparse(node.func).endswith(".records.get") and len(node.args) == 1:
@@ -344,7 +405,7 @@ class _Translator:
         elif isinstance(node, ast.Call) and (found := self._resolve(node.func)) and not self._is_local(node, local):
             where = node.func.lineno, node.func.col_offset, node.func.end_col_offset or 0
             name, methods = self._c_name(found), getattr(found.node, "body", ())
-            if name and any(_is_marked(each) and each.name == "__init__" for each in methods):
+            if name and any(is_marked(each) and each.name == "__init__" for each in methods):
                 yield *where, f"cython.cast({name}, {name}.__new__({name})).{_C_INIT}"
                 children.remove(node.func)
             elif name:
@@ -366,8 +427,8 @@ class _Translator:
                 name, self._globals[node.id] = self._own(node.id), self._global_type(found)
             if name is not None:
                 start, stop = node.col_offset, node.end_col_offset or 0
-                is_placed = self._original[node.lineno - 1].encode()[start:stop] == node.id.encode()
-                assert is_placed, f"{self._source.path}:{node.lineno}: Python 3.11 misplaces a name in this f-string"
+                if self._original[node.lineno - 1].encode()[start:stop] != node.id.encode():
+                    self._refuse((node.lineno, "this f-string, in which Python 3.11 misplaces a name"))
                 yield node.lineno, start, stop, name
         for child in children:
             yield from self._edits(child, local)

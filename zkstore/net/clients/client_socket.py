@@ -195,7 +195,7 @@ def send_all(
     for index, sent in enumerate(send_each(sockets, outputs) if sockets else []):
         client = sending[index]
         connection = client.connection
-        code = -sent if sent < 0 else 0
+        code: i64 = -sent if sent < 0 else 0
         sent += code
         connection.transferred_bytes += sent
         connection.out_bytes = len(outputs[index]) - sent

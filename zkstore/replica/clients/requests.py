@@ -221,7 +221,7 @@ def _serve_frames(replica: ReplicaState, connection: ClientConnection, data: byt
             _read(replica, connection, xid, TOO_LARGE, Reader(b""))
         else:
             _execute(replica, connection, xid, opcode, body)
-        sent = connection.out_bytes - out_bytes if connection.out_bytes > out_bytes else 0
+        sent: i64 = connection.out_bytes - out_bytes if connection.out_bytes > out_bytes else 0
         turns.work_ns += READ_NS + sent // 4
         if turns.work_ns >= turns.check_at_ns:
             turns.check_time()

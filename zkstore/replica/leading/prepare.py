@@ -274,7 +274,7 @@ class TxnPreparer:
             raise NoAuthError(path)
         if self._enforce_quota:
             record = self._tree.records.get(path)
-            before_bytes = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
+            before_bytes: i64 = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
             self._check_quota(path, 0, len(request.data or b"") - before_bytes)
         _check_version(request.version, znode.version, path)
         version = next_version(znode.version)

@@ -1,0 +1,135 @@
+"""Finds the marked code that would mean something else if it were compiled. `translation` has the rules."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from typing import Final, TypeAlias
+
+Fault: TypeAlias = tuple[int, str]
+"""A line, and what it has that cannot be compiled."""
+
+_UNSUPPORTED: Final = {
+    ast.AsyncFunctionDef: "an async function",
+    ast.ClassDef: "a nested class",
+    ast.FunctionDef: "a nested function",
+    ast.GeneratorExp: "a generator expression",
+    ast.Global: "`global`",
+    ast.Import: "an import",
+    ast.ImportFrom: "an import",
+    ast.Lambda: "a lambda",
+    ast.Match: "`match`",
+    ast.TryStar: "`except*`",
+    ast.Yield: "`yield`",
+    ast.YieldFrom: "`yield`",
+}
+_NEED_A_FRAME: Final = {
+    "__class__",
+    "__file__",
+    "__name__",
+    "dir",
+    "eval",
+    "exec",
+    "globals",
+    "locals",
+    "super",
+    "vars",
+}
+_MUTABLE: Final = (ast.List, ast.Dict, ast.Set, ast.Call)
+_BASES: Final = (
+    "Generic",
+    "Mapping",
+)  # They serve the type checker. A class that names them defines all that it needs.
+
+
+def has_decorator(node: ast.AST, name: str) -> bool:
+    """Return whether this is a definition with that decorator."""
+    return any(ast.unparse(each) == name for each in getattr(node, "decorator_list", ()))
+
+
+def is_marked(node: ast.AST) -> bool:
+    """Return whether this is a definition that is marked for compilation."""
+    return has_decorator(node, "compiled")
+
+
+def has_float(node: ast.expr) -> bool:
+    """Return whether an expression evidently computes with a float."""
+    return any(
+        isinstance(each, ast.Div) or type(getattr(each, "value", None)) is float or getattr(each, "id", "") == "float"
+        for each in ast.walk(node)
+    )
+
+
+def faults_in(body: list[ast.stmt]) -> Iterator[Fault]:
+    """Yield the faults of a module that its syntax alone shows."""
+    nodes = [each for node in body for each in ast.walk(node)]
+    rebound = {name for each in nodes if isinstance(each, ast.Global) for name in each.names}
+    classes = [node for node in body if isinstance(node, ast.ClassDef) and is_marked(node)]
+    methods = [each for node in classes for each in node.body]
+    for node in nodes:
+        if not isinstance(node, ast.stmt) or not is_marked(node):
+            continue
+        if isinstance(node, ast.ClassDef) and node in classes:
+            yield from _class_faults(node)
+        elif isinstance(node, ast.FunctionDef) and (node in body or node in methods):
+            yield from _signature_faults(node, is_method=node in methods)
+            yield from _body_faults(node, rebound)
+        elif isinstance(node, ast.AsyncFunctionDef):
+            yield node.lineno, _UNSUPPORTED[ast.AsyncFunctionDef]
+        else:
+            yield node.lineno, "a definition that is neither at the top level nor a method of a marked class"
+
+
+def _decorator_faults(node: ast.ClassDef | ast.FunctionDef, *known: str) -> Iterator[Fault]:
+    for each in node.decorator_list:
+        if ast.unparse(each) not in known:
+            yield each.lineno, f"the decorator `{ast.unparse(each)}`"
+
+
+def _class_faults(node: ast.ClassDef) -> Iterator[Fault]:
+    yield from _decorator_faults(node, "compiled", "final", "dataclass(slots=True)", "dataclass(slots=True, eq=False)")
+    for base in (*node.bases, *node.keywords):
+        if ast.unparse(base).partition("[")[0] not in _BASES:
+            yield node.lineno, f"a class that inherits from `{ast.unparse(base)}`"
+    has_slots = any(isinstance(each, ast.Assign) and ast.unparse(each.targets[0]) == "__slots__" for each in node.body)
+    if not has_slots and not any("slots=True" in ast.unparse(each) for each in node.decorator_list):
+        yield node.lineno, "a class without slots"
+    marked = set()
+    for method in node.body:
+        if isinstance(method, ast.FunctionDef):
+            if method.name in marked:
+                yield method.lineno, f"a second definition of `{method.name}`, such as a setter"
+            if is_marked(method):
+                marked.add(method.name)
+
+
+def _signature_faults(node: ast.FunctionDef, *, is_method: bool) -> Iterator[Fault]:
+    yield from _decorator_faults(node, "compiled", *["property"] * is_method)
+    given = node.args
+    if given.vararg or given.kwarg or given.posonlyargs:
+        yield node.lineno, "`*args`, `**kwargs` or `/` among the parameters"
+    if node.body[0].lineno == node.lineno:
+        yield node.lineno, "a body on the line of its `def`"
+    for default in (*given.defaults, *given.kw_defaults):
+        if default and any(isinstance(each, (ast.Name, ast.BinOp, *_MUTABLE)) for each in ast.walk(default)):
+            yield default.lineno, "a default that is not an immutable literal"
+
+
+def _body_faults(function: ast.FunctionDef, rebound: set[str]) -> Iterator[Fault]:
+    for node in (each for part in function.body for each in ast.walk(part)):
+        if not isinstance(node, ast.stmt | ast.expr):
+            continue
+        if type(node) in _UNSUPPORTED:
+            yield node.lineno, _UNSUPPORTED[type(node)]
+        elif isinstance(node, ast.Return) and function.name == "__init__":
+            yield node.lineno, "`return` in `__init__`"
+        elif isinstance(node, ast.BinOp | ast.AugAssign) and isinstance(node.op, ast.Pow):
+            yield node.lineno, "`**`, whose result has another type in C"
+        elif isinstance(node, ast.Call) and ast.unparse(node.func) in ("min", "max") and has_float(node):
+            yield node.lineno, "`min` or `max` of a float, which would turn an int into one"
+        elif isinstance(node, ast.Name) and node.id in _NEED_A_FRAME:
+            yield node.lineno, f"`{node.id}`"
+        elif isinstance(node, ast.Name) and node.id in rebound:
+            yield node.lineno, f"`{node.id}`, which a `global` statement may change after it was read"
+        elif isinstance(node, ast.Attribute) and node.attr.startswith("__") and not node.attr.endswith("__"):
+            yield node.lineno, f"the mangled name `{node.attr}`"
