@@ -120,6 +120,16 @@ def crowded(case: Case, random: Random) -> Case:
     return replace(_with(replace(_of_three(case), calm_ms=1_200), "crowded", []), clients=12, think_us=20_000)
 
 
+def cut_before_commit(case: Case, random: Random) -> Case:
+    """Stall all disks for a moment, twice, and meanwhile break all clients' connections."""
+    planned: list[Fault] = []
+    for at_ms in (1_200, 2_200):
+        for server in case.servers:
+            planned.append(fx.DiskStall(at_ms, server, random.randrange(400, 800)))
+            planned.append(fx.ClientsCut(at_ms + random.randrange(50, 200), server, 1000))
+    return _with(replace(case, calm_ms=3_000, clients=6, think_us=40_000, faults=()), "cut before commit", planned)
+
+
 def _of_three(case: Case) -> Case:
     """Reduce the case to three voters, so that two failures are enough to trigger a bug."""
     return replace(case, voters=case.voters[:3], observers=(), spares=(), drifts_ppm=case.drifts_ppm[:3])

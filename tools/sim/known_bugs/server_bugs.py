@@ -402,8 +402,9 @@ def carried_out_twice(patches: Patches) -> None:
     "a read overtakes its session's write after a reconnect",
     origin="zkstore, up to 0.4.0",
     violates={"own writes"},
-    seeds_max=50,
+    seeds_max=10,
     is_bare=False,
+    bias=biased_plans.cut_before_commit,
 )
 def read_overtakes_write(patches: Patches) -> None:
     """Reads waited only for the writes of their own connection. A client that had lost the reply to a create did not
