@@ -139,7 +139,8 @@ class Replicas:
         if (segment := self._leading.next_segment()) is None:
             return None
         self.sealed.append(segment)
-        self._down.sent.append([segment, self._leading.claims.get(_LINK, ())])
+        queue: Any = getattr(self._leading, "queue", self._leading)  # In the releases, the role has the claims.
+        self._down.sent.append([segment, queue.claims.get(_LINK, ())])
         return segment.data
 
     def _do_commit(self) -> int:

@@ -126,6 +126,9 @@ class _Scenario:
         self._do("connect", client.server, f"10.0.0.{random.randint(1, 2)}", random.randrange(1 << 16))
         request = ConnectRequest(0, 0, random.choice((4_000, 30_000, 30_000)), session_id, bytes(16), False)
         self._do("receive", client.server, [(client.number, jute.buffer(request.encode()))])
+        if session_id:  # The releases did not sync a resumed session, so let that complete before it asks anything.
+            for _ in range(3):
+                self._finish()
 
     def _ask(self) -> None:
         random = self._random

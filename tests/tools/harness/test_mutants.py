@@ -32,7 +32,7 @@ def _an_acknowledgement_before_the_disk(patch: Patch) -> None:
         once(self)
         replica = self.replica
         if self._writing and replica.has_outstanding:
-            replica.commit_to(replica.role.proposed_zxid)
+            replica.commit_to(replica.role.queue.proposed_zxid)
             self.client_port.flush()
 
     def written(self: MiniWorld, replica: Any, segment: Segment) -> None:
