@@ -346,7 +346,7 @@ def from_lmdb_error(error: lmdb.Error, where: Path) -> StorageError:
         return disk_full(where)  # LMDB reports a short write as EIO.
     if isinstance(error, lmdb.MemoryError):
         return out_of_memory(where)
-    if isinstance(error, _DAMAGE):
+    if isinstance(error, _DAMAGE) or os.strerror(errno.EFAULT) in text:  # A copy was led beyond the end of the file.
         return DamageError(f"not a readable LMDB environment ({text})", where=where)
     return StorageError(f"the disk refused ({text})", where=where, advice="Check the disk and the system's log")
 

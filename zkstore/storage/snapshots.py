@@ -54,11 +54,14 @@ class Snapshots:
 
     Attributes:
         urgency: set it while a caller waits for the snapshot in progress. Otherwise the copy is paced.
+        checks_source: check the checkpoint too, before LMDB copies it. No data depends on that, but a damaged page
+            could crash LMDB.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.urgency = Urgency()
+        self.checks_source = True
         self._verified: set[int] = set()  # the snapshots whose content has matched its digest
 
     def all(self) -> list[Snapshot]:
@@ -90,8 +93,8 @@ class Snapshots:
             with storage_errors(self.path):
                 failpoints.hit("snapshot.take.before")
                 make_directory(temp_path)
-                # LMDB makes the copy, and a damaged page could crash it.
-                mark = image_check.check(checkpoint.path, mark, Pacer(self.urgency))
+                if self.checks_source:
+                    image_check.check(checkpoint.path, mark, Pacer(self.urgency))
                 checksum = checkpoint.copy_to(temp_path / "data.mdb", self.urgency)
                 image_check.check(temp_path, mark, Pacer(self.urgency))
                 failpoints.hit("snapshot.take.before_checksum")

@@ -68,6 +68,28 @@ async def test_after_any_flipped_bit_and_a_scrub_a_start_finds_everything(sample
     assert {(await trial(sample, seed))[2] for seed in seeds} == {"repaired", "harmless"}
 
 
+async def test_a_snapshot_itself_is_checked_and_not_only_its_source(server: OpenStore) -> None:
+    before = server.store.snapshots.all()
+    rot(server.root / "tree")
+    server.store.snapshots.checks_source = False
+    with pytest.raises(DamageError, match="its digest is"):
+        server.store.take_snapshot()
+    assert server.store.snapshots.all() == before
+
+
+async def test_a_costly_check_puts_the_next_snapshot_off_until_the_log_grows_too_much(
+    mock_clock: trio.testing.MockClock, server: OpenStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    taken_s: list[float] = []
+    monkeypatch.setattr(server.checkpoints, "_take_snapshot", lambda: taken_s.append(mock_clock.current_time()) or 2.0)
+    for pause_s, history_bytes_max in ((0, 1 << 30), (61, 1 << 30), (39, 1 << 30), (61, 2)):
+        mock_clock.jump(pause_s)
+        server.store.history_bytes_max = history_bytes_max
+        server.write(1)
+        assert await server.checkpoints.write()
+    assert taken_s == [0, 100, 161]
+
+
 async def test_damage_in_the_checkpoint_reaches_no_snapshot(server: OpenStore) -> None:
     rot(server.root / "tree")
     server.store.history_bytes_max = 0

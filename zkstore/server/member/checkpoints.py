@@ -292,8 +292,9 @@ class Checkpoints:
             # Measured after the purge; otherwise the log could regrow by the purged amount unnoticed.
             self._log_bytes_at_snapshot = await self._log_bytes()
         self._log_bytes_at_checkpoint = await self._log_bytes()
-        # Release memory only when idle. Under load, the next checkpoint reuses it.
-        if capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE and not self._is_stopping:
+        # Release memory only when idle, or after a repair. Under load, the next checkpoint reuses it.
+        is_idle = capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE
+        if (is_idle or is_afresh) and not self._is_stopping:
             await in_thread(memory.release_free_memory)
         return True
 
@@ -348,6 +349,7 @@ class Checkpoints:
             case Step.TAKE_SNAPSHOT:
                 failpoints.hit("checkpoints.before_snapshot")
                 began_s = trio.current_time()
+                store.snapshots.checks_source = began_s >= self._rest_until_s  # One that cannot wait saves half.
                 self._rest_until_s = began_s + (await in_thread(self._take_snapshot) - _CHEAP_CHECK_S) / CHECK_SHARE
             case Step.REBUILD_LOG:
                 await in_thread(lambda: repair.rebuild_log(store, Pacer(store.snapshots.urgency)))
