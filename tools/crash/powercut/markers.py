@@ -111,8 +111,8 @@ class _StoragePatches:
         """Wrap `Snapshots.take`. It gets a single marker, and only if it succeeds."""
         mark = self._recorder.mark
 
-        def take(self: Snapshots, checkpoint: Checkpoint, zxid: int) -> Any:
-            taken = original(self, checkpoint, zxid)
+        def take(self: Snapshots, checkpoint: Checkpoint, zxid: int, *more: Any) -> Any:
+            taken = original(self, checkpoint, zxid, *more)
             mark("taken", zxid)
             return taken
 

@@ -145,7 +145,7 @@ def test_a_refusal_whose_repair_command_is_missing_or_fails_is_wrong(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert attempt(sample, gone("log/generation"), tmp_path, lambda arguments: 1).outcome == trial.NO_REPAIR
-    monkeypatch.setattr(recovery, "add_repair_advice", lambda error, directory: None)
+    monkeypatch.setattr(recovery, "add_repair_advice", lambda error, directory, has_peers: None)
     found = attempt(sample, gone("log/generation"), tmp_path, zkstore)
     assert found.outcome == trial.NO_REPAIR
     assert "it names no command" in found.text
