@@ -37,7 +37,7 @@ the znodes that it requested.
 """
 
 DEFERRED_BYTES_MAX: Final = UNSENT_BYTES_MAX // 4
-"""The replies to one client's reads that are queued behind its own writes. At this limit, reading from it pauses.
+"""The replies to one client's reads that are queued behind its own writes. At this limit, its later requests wait.
 
 They are all built at once when the writes finish. With one more of the largest, they fit `UNSENT_BYTES_MAX`.
 """
@@ -57,11 +57,14 @@ EXPANDED_ACL_BYTES_MAX: Final = FRAME_BYTES_MAX
 MULTI_ACL_FRAMES_MAX: Final = 2
 """The expanded ACLs of one multi may fill this many frames, so that `auth` for one user fits into any multi."""
 
-WAITING_REQUESTS_MAX: Final = 10_000
-"""The requests that one connection may queue behind its own writes before reading from it pauses.
+OUTPUT_BYTES_MAX: Final = 1 << 20
+"""The unsent output above which a client's further requests wait."""
 
-Clients pipeline only tens of requests, so this merely bounds memory.
-"""
+READ_AHEAD_BYTES_MAX: Final = 16 << 20
+"""The waiting requests that are read from one socket. It is more than TCP buffers, so a client's silence is noticed."""
+
+UNBLOCKING_BYTES_MAX: Final = 256 << 20
+"""The same while replies wait for the client. kazoo does not read while it sends, and would otherwise be deadlocked."""
 
 RECEIVE_BYTES: Final = 1 << 16
 """The bytes read from one socket per turn.
@@ -157,6 +160,9 @@ ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
 TURN_NS: Final = 3_000_000
 """The work that a server does for heavy clients and jobs before it looks for input again."""
 
+WINDOW_NS: Final = 3 * TURN_NS
+"""The work of the writes in flight while commits are quick. The next ones are prepared while these are synced."""
+
 DICT_PATHS_MAX: Final = 340_000
 """The size from which a table of the tree uses many dicts (`model.large_table`). It just fits into 2**19 slots."""
 ORDERED_DICT_PATHS_MAX: Final = DICT_PATHS_MAX // 2
@@ -166,7 +172,7 @@ CROWD_WATCHERS_MIN: Final = 32
 """From this many persistent or recursive watchers of one path on, it is cheaper to send a segment's events together."""
 
 OUTSTANDING_REQUESTS_MAX: Final = 20_000
-"""The most writes proposed but not yet applied. Beyond it, connections with an outstanding write are not read."""
+"""The most writes that one server's clients may have in flight."""
 
 OUTSTANDING_BYTES_MAX: Final = 64 << 20
 """The same limit for the total size of those writes: eight full segments, which is little memory."""
@@ -257,9 +263,6 @@ FORWARDED_BYTES_MAX: Final = PEER_UNSENT_BYTES_MAX // 4
 Further ones wait at the learner, so that clients cannot fill the link up to `PEER_UNSENT_BYTES_MAX`.
 """
 
-WAITING_IDENTITIES_BYTES_MAX: Final = 4 << 20
-"""Each write carries its connection's identities. Reading pauses while the queued requests carry more than this."""
-
 IN_FLIGHT_SEGMENTS_MAX: Final = 64
 IN_FLIGHT_BYTES_MAX: Final = 64 << 20
 """The limits for proposed segments that are not yet committed and on the leader's disk.
@@ -300,6 +303,9 @@ IDENTITIES_MAX: Final = 256
 
 LISTINGS_BYTES_MAX: Final = 128 << 20
 """The cache of encoded getChildren responses: about two million children. The largest listing does not count."""
+
+LISTINGS_PARTS: Final = 32
+"""The cache also keeps to this share of the memory limit."""
 
 # --- the client library ---------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from tools.harness.turns import SteppingClock
 from zkstore.common.summary import Summary
 from zkstore.consensus import membership
 from zkstore.model import acl as acls
@@ -91,7 +92,9 @@ class RecordedServer:
     def __post_init__(self) -> None:
         tree, settings = Tree.new(), ReplicaSettings(required_schemes=self.required_schemes)
         tree.special[b"/"] = tree.special[CONFIG]._replace(acl=self.acl)
-        replica = Replica(tree, settings, now_ms=4_070, time_ms=0, last_crc=0, make_password=lambda: bytes(16))
+        replica = Replica(
+            tree, settings, now_ms=4_070, time_ms=0, last_crc=0, clock=SteppingClock(), make_password=lambda: bytes(16)
+        )
         watcher: Any = object()
         for number in range(5):
             replica.watches.watch_data(b"/%d" % number, watcher)

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol
 
 from tests.consensus import harness
 from tests.replica.client import Client
+from tools.harness.turns import SteppingClock
 from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
@@ -72,6 +73,7 @@ class Observation:
             now_ms=self.now_ms,
             time_ms=START_MS,
             last_crc=crc,
+            clock=SteppingClock(),
             make_password=lambda: bytes(16),
         )
         replica.apply_hook = self.witness = DigestCheck(replica, self.differences.append)

@@ -34,6 +34,8 @@ ZNODES: dict[bytes, tuple[bytes | None, dict[str, int]]] = {
 }
 """The first tree: each znode's data, and the fields of its Stat that are not as after a create."""
 
+_HAS_GATE = hasattr(Replica, "serve_queue")
+_CLOCK: dict[str, Any] = {"clock": int} if _HAS_GATE else {}
 _LINK = 7
 _RELEASED_NAMES = {
     "NoPeers": "Alone",
@@ -43,8 +45,6 @@ _RELEASED_NAMES = {
     "on_message": "take",
     "on_socket_closed": "lost",
     "open_connection": "converse",
-    "read_history": "remember",
-    "reply": "answer",
     "resume_clients": "settle",
 }
 
@@ -91,17 +91,23 @@ class Replicas:
         self.connections: list[Any] = []
         self.sealed: deque[Any] = deque()
         self._homes: list[Replica] = []
-        self._history_reads: deque[object] = deque()
+        self._history_reads: deque[Any] = deque()
         self._up, self._down = _Link(), _Link()
         self._start(**options)
 
     def _start(
         self, has_learner: bool, leader_id: int = 1, epoch: int = 1, time_ms: int = 1 << 40, **more: Any
     ) -> None:
+        if _HAS_GATE:  # The releases ran these scripts without turns.
+            more = {"turn_ns": 1 << 50, "window_ns": 1 << 50, **more}
+        has_history = more.pop("has_history", False)
         for server_id in range(leader_id, leader_id + 1 + has_learner):
             settings = ReplicaSettings(server_id=server_id, **{_name(name): value for name, value in more.items()})
-            server = Replica(_tree(), settings, now_ms=1, time_ms=time_ms, last_crc=0, make_password=partial(bytes, 16))
-            setattr(server, _name("read_history"), self._history_reads.append)
+            server = Replica(
+                _tree(), settings, now_ms=1, time_ms=time_ms, last_crc=0, make_password=partial(bytes, 16), **_CLOCK
+            )
+            if has_history:
+                server.read_history = self._history_reads.append
             self.servers.append(server)
         self._leading = self.servers[0].lead(epoch, self._down) if has_learner else self.servers[0].lead()
         self._learning = self.servers[1].follow(self._up, _LINK, epoch) if has_learner else None
@@ -110,7 +116,10 @@ class Replicas:
         self.script.append((step, *arguments))
         self.transcript.append(getattr(self, f"_do_{step}")(*arguments))
         for server in self.servers:
-            _call(server, "resume_clients")
+            if not _HAS_GATE:
+                _call(server, "resume_clients")
+            while _HAS_GATE and server.turns.is_busy:
+                server.serve_queue()
 
     def _do_connect(self, server: int, host: str, port: int) -> None:
         self._homes.append(self.servers[server])
@@ -122,7 +131,7 @@ class Replicas:
     def _do_read(self, number: int) -> object:
         """Do what the client port does once all output is sent."""
         while self._history_reads:
-            _call(self._history_reads.popleft(), "reply", 0, b"the past")
+            self._history_reads.popleft().reply(0, b"the past")
         connection, server = self.connections[number], self._homes[number]
         output = b"".join(connection.out)
         assert connection.out_bytes == len(output)
@@ -130,8 +139,10 @@ class Replicas:
         connection.out_bytes = 0
         server.ready.pop(connection, None)
         has_ended = connection.state.name == "ENDED"  # Then nothing shows its stats any more.
-        seen = output, bool(connection.paused), None if has_ended else (connection.sent, connection.last_zxid)
-        if connection.paused and not server.is_blocked(connection):
+        seen = output, None if has_ended else (connection.sent, connection.last_zxid)
+        if _HAS_GATE:
+            server.gate.on_sent(connection)
+        elif connection.paused and not server.is_blocked(connection):
             server.receive(connection, b"")
         return seen
 

@@ -32,10 +32,12 @@ from zkstore.protocol.records import (
 )
 from zkstore.replica.waiting import ConnectionState
 
+OVERLOADED = "overloaded"
 WITH_KEEPER = "with Keeper's requests"
 KINDS: dict[str, dict[str, Any]] = {
     "usual": {},
-    "overloaded": {"outstanding_max": 12, "frame_bytes_max": 8_180},
+    "short frames": {"frame_bytes_max": 8_180},
+    OVERLOADED: {"outstanding_max": 12, "turn_ns": 30_000, "window_ns": 90_000, "has_history": True},
     "enforcing quotas": {"enforce_quota": True},
     "with local sessions": {"local_sessions": True, "local_sessions_upgrading": True},
     "checking ACLs eagerly": {"eager_acl_check": True},
@@ -133,9 +135,11 @@ class _Scenario:
     def _ask(self) -> None:
         random = self._random
         server = random.choice(self._servers)
-        arrivals = []
+        arrivals, connections = [], self._replicas.connections
+        # If several clients send behind their ConnectRequests, the releases serve them in another order.
+        connecting = [each for each in self._clients if connections[each.number].state == ConnectionState.CONNECTING]
         for client in self._clients:
-            if client.server == server and random.random() < 0.6:
+            if client.server == server and random.random() < 0.6 and client not in connecting[1:]:
                 client.unsent += b"".join([self._request(client) for _ in range(random.choice((1, 1, 2, 3, 5, 17)))])
                 cut = random.randint(1, len(client.unsent)) if random.random() < 0.1 else len(client.unsent)
                 arrivals.append((client.number, client.unsent[:cut]))

@@ -1,7 +1,8 @@
 """Random requests give the same replies, segments and digests compiled, in Python alone and in earlier releases.
 
 This process runs each scenario, and a process of the other build or release replays its script. No request
-of these scenarios has been corrected since that release, so the comparison leaves out only Keeper's, which it lacks.
+of these scenarios has been corrected since that release, so the comparison leaves out only Keeper's, which it lacks,
+and the overloaded server, whose requests it held at other moments.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ def test_python_alone_does_what_compiled_code_does(extension: ModuleType, runs: 
 
 def test_release_735a9d00_did_the_same(runs: Runs, released_code: Callable[[str], Path]) -> None:
     assert_replays(
-        {name: run for name, run in runs.items() if name[0] != scenario.WITH_KEEPER}, released_code("735a9d00")
+        {name: run for name, run in runs.items() if name[0] not in (scenario.WITH_KEEPER, scenario.OVERLOADED)},
+        released_code("735a9d00"),
     )
 
 

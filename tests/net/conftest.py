@@ -14,7 +14,7 @@ from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tools.harness.raw_client import Reply, connect_request, create
-from zkstore import limits
+from tools.harness.turns import SteppingClock
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
@@ -34,7 +34,7 @@ class World:
 
     Attributes:
         now_ms: the time that the port reads at each turn.
-        timer_step_ns: how far the turns' timer advances each time it is read.
+        timer: the clock that times the turns. It stands still unless a test gives it a step.
         holds_disk: segments wait for `finish_disk` instead of being durable at once.
         segment_sizes: how many txns each segment had.
     """
@@ -48,15 +48,16 @@ class World:
         certificates: Certificates | None = None,
     ) -> None:
         self.now_ms = 1_000_000
-        self.timer_step_ns = self._timer_ns = 0
+        self.timer = SteppingClock(0)
         self.holds_disk = False
         self.segment_sizes: list[int] = []
         self.replica = Replica(
             Tree.new(),
-            ReplicaSettings(turn_ns=limits.TURN_NS),
+            ReplicaSettings(),
             now_ms=self.now_ms,
             time_ms=self.now_ms,
             last_crc=0,
+            clock=self.timer,
             make_password=lambda: b"p" * 16,
         )
         self.leading = self.replica.lead()
@@ -68,25 +69,19 @@ class World:
             listeners,
             settings,
             clock=self._read_clock,
-            after_input=self._hand_over,
-            before_wait=self._hand_over_and_wait,
+            batching=self,
             certificates=certificates,
-            timer_ns=self._read_timer,
         )
         self.callers: list[Caller] = []
 
     def _read_clock(self) -> None:
         self.replica.now_ms = self.replica.time_ms = self.now_ms
 
-    def _read_timer(self) -> int:
-        self._timer_ns += self.timer_step_ns
-        return self._timer_ns
-
-    def _hand_over_and_wait(self) -> float:
-        self._hand_over()
+    def before_wait(self) -> float:
+        self.gather()
         return 0.001
 
-    def _hand_over(self) -> None:
+    def gather(self) -> None:
         segment = None if self._held else self.leading.next_segment()
         if segment is None:
             return
@@ -100,7 +95,6 @@ class World:
         held, self._held = self._held, []
         for zxid in held:
             self.replica.commit_to(zxid)
-            self.replica.resume_clients()
         self.port.settle()
 
     def turn(self) -> None:
@@ -117,8 +111,7 @@ class World:
             self.port.tick()
             self.port.settle()
             while self.replica.turns.is_busy:  # The real port wakes up for jobs, such as the expiry of sessions.
-                self.replica.take_turn()
-                self.port.settle()
+                self.port.turn(may_wait=False)
 
     def call(self, *, receive_buffer: int | None = None) -> Caller:
         """Connect a client."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
+from tools.harness.turns import take_output
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
 from zkstore.protocol import jute
@@ -238,21 +239,20 @@ class Client(Verbs[Reply]):
 
     @property
     def is_blocked(self) -> bool:
-        return self.world.replica.is_blocked(self.connection)
+        """Whether a request waits at the gate, or the next one would because of the earlier ones."""
+        return bool(self.connection.hold or self.world.replica.gate.own_reason(self.connection))
 
     # --- bytes ------------------------------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
         """Deliver these bytes to the server."""
-        self.world.replica.receive(self.connection, data)
+        self.world.serve((self.connection, data))
 
     def output(self) -> bytes:
         """Return the bytes that the server has sent since the last call."""
-        connection = self.connection
-        data = b"".join(connection.out)
-        assert connection.out_bytes == len(data), "out_bytes is the length of out"
-        connection.out.clear()
-        connection.out_bytes = 0
+        data = take_output(self.world.replica, self.connection)
+        if self.world.replica.turns.is_busy:
+            self.world.serve()
         return data
 
     def frames(self) -> list[bytes]:
@@ -298,6 +298,7 @@ class Client(Verbs[Reply]):
     def disconnect(self) -> None:
         """Break the connection."""
         self.connection.on_socket_closed()
+        self.world.serve()
 
     # --- requests ---------------------------------------------------------------------------------
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from tests.consensus import harness
 from tests.replica.client import Client, Ops
+from tools.harness.turns import ManualPort, SteppingClock
 from zkstore.consensus import effects as fx
 from zkstore.consensus.effects import DiskEffect
 from zkstore.consensus.membership import Membership
@@ -58,8 +59,10 @@ class Host(harness.Node):
             now_ms=self.world.now_ms,
             time_ms=START_MS + self.world.now_ms,
             last_crc=crc,
+            clock=SteppingClock(),
             make_password=lambda: next(self._passwords).to_bytes(16, "big"),
         )
+        self.serve = ManualPort(replica).run
         self.stops, self.notes, self.story = [], [], []
         self.is_up = True
         self.member = StateMachine(self.settings, self.config, state, self.disk, replica, tail)
@@ -86,6 +89,8 @@ class Host(harness.Node):
         """Call the named event method."""
         self.member.set_clocks(self.world.now_ms, START_MS + self.world.now_ms)
         getattr(self.member, name)(*arguments)
+        if self.replica.turns.is_busy or self.replica.gate.held:
+            self.serve()
         self.world.take(self)
 
     def step_disk(self, count: int = 1) -> None:

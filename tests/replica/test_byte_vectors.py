@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tools.harness.turns import ManualPort, SteppingClock
 from zkstore.model.tree import Tree
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.leader import LeaderRole
@@ -25,6 +26,7 @@ def replica() -> Replica:
         now_ms=0,
         time_ms=1 << 40,
         last_crc=0,
+        clock=SteppingClock(),
         make_password=lambda: bytes.fromhex(PASSWORD),
     )
     replica.lead()
@@ -38,12 +40,11 @@ def connection(replica: Replica) -> ClientConnection:
 
 def exchange(replica: Replica, connection: ClientConnection, request: str) -> str:
     """Send a request and return the reply once the disk has finished. Both are hex without spaces."""
-    replica.receive(connection, bytes.fromhex(request))
+    ManualPort(replica).run((connection, bytes.fromhex(request)))
     leading = replica.role
     assert isinstance(leading, LeaderRole)
     while sealed := leading.next_segment():
         replica.commit_to(sealed.last_zxid)
-        replica.resume_clients()
     reply = b"".join(connection.out).hex()
     connection.out.clear()
     return reply

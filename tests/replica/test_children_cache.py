@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
-from tests.replica.test_turns import TURN_NS, Frames, finish, plant, turn
+from tests.replica.flow.test_turns import TURN_NS, Frames, finish, plant, turn
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore import limits
@@ -18,7 +18,7 @@ from zkstore.model.record import stat_bytes_of
 from zkstore.model.tree import Tree
 from zkstore.protocol import jute
 from zkstore.protocol.multi import Op
-from zkstore.replica.turns import SLICE_NS
+from zkstore.replica.flow.turns import SLICE_NS
 
 LARGE = 140
 ENDS_AND_MIDDLE = (b"/large/n000", b"/large/n500", b"/large/n999")
@@ -73,7 +73,7 @@ def test_chunks_do_not_accumulate_while_children_come_and_go(client: Client) -> 
 
 
 def test_many_new_names_are_encoded_in_slices_and_the_reply_shows_the_last_moment() -> None:
-    world = World(turn_ns=TURN_NS)
+    world = World(is_stepped=True, turn_ns=TURN_NS)
     plant(world, [b"/large", *(b"/large/%d" % number for number in range(12_000))])
     first, second, writer = world.client(), world.client(), world.client()
     change = Frames().multi(Ops.delete(b"/large/11000"), Ops.create(b"/large/11000"), Ops.delete(b"/large/0"))
@@ -88,7 +88,7 @@ def test_many_new_names_are_encoded_in_slices_and_the_reply_shows_the_last_momen
 
 
 def test_a_multi_read_encodes_many_new_names_in_slices_and_shows_one_moment() -> None:
-    world = World(turn_ns=TURN_NS)
+    world = World(is_stepped=True, turn_ns=TURN_NS)
     plant(world, [b"/large", *(b"/large/%d" % number for number in range(12_000))])
     reader, writer = world.client(), world.client()
     reads = Frames().multi_read(Ops.get_data(b"/large"), Ops.get_children(b"/large"), Ops.get_children(b"/none"))
@@ -103,7 +103,7 @@ def test_a_multi_read_encodes_many_new_names_in_slices_and_shows_one_moment() ->
 
 def test_a_multi_read_that_is_too_large_closes_its_connection_after_slices_too(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 4_000)
-    world = World(turn_ns=TURN_NS, frame_bytes_max=4_000)
+    world = World(is_stepped=True, turn_ns=TURN_NS, frame_bytes_max=4_000)
     plant(world, [b"/large", *(b"/large/%d" % number for number in range(12_000))])
     reader = world.client()
     turn(world, (reader, Frames().multi_read(Ops.get_data(b"/"), Ops.get_children(b"/large"))))

@@ -352,7 +352,7 @@ def test_a_connection_that_is_lost_forgets_its_replies_but_not_its_writes(client
 def test_a_connection_with_bytes_to_send_is_ready(client: Client) -> None:
     other = client.world.client()
     client.get_data(b"/", watch=True)
-    client.world.replica.ready.clear()
+    client.world.is_stepped = True
     other.send.set_data(b"/", b"x")
     assert list(client.world.replica.ready) == []
     client.world.run_disk()
@@ -369,7 +369,6 @@ def test_a_slow_reader_of_replies_is_not_read(client: Client) -> None:
     assert answered == 2
     while client.is_blocked or connection.has_input:
         answered += len(client.replies())
-        client.receive(b"")
     assert answered + len(client.replies()) == 4
 
 

@@ -149,7 +149,6 @@ def held_after(world: World, load: Load, connections: int, rounds: int) -> int:
         for client in greedy:
             if not client.is_ended:
                 load(client, next(numbers))
-                world.replica.is_blocked(client.connection)  # as the port asks after each turn
         world.run_disk()
         world.segments.clear()
         world.pass_time(10)
@@ -246,7 +245,7 @@ def test_the_replies_of_an_ended_connection_count_until_its_socket_is_closed(wor
     leaving.send.multi_read(*[Ops.get_data(b"/long")] * 15)
     leaving.receive(jute.int32(-1))
     assert leaving.is_ended and leaving.connection.out
-    world.replica.ready.clear()
+    world.is_stepped = True
     assert other.multi_read(*[Ops.get_data(b"/long")] * 6).code == OK
     assert not leaving.connection.out and leaving.connection in world.replica.ready
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
-from tests.replica.test_turns import Frames
+from tests.replica.flow.test_turns import Frames
 from tests.replica.world import World
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
 from zkstore.model.watches import WatchKind
@@ -85,7 +85,7 @@ def test_events_stay_in_order_with_more_audiences_than_are_held_at_once() -> Non
 
 def test_fewer_writes_are_in_flight_if_they_have_many_watchers() -> None:
     def count_taken(watches: bool) -> int:
-        world = World(turn_ns=200_000)
+        world = World(is_stepped=True, turn_ns=200_000, window_ns=800_000)
         writer, *watchers = [world.client() for _ in range(101)]
         for watcher in watchers:
             world.replica.turns.begin()
@@ -93,7 +93,7 @@ def test_fewer_writes_are_in_flight_if_they_have_many_watchers() -> None:
         world.replica.turns.begin()
         writer.receive(500 * Frames().set_data(b"/"))
         while world.replica.turns.is_busy:
-            world.replica.take_turn()
+            world.replica.serve_queue()
         return world.leading.unsealed_count
 
     assert 3 * count_taken(True) < count_taken(False)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.replica.client import Client, Ops
-from tests.replica.test_turns import Frames
+from tests.replica.flow.test_turns import Frames
 from tests.replica.world import World
 from zkstore.errors import InvalidAclError, NoAuthError
 from zkstore.model import client_limits
@@ -161,8 +161,11 @@ def test_a_client_keeps_its_session_however_long_it_waits_and_pings_and_closes_p
     client.request(Opcode.PING, b"", xid=XID_PING)
     assert [reply.xid for reply in client.replies()] == [XID_PING]
     client.request(Opcode.CLOSE_SESSION, b"", xid=4)
-    assert set(world.run(199_000, client, step_ms=1_000)[0]) == {XID_PING}
-    assert [xid for xid in world.run(201_000, client, step_ms=1_000)[0] if xid != XID_PING] == [2, 3, 4]
+    xids = []
+    for _ in range(40):
+        client.request(Opcode.PING, b"", xid=XID_PING)
+        xids += world.run(10_000, client, step_ms=1_000)[0]
+    assert xids == [*[XID_PING] * 20, 2, *[XID_PING] * 20, 3, 4]
     assert looks_like_a_ping in world.tree.records[b"/"]
 
 
@@ -170,11 +173,11 @@ def test_a_delayed_client_is_read_only_up_to_a_bound_and_leaves_nothing_behind(w
     client = world.client()
     world.impose("/", 1)
     flood(client, 100)
-    assert not client.is_blocked
+    assert not client.connection.is_paused
     flood(client, 10_000)
-    assert client.is_blocked
+    assert client.connection.is_paused
     client.disconnect()
-    assert world.replica.limiter.waiting() == []
+    assert not any(bucket.waiting for bucket in world.replica.limiter.buckets.values())
 
 
 @pytest.mark.parametrize("is_lifted", [True, False])

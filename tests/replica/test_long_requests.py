@@ -81,7 +81,7 @@ def test_a_client_that_is_being_sent_a_long_znode_still_gets_events_and_replies(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 2 * MIB)
-    world = World(frame_bytes_max=4 * MIB)
+    world = World(frame_bytes_max=4 * MIB, output_bytes_max=8 * MIB)
     reader, writer = world.client(), world.client()
     writer.receive(frame(b"/long", 3 * MIB))
     world.run_disk()

@@ -12,9 +12,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops, Reply
-from tests.replica.test_turns import TURN_NS, Frames, plant, turn
+from tests.replica.flow.test_turns import TURN_NS, Frames, plant, turn
 from tests.replica.world import World
 from tests.trials import trials
+from zkstore import limits
 from zkstore.client.chroot import Chroot
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, MirrorCopy, Znode, znode_of
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
@@ -27,7 +28,7 @@ from zkstore.protocol import mirror as wire
 from zkstore.protocol import segment
 from zkstore.protocol.mirror import HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.replica import mirror_entries, mirrors
-from zkstore.replica.turns import SLICE_NS
+from zkstore.replica.flow.turns import SLICE_NS
 
 TOP = b"/m"
 CLOSED = (Acl(ALL & ~READ, "world", "anyone"), Acl(ALL, "ip", "10.0.0.1"))
@@ -75,7 +76,7 @@ class Follower:
     def read_all(self) -> None:
         replica = self.client.world.replica
         while self.read() or replica.turns.is_busy:
-            replica.take_turn()
+            replica.serve_queue()
 
 
 def readable(tree: Tree, host: str) -> dict[str, Znode]:
@@ -112,11 +113,11 @@ STEPS = st.one_of(
 
 @pytest.mark.usefixtures("narrow")
 @settings(max_examples=trials(80), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-@given(st.lists(STEPS, min_size=15, max_size=40), st.sampled_from([None, 10**9]))
+@given(st.lists(STEPS, min_size=15, max_size=40), st.booleans())
 def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_log(
-    steps: list[Any], turn_ns: int | None
+    steps: list[Any], is_stepped: bool
 ) -> None:
-    world = World(turn_ns=turn_ns)
+    world = World(is_stepped=is_stepped, turn_ns=10**9)
     writer = world.client("10.0.0.1")
     for path in (b"/m", b"/m/a", b"/m/b", b"/m/a/x"):
         writer.create(path)
@@ -128,7 +129,7 @@ def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_lo
             for follower in followers.values():
                 follower.read()
         elif verb == "turn":
-            world.replica.take_turn()
+            world.replica.serve_queue()
         elif verb == "leave":
             writer.send.close()
             writer = world.client("10.0.0.1")
@@ -278,7 +279,7 @@ def read_in_turns(world: World, followers: list[Follower]) -> int:
 
 
 def test_many_first_copies_are_read_in_slices_and_share_the_list_of_children() -> None:
-    world = World(turn_ns=TURN_NS)
+    world = World(is_stepped=True, turn_ns=TURN_NS)
     plant(world, [TOP, *(b"/m/%d" % number for number in range(3_000))])
     writer, at_first = world.client(), readable(world.tree, "")
     followers = [Follower(world.client()) for _ in range(10)]
@@ -299,7 +300,7 @@ def test_a_change_reaches_many_mirrors_in_slices_but_its_writer_before_the_reply
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(mirrors, "_SENDS_AT_ONCE", 2)
-    world = World(turn_ns=TURN_NS)
+    world = World(is_stepped=True, turn_ns=TURN_NS)
     plant(world, [TOP])
     followers = [Follower(world.client()) for _ in range(6)]
     read_in_turns(world, followers)
@@ -311,17 +312,16 @@ def test_a_change_reaches_many_mirrors_in_slices_but_its_writer_before_the_reply
 
 
 def test_walks_wait_while_their_connection_has_much_unsent_output(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mirrors, "_UNSENT_BYTES_MAX", 1_000)
-    world = World(turn_ns=10**9)
+    monkeypatch.setattr(limits, "OUTPUT_BYTES_MAX", 1_000)
+    world = World(is_stepped=True, turn_ns=10**9)
     plant(world, [TOP, *(b"/m/%d" % number for number in range(100))])
     client = world.client()
     for number in range(5):
         client.request(MIRROR, MirrorRequest(Verb.OPEN, number, path=TOP).encode())
     statuses = []
     for _ in range(6):
-        world.replica.take_turn()
+        world.replica.serve_queue()
         assert not world.replica.turns.is_busy
         assert client.connection.out_bytes < 15_000, "that is one copy"
         statuses += [HEAD.unpack_from(each.body)[1] for each in client.replies() if each.xid == XID_MIRROR]
-        client.receive(b"")
     assert statuses.count(Status.CURRENT) == 5

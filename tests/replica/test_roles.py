@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.world import World
+from tools.harness.turns import SteppingClock
 from zkstore.errors import InvariantError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
@@ -35,6 +36,7 @@ def learner(tree: Tree | None = None, last_crc: int = 0) -> Replica:
         now_ms=0,
         time_ms=0,
         last_crc=last_crc,
+        clock=SteppingClock(),
         make_password=lambda: bytes(16),
     )
 
@@ -117,11 +119,11 @@ def test_only_clients_with_a_session_are_disconnected_when_an_election_starts() 
     assert client.is_ended
     assert not anonymous.is_ended
     assert world.replica.notices == ["1 clients' connections closed: the leader is gone"]
-    assert world.replica.outstanding_bytes == 0
+    assert world.replica.window.size_bytes == 0
     assert isinstance(world.replica.role, IdleRole)
     world.replica.commit_to(world.sealed[0].last_zxid)
     assert b"/a" in world.tree.records
-    assert world.replica.outstanding_bytes == 0
+    assert world.replica.window.size_bytes == 0
     assert client.output() == b""
 
 

@@ -6,10 +6,12 @@ from collections import deque
 from typing import Any
 
 from tests.replica.client import Client, Ops
+from tools.harness.turns import ManualPort, SteppingClock
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.protocol import segment
 from zkstore.protocol.segment import Segment
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 
@@ -17,11 +19,18 @@ START_MS = 1_700_000_000_000
 
 
 class World:
-    """One replica and its environment. `segments` holds those that became durable, in order."""
+    """One replica and its environment. `segments` holds those that became durable, in order.
+
+    After each event it takes turns until the queue is empty, unless `is_stepped` leaves the queue to the test.
+    """
 
     ops = Ops
 
-    def __init__(self, tree: Tree | None = None, *, last_crc: int = 0, **settings: Any) -> None:
+    def __init__(
+        self, tree: Tree | None = None, *, last_crc: int = 0, is_stepped: bool = False, **settings: Any
+    ) -> None:
+        self.is_stepped = is_stepped
+        self.clock = SteppingClock()
         self._passwords = iter(range(1, 1 << 32))
         self._ports = iter(range(4000, 65536))
         self.segments: list[Segment] = []
@@ -32,8 +41,10 @@ class World:
             now_ms=1_000_000,
             time_ms=START_MS,
             last_crc=last_crc,
+            clock=self.clock,
             make_password=lambda: next(self._passwords).to_bytes(16, "big"),
         )
+        self.port = ManualPort(self.replica)
         self.leading = self.replica.lead()
 
     @property
@@ -47,6 +58,14 @@ class World:
     def client(self, host: str = "127.0.0.1", **changes: Any) -> Client:
         """Return a client with a new session."""
         return self.raw_client(host).connect(**changes)
+
+    def serve(self, *arrivals: tuple[ClientConnection, bytes]) -> None:
+        """Let the server process this input, and whatever else it can."""
+        if not self.is_stepped:
+            self.port.run(*arrivals)
+        elif arrivals:
+            self.replica.turns.begin()
+            self.replica.receive_all(arrivals)
 
     # --- the disk ---------------------------------------------------------------------------------
 
@@ -63,10 +82,11 @@ class World:
             written = self.sealed.popleft()
             self.segments.append(written)
             self.replica.commit_to(written.last_zxid)
-            self.replica.resume_clients()
+            self.serve()
 
     def run_disk(self) -> None:
         """Seal and write segments until nothing is outstanding."""
+        self.serve()
         while self.seal() or self.sealed:
             self.finish(len(self.sealed))
         assert not self.replica.has_outstanding
@@ -75,7 +95,7 @@ class World:
         """Fail the outstanding writes, as a full disk does."""
         self.sealed.clear()
         self.leading.abort_proposals()
-        self.replica.resume_clients()
+        self.serve()
 
     # --- time -------------------------------------------------------------------------------------
 
@@ -87,6 +107,7 @@ class World:
             self.replica.now_ms += step_ms
             self.replica.time_ms += step_ms
             self.replica.tick()
+            self.serve()
 
     # --- invariants -------------------------------------------------------------------------------
 

@@ -14,6 +14,7 @@ import pytest
 from tests.model.test_quotas import TreeBuilder
 from tests.replica.ensemble import Ensemble
 from tools.harness.raw_client import RawClient, connect_request, create, get_data
+from tools.harness.turns import SteppingClock
 from zkstore import limits
 from zkstore.common.summary import Summary
 from zkstore.model.sessions import tombstone_of
@@ -43,7 +44,13 @@ class World:
         self.store = Store.open(directory)
         tree = self.store.recover().tree
         self.replica = Replica(
-            tree, ReplicaSettings(), now_ms=5_000, time_ms=1_000_000, last_crc=0, make_password=lambda: bytes(16)
+            tree,
+            ReplicaSettings(),
+            now_ms=5_000,
+            time_ms=1_000_000,
+            last_crc=0,
+            clock=SteppingClock(),
+            make_password=lambda: bytes(16),
         )
         member = standalone_member(self.replica)
         member.start()
@@ -55,8 +62,7 @@ class World:
             listeners,
             PortSettings(),
             clock=lambda: None,
-            after_input=self.host.gather,
-            before_wait=self.host.before_wait,
+            batching=self.host.batching,
         )
         self.port.add_source(self.host.disk.descriptor, self.host.acknowledge)
         self.client_port = listeners[0].socket.getsockname()[1]

@@ -1,4 +1,4 @@
-"""Measures the CPU time of the request path alone: workloads go through one Replica, without sockets, disk or clock.
+"""Measures the CPU time of the request path alone: workloads go through one Replica, without sockets or disk.
 
     python -m tools.bench.request_path
     ZKSTORE_COMPILED=false python -m tools.bench.request_path lock insert --connections 6 --workers 16
@@ -24,8 +24,10 @@ from tools.bench.workloads.script import Script, ScriptError
 from tools.bench.workloads.session import Counts, ScriptSession
 from tools.harness.load import LoadError, positive
 from tools.harness.load_requests import connect_request
+from tools.harness.turns import take_output
 from zkstore.model.tree import Tree
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.loop import TurnLoop
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 
@@ -39,6 +41,8 @@ WARM_UP_BATCHES = 16
 GC_THRESHOLDS = (50_000, 20, 100)
 """As rare as a server's collections."""
 
+_ENDLESS_NS = 10**12  # If the clock ended a turn, a replay could differ from its recording.
+
 Batch = dict[int, bytes]
 """The bytes of each connection, by its number."""
 
@@ -49,13 +53,15 @@ class Server:
     def __init__(self) -> None:
         self.replica = Replica(
             Tree.new(),
-            ReplicaSettings(),
+            ReplicaSettings(turn_ns=_ENDLESS_NS, window_ns=_ENDLESS_NS),
             now_ms=10**6,
             time_ms=17 * 10**11,
             last_crc=0,
+            clock=time.perf_counter_ns,
             make_password=lambda: bytes(16),
         )
         self._leader = self.replica.lead()
+        self._loop = TurnLoop(self.replica, self._commit, lambda connections: None)
         self._connections: dict[int, ClientConnection] = {}
         self.segments: list[bytes] = []
         self.cpu_s = 0.0
@@ -70,25 +76,20 @@ class Server:
         self.segments, self.cpu_s = [], 0.0
         replies: dict[int, list[bytes]] = {}
         arrivals = [(connections[number], data) for number, data in batch.items()]
-        while arrivals:
-            self._process(arrivals)
+        while arrivals or replica.turns.is_busy:
+            began_s = time.thread_time()
+            self._loop.turn([arrivals])
+            self.cpu_s += time.thread_time() - began_s
             for number, connection in connections.items():
                 if connection.out:
-                    replies.setdefault(number, []).extend(connection.out)
-                    connection.out.clear()
-                    connection.out_bytes = 0
-            replica.ready.clear()
-            arrivals = [(connection, b"") for connection in connections.values() if connection.paused]
+                    replies.setdefault(number, []).append(take_output(replica, connection))
+            arrivals = []
         return replies
 
-    def _process(self, arrivals: list[tuple[ClientConnection, bytes]]) -> None:
-        replica, began_s = self.replica, time.thread_time()
-        replica.receive_all(arrivals)
+    def _commit(self) -> None:
         while (segment := self._leader.next_segment()) is not None:
             self.segments.append(segment.data)
-            replica.commit_to(segment.last_zxid)
-            replica.resume_clients()
-        self.cpu_s += time.thread_time() - began_s
+            self.replica.commit_to(segment.last_zxid)
 
 
 @dataclass(frozen=True, slots=True)

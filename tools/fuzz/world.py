@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Any, Final
 
+from tools.harness.turns import ManualPort, SteppingClock, take_output
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.protocol import jute, segment
@@ -26,10 +27,10 @@ _SASL: Final = SaslSettings({"user": "password"}, frozenset({"user"}))
 _LENIENT_SASL: Final = SaslSettings({"user": "password"}, admits_failed=True)
 SETTINGS: Final[tuple[dict[str, Any], ...]] = (
     {},
-    {"sasl": _SASL, "acl_schemes": frozenset({"digest", "ip", "sasl", "x509"})},
-    {"sasl": _LENIENT_SASL, "required_schemes": frozenset({"digest"}), "enforce_quota": True},
+    {"sasl": _SASL, "acl_schemes": frozenset({"digest", "ip", "sasl", "x509"}), "deferred_bytes_max": 50},
+    {"sasl": _LENIENT_SASL, "required_schemes": frozenset({"digest"}), "enforce_quota": True, "output_bytes_max": 50},
     {"outstanding_max": 1, "frame_bytes_max": 200},
-    {"extended_types": False, "skip_acl": True},
+    {"extended_types": False, "skip_acl": True, "turn_ns": 1, "window_ns": 1},
     {"requests": RequestLimits(1, wait_ms_max=5_000, drops_stale=True), "reconfig_enabled": True},
 )
 """Settings that enable different code paths. Each input selects one entry."""
@@ -52,8 +53,10 @@ class FuzzWorld:
             now_ms=1_000_000,
             time_ms=1_700_000_000_000,
             last_crc=0,
+            clock=SteppingClock(),
             make_password=lambda: next(passwords),
         )
+        self.port = ManualPort(self.replica)
         self.leading = self.replica.lead()
         self.replica.words = {b"ruok": lambda connection, rest: b"imok", b"stmk": _trace_mask}
         self.clients: list[FuzzedClient] = []
@@ -72,7 +75,7 @@ class FuzzWorld:
         """Return a client that has completed the handshake."""
         client = self.raw_client()
         request = ConnectRequest(0, 0, _TIMEOUT_MS, session_id, password, False)
-        self.replica.receive(client.connection, jute.buffer(request.encode()))
+        self.port.run((client.connection, jute.buffer(request.encode())))
         self.settle()
         assert len(client.output) == _CONNECT_REPLY_BYTES, f"a ConnectResponse of {len(client.output)} bytes"
         client.password = client.output[20:36]
@@ -94,26 +97,26 @@ class FuzzWorld:
             written = self._sealed.popleft()
             self._durable.append(written)
             self.replica.commit_to(written.last_zxid)
-            self.replica.resume_clients()
+            self.port.run()
         return sealed is not None
 
     def lose(self) -> None:
         """Abort all proposals that are not durable, as when the disk is full."""
         self._sealed.clear()
         self.leading.abort_proposals()
-        self.replica.resume_clients()
+        self.port.run()
 
     def pass_time(self, by_ms: int) -> None:
         """Advance both clocks, then tick once."""
         self.replica.now_ms += by_ms
         self.replica.time_ms += by_ms
         self.replica.tick()
+        self.port.run()
 
     def settle(self) -> None:
         """Run until the disk has written everything and every client has read its replies."""
         while self.run_disk(len(self._sealed) + 1) or self._sealed or sum(client.read() for client in self.clients):
             pass
-        self.replica.ready.clear()
         self.replica.notices.clear()
 
     # --- checks ---------------------------------------------------------------------------------------
@@ -188,22 +191,16 @@ class FuzzedClient:
             self._may_be_cut = True
 
     def _feed(self, data: bytes) -> None:
-        while self._world.replica.is_blocked(self.connection) and self.connection.state == ConnectionState.SERVING:
+        while self.connection.is_paused:
             if not self._world.run_disk(1) and not self.read():
                 break
-        self._world.replica.receive(self.connection, data)
+        self._world.port.run((self.connection, data))
 
     def read(self) -> bool:
-        """Collect the server's output and resume the connection if it is paused. Return whether there was progress."""
-        connection, replica = self.connection, self._world.replica
-        came = b"".join(connection.out)
-        assert len(came) == connection.out_bytes, "the count of unsent bytes is wrong"
+        """Collect the server's output, and let it go on. Return whether there was any."""
+        came = take_output(self._world.replica, self.connection)
         self.output += came
-        connection.out.clear()
-        connection.out_bytes = 0
-        if connection.paused and not replica.is_blocked(connection) and connection.state == ConnectionState.SERVING:
-            replica.receive(connection, b"")
-            return True
+        self._world.port.run()
         return bool(came)
 
     def hang_up(self) -> None:
@@ -214,7 +211,7 @@ class FuzzedClient:
         """Check that the replies came in order, and that none is missing unless the connection or session ended."""
         connection = self.connection
         is_over = connection.state in (ConnectionState.ENDED, ConnectionState.CLOSING)
-        assert is_over or not connection.waiting, f"{connection!r} waits for ever"
+        assert is_over or not (connection.waiting or connection.hold), f"{connection!r} waits for ever"
         if self._may_be_cut:
             return
         answered = [xid for xid, code, body in self._replies() if xid in self._due]

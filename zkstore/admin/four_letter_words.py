@@ -34,7 +34,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _TRACE_MASK: Final = struct.Struct(">q")
-_PIECE_BYTES: Final = 32 << 10  # A piece of this size takes about one slice of work (`replica.turns`).
+_PIECE_BYTES: Final = 32 << 10  # A piece of this size takes about one slice of work (`flow.turns`).
 _LINE_BYTES: Final = 64  # What each line counts as besides its text.
 
 

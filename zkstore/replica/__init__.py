@@ -7,7 +7,7 @@ and connections to close.
 Read the modules in this order:
 
     connection    one client's identities, queued requests and output
-    limiter       an operator's rate limits and refusals
+    flow/         decides when a request is executed, or why it waits
     state         the state that all parts share
     clients/      parses requests, and replies to them
     outstanding   the tree as it will be once all proposals are applied
@@ -16,7 +16,7 @@ Read the modules in this order:
     replica       ties these together
     member        joins a replica to its consensus peer (`consensus`)
 
-Each module imports only those to its right:
+Each module imports only those to its right. `flow/` has parts at several of these levels.
 
     member > replica > leading/  learning  read_only > commit > clients/ > state > role > connection > the rest
 """

@@ -19,7 +19,7 @@ from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import names, names_bytes
-from zkstore.replica.turns import Turns
+from zkstore.replica.flow.turns import Turns
 
 _CACHED_CHILDREN_MIN: Final = 128  # Shorter lists are so quick to encode that they are not cached.
 _SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.

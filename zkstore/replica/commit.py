@@ -36,12 +36,12 @@ from zkstore.protocol.multi import TERMINATOR, encode_result
 from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES, Opcode
 from zkstore.protocol.responses import event_frame
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients.costs import APPLY_NS, AVERAGED_WRITES, CROWD_EVENT_NS, EVENT_NS, NOTIFY_NS
 from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.fan_out import FanOut
+from zkstore.replica.flow.costs import APPLY_NS, AVERAGED_WRITES, CROWD_EVENT_NS, EVENT_NS, NOTIFY_NS
 from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, Requester
@@ -93,11 +93,11 @@ class Committer:
         is_observed: bool = publishes_each or replica.apply_hook is not None
         if not is_observed:
             self._tree.deferred_counts.begin()
-        self._adjust_backlog(proposals)
+        self._note_latency(proposals)
         zxid: i64 = segment.first_zxid
         proposal: Proposal
         for proposal in proposals:
-            replica.outstanding_bytes -= proposal.size
+            replica.window.size_bytes -= proposal.size
             if proposal.size >= LONG_WRITE_BYTES and replica.ready and replica.send_early is not None:
                 replica.send_early()
             if syncs:
@@ -114,17 +114,13 @@ class Committer:
             mirrors.finish_segment()
 
     @compiled
-    def _adjust_backlog(self, proposals: list[Proposal]) -> None:
-        """Report how long this server's oldest write in a segment has taken, and whether others write too."""
-        turns, now_ms = self._replica.turns, self._replica.now_ms
-        is_first: bool = True
+    def _note_latency(self, proposals: list[Proposal]) -> None:
+        """Tell the window how long this server's last write in a segment has taken."""
         proposal: Proposal
-        for proposal in proposals:
-            if not proposal.work_ns:
-                turns.note_other_writer(now_ms, 0)
-            elif is_first:
-                is_first = False
-                turns.note_commit(now_ms, now_ms - proposal.started_ms, proposal.work_ns)
+        for proposal in reversed(proposals):
+            if proposal.work_ns:
+                self._replica.window.note_commit(self._replica.now_ms - proposal.started_ms)
+                return
 
     @compiled
     def _complete_syncs(self, proposal: Proposal, zxid: i64) -> None:

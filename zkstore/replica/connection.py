@@ -29,7 +29,7 @@ from zkstore.native.primitives import int32_at, int64_at, reply_frame
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.sasl import SaslLogin
-from zkstore.replica.waiting import ConnectionState, Deferred, HistoryRead, PendingSync
+from zkstore.replica.waiting import ConnectionState, Deferred, HistoryRead, Hold, PendingSync
 
 REPLY: Final = Struct(">iiqi")
 """The start of every reply: the frame length, and a ReplyHeader of xid, zxid and error code."""
@@ -74,15 +74,17 @@ class ClientConnection:
         out, out_bytes: the frames to send, in order, and their total length.
         unsent_bytes_max: the connection's memory is measured again when `out_bytes` or `queued_bytes` exceeds this.
         fixed_bytes: the memory that the connection takes while idle.
-        paused: whether received requests are waiting for backpressure to end.
-        is_queued: whether they are waiting for the connection's turn (`turns`).
-        is_delayed: whether they are waiting because of a rate limit (`limiter`).
-        work_ns: the work that the connection has caused. `backlog_ns` is the part that is still in flight.
+        hold, held_bytes: why its next request waits, if it does, and the memory of all that wait (`flow.gate`).
+        is_paused: whether so many wait that its socket is not read.
+        has_long_read: whether the last entry of `waiting` is a read that blocks it (`clients.blocking_reads`).
+        work_ns: the work that the connection has caused.
+        in_flight_count, in_flight_ns: its part of the window (`flow.window`).
+        written_bytes: the size of its largest write since `waiting` was empty.
         events_ns: the work of sending the events of one of its changes, as a moving average over its writes.
-        queued_at_ms, queued_ms: when it was last queued, and for how long. The latter is 0 outside of that turn.
+        queued_ms: how long it has waited for its current turn, or 0 outside of that.
         transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
         counted, usage: its counters when `load` last read them, and their growth in that period.
-        last_request: the start of a recent request that has paused it or has much output, for the slow log.
+        last_request: the start of a recent request that blocks it or has much output, for the slow log.
         finish_ns: its place in the fair queue, which grows with the work that it gets there.
         state: see the module's docstring.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
@@ -95,11 +97,10 @@ class ClientConnection:
         postponed_events: new events that wait for the missed ones of a setWatches, or for a long reply.
         postponed_frames: other output that waits while a long reply is partly sent (`clients.long_replies`).
         sasl: the SASL exchange, once one has started.
-        inbox: bytes that were received but not yet consumed.
+        inbox: the start of an incomplete frame, or all input while the session is being established.
         long_request: a large request that is still arriving. `inbox` holds its start.
         waiting: the queue of requests that await their reply, in order.
         deferred_bytes: the estimated size of the queued reads and syncs, including their replies.
-        throttled, throttled_bytes: the requests held back by `clients.request_throttle`, and their size.
         has_keeper_flags: whether the client has read Keeper's feature flags, and so gets its form of multiRead.
         has_size_limit: whether it has read `/keeper/max_request_size`, and so expects a reply up to that size.
         is_local: whether the session is known only to this server.
@@ -112,7 +113,6 @@ class ClientConnection:
         "_memory",
         "_ready",
         "_was_refused",
-        "backlog_ns",
         "counted",
         "deferred_bytes",
         "end_reason",
@@ -122,14 +122,18 @@ class ClientConnection:
         "finish_ns",
         "fixed_bytes",
         "has_keeper_flags",
+        "has_long_read",
         "has_size_limit",
+        "held_bytes",
+        "hold",
         "identities",
         "identities_bytes",
+        "in_flight_count",
+        "in_flight_ns",
         "inbox",
-        "is_delayed",
         "is_local",
+        "is_paused",
         "is_preauthenticated",
-        "is_queued",
         "last_latency_ms",
         "last_opcode",
         "last_request",
@@ -141,19 +145,15 @@ class ClientConnection:
         "long_request",
         "out",
         "out_bytes",
-        "paused",
         "peer",
         "postponed_events",
         "postponed_frames",
-        "queued_at_ms",
         "queued_ms",
         "received",
         "sasl",
         "sent",
         "session_id",
         "state",
-        "throttled",
-        "throttled_bytes",
         "timeout_ms",
         "transferred_bytes",
         "unsent_bytes_max",
@@ -163,6 +163,7 @@ class ClientConnection:
         "withheld",
         "withheld_bytes",
         "work_ns",
+        "written_bytes",
         "xid_bytes",
     )
 
@@ -197,14 +198,14 @@ class ClientConnection:
         self.unsent_bytes_max: i64 = 0
         self.has_keeper_flags: bool = False
         self.has_size_limit: bool = False
-        self.paused: bool = False
-        self.is_queued: bool = False
-        self.is_delayed: bool = False
+        self.is_paused: bool = False
+        self.has_long_read: bool = False
+        self.hold: Hold | None = None
         self.work_ns: i64 = 0
-        self.backlog_ns: i64 = 0
+        self.in_flight_ns: i64 = 0
         self.events_ns: i64 = 0
         self.finish_ns: i64 = 0
-        self.queued_at_ms: i64 = 0
+        self.written_bytes: i64 = 0
         self.queued_ms: i64 = 0
         self.transferred_bytes: i64 = 0
         self.events: i64 = 0
@@ -213,8 +214,8 @@ class ClientConnection:
         self.last_request: bytes = b""
         self.waiting: deque[Proposal | Deferred | PendingSync | HistoryRead] = deque()
         self.deferred_bytes: i64 = 0
-        self.throttled: list[bytes] = []
-        self.throttled_bytes: i64 = 0
+        self.in_flight_count: i64 = 0
+        self.held_bytes: i64 = 0
         self.session_id = 0
         self.is_local: bool = False
         self.is_preauthenticated = False
@@ -236,7 +237,7 @@ class ClientConnection:
     @property
     def has_input(self) -> bool:
         """Whether there are received bytes that have not been consumed."""
-        return bool(self.inbox)
+        return bool(self.inbox or self.held_bytes)
 
     @compiled
     def xid_at(self, data: bytes, offset: i64) -> i64:
@@ -260,10 +261,10 @@ class ClientConnection:
     @compiled
     def queued_bytes(self) -> i64:
         """Return the estimated memory of the queued requests and unsent replies."""
-        waiting_bytes = _WAITING_BYTES * (len(self.waiting) + len(self.throttled))
+        waiting_bytes = _WAITING_BYTES * len(self.waiting)
         if self.long_request is not None:
             waiting_bytes += self.long_request.unreserved_bytes
-        return self.out_bytes + self.deferred_bytes + self.throttled_bytes + len(self.inbox) + waiting_bytes
+        return self.out_bytes + self.deferred_bytes + self.held_bytes + len(self.inbox) + waiting_bytes
 
     @compiled
     def account_memory(self, size: i64 = 0) -> None:
@@ -327,7 +328,7 @@ class ClientConnection:
         """Queue the output that has waited."""
         frames, self.postponed_frames = self.postponed_frames, None
         self.continue_long_reply(b"".join(frames or ()))
-        self._ready[self] = None  # The network layer then resumes reading.
+        self._ready[self] = None  # The network layer then reports to the gate.
 
     @compiled
     def _reply_start(self, xid: i64, zxid: i64, code: i64, body_bytes: i64) -> bytes:
@@ -367,7 +368,7 @@ class ClientConnection:
         if self.postponed_frames is not None:
             self.postponed_frames.append(frame)
             return
-        if not self.out:
+        if not self.out or self.hold is not None:  # A reply may end the reason for a hold.
             self._ready[self] = None
         self.out.append(frame)
         self.out_bytes += len(frame)
@@ -383,7 +384,6 @@ class ClientConnection:
             self.state = _ENDED
             self.end_reason = reason
             self.inbox = b""
-            self.throttled, self.throttled_bytes = [], 0
             self.withheld, self.withheld_bytes = {}, 0
             self.deferred_bytes = 0
             self.drop_long_request()

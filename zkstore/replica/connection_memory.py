@@ -105,6 +105,14 @@ class ConnectionMemory:
             self.counted_bytes -= self._counted.pop(connection)
             self._fixed_bytes -= connection.fixed_bytes
 
+    def has_spare(self) -> bool:
+        """Return whether connections hold so little that reading ahead takes no memory from watches or replies."""
+        if self.bytes_max is None:
+            return True
+        if self.counted_bytes > self._lasting_bytes_max // 2 and self._is_recount_due():
+            self._recount()
+        return self.counted_bytes <= self._lasting_bytes_max // 2
+
     def reserve_for_http(self, size: int) -> bool:
         """Reserve memory for an HTTP request until `release_for_http`. Return False if there is not enough."""
         if self.bytes_max is not None:

@@ -114,16 +114,6 @@ class LearnerRole:
         """The number of forwarded writes whose txns have not arrived yet."""
         return len(self._forwarded)
 
-    @property
-    def is_overloaded(self) -> bool:
-        """Whether to stop reading connections that have an outstanding write."""
-        replica = self._replica
-        return (
-            len(self._forwarded) > replica.settings.outstanding_max
-            or replica.outstanding_bytes > replica.outstanding_bytes_max
-            or bool(self._send_queue)
-        )
-
     def on_memory_changed(self) -> None:
         """Report the memory state to the leader now, because fast writes can fill memory before the next heartbeat."""
         self._ensemble.relay(self._link, Pong(PONG, 0, self._replica.tree.zxid, ()))
@@ -141,7 +131,7 @@ class LearnerRole:
             proposal.operations = _operations(body)
             size = OPERATION_BYTES * len(proposal.operations)
             proposal.size += size
-            self._replica.outstanding_bytes += size
+            self._replica.window.size_bytes += size
         return proposal
 
     @compiled
@@ -152,7 +142,7 @@ class LearnerRole:
         if replica.audit is not None:
             proposal.request = body
         self._forwarded[ticket] = proposal
-        replica.outstanding_bytes += len(body)
+        replica.window.size_bytes += len(body)
         kind = FORWARD_LOCAL if connection.is_local else FORWARD
         identities, port = connection.identities, connection.peer[1]
         self._unsent.append(Forward(kind, ticket, session_id, xid, opcode, body, identities, port))
@@ -177,7 +167,7 @@ class LearnerRole:
         sent = self._sent
         while sent and self._has_arrived(sent[0][0]):
             self._sent_bytes -= sent.popleft()[1]
-        bytes_max = min(limits.FORWARDED_BYTES_MAX, self._replica.outstanding_bytes_max)
+        bytes_max = min(limits.FORWARDED_BYTES_MAX, self._replica.window.bytes_max)
         while queue and self._sent_bytes <= bytes_max:
             ticket, size, message = queue.popleft()
             sent.append((ticket, size))

@@ -56,10 +56,9 @@ class LimitEnforcer:
             self._delete(path)
 
     def release(self) -> None:
-        """Continue with the delayed connections whose time has come."""
+        """Release the delayed connections whose time has come."""
         for connection in self._replica.limiter.release(self._replica.now_ms):
-            connection.queued_at_ms = self._replica.now_ms  # A delay that an operator wants is no slow request.
-            self._replica.turns.resume(connection)
+            self._replica.gate.release(connection)
 
     def _read(self) -> None:
         tree = self._replica.tree

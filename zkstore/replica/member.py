@@ -6,7 +6,7 @@ executed here, and those for the network, the disk and the operator are left to 
 member too; see `standalone`.
 
     network and disk   call the `on_*` methods and `tick`, which pass the event to the `Peer`
-    clients            `replica.open_connection` returns a connection; feed it bytes, and then call `flush`
+    clients            `replica.open_connection` returns a connection; `flow.loop` feeds it bytes
     the host           after each call, takes `effects` and the connections in `replica.ready`
 """
 
@@ -398,7 +398,6 @@ class StateMachine:
                 except InvariantError as error:
                     self._stop(Stop(error.invariant, error.zxid, error.text))
                     return
-            self.replica.resume_clients()
 
     def _learned(self, effect: Learned) -> None:
         self._learn(effect.segment, effect.claims)

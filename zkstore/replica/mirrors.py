@@ -7,7 +7,7 @@ become readable must be read at exactly that txn.
 Data that exceeds a client's flow-control window is queued in its `MirrorStream`. If the queue grows too long, the
 stream ends, and the client resumes from the log. So a slow client costs bounded memory, and misses nothing.
 
-Reading a subtree is a job (`replica.turns`) of the mirror's connection. One more job sends a change to its mirrors if
+Reading a subtree is a job (`flow.turns`) of the mirror's connection. One more job sends a change to its mirrors if
 there are many.
 """
 
@@ -22,6 +22,7 @@ from weakref import WeakValueDictionary
 
 import msgpack
 
+from zkstore import limits
 from zkstore.errors import ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
@@ -33,6 +34,8 @@ from zkstore.protocol.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Ver
 from zkstore.protocol.segment import Segment
 from zkstore.replica import mirror_entries
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.gate import Gate
+from zkstore.replica.flow.turns import SLICE_NS, Turns
 from zkstore.replica.mirror_entries import (
     HALF_BYTES,
     POINTER_BYTES,
@@ -43,7 +46,6 @@ from zkstore.replica.mirror_entries import (
     SubtreeSnapshot,
 )
 from zkstore.replica.proposal import Proposal
-from zkstore.replica.turns import SLICE_NS, Turns
 
 QUEUED_BYTES_MAX = 4 << 20
 """The limit on queued data for all mirrors of one connection together."""
@@ -55,7 +57,6 @@ _ROWS_BYTES: Final = 256 << 10  # The size that an unsent subtree snapshot count
 _MARK_EVERY_MS: Final = 2000  # How often idle mirrors are advanced to the current zxid.
 _FEW_TOPS: Final = 8  # Up to this many mirrored paths, a search in a segment's bytes can rule it out.
 _ACL_CACHE_SIZE: Final = 64  # The number of ACL decisions that each stream caches.
-_UNSENT_BYTES_MAX: Final = 1 << 20  # Walks wait while their connection has more unsent output than this.
 _SENDS_AT_ONCE: Final = 64  # A segment sends to this many streams itself, and leaves the others to a job.
 _STREAM_NS: Final = 5_000  # The work to queue a piece for one stream, or to send it.
 _STEP_NS: Final = 1_500  # The work to encode one change.
@@ -67,6 +68,7 @@ class MirrorHost(Protocol):
 
     tree: Tree
     turns: Turns
+    gate: Gate
     applied_crc: int
     now_ms: int
 
@@ -168,7 +170,6 @@ class Mirrors:
         streams: the streams by mirrored path. While it is empty, commits do not call this class.
         read_gap: starts reading a stream's `gap` from the log, and later calls `on_gap_read`. The server sets it.
         Without it, a client that has missed changes receives the whole subtree again.
-        stalled: the streams whose walk waits until their connection's output is sent. See `resume`.
         key: signs tickets. The server sets it if clients can learn the log's CRCs, and then trusts only signed ones.
     """
 
@@ -176,7 +177,7 @@ class Mirrors:
         self.streams: dict[bytes, dict[MirrorStream, None]] = {}
         self.read_gap: Callable[[MirrorStream], None] | None = None
         self.key: bytes | None = None
-        self.stalled: dict[ClientConnection, dict[MirrorStream, None]] = {}
+        self._stalled: dict[ClientConnection, dict[MirrorStream, None]] = {}
         self._replica = replica
         self._by_connection: dict[ClientConnection, dict[int, MirrorStream]] = {}
         self._mark_due_ms = self._sends_left = 0
@@ -187,7 +188,6 @@ class Mirrors:
 
     def handle_request(self, connection: ClientConnection, request: MirrorRequest) -> bool:
         """Execute a mirror request between two segments. Return False if memory is short. Raises ProtocolError."""
-        self.resume(connection)
         stream = self._by_connection.get(connection, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
@@ -246,15 +246,20 @@ class Mirrors:
 
     def drop(self, connection: ClientConnection) -> None:
         """Close the streams of a connection that has ended."""
-        self.stalled.pop(connection, None)
+        self._stalled.pop(connection, None)
         for stream in list(self._by_connection.get(connection, {}).values()):
             self._close(stream)
 
-    def resume(self, connection: ClientConnection) -> None:
-        """Continue a connection's stalled walks, if enough of its output has been sent."""
-        if connection.out_bytes <= _UNSENT_BYTES_MAX:
-            for stream in self.stalled.pop(connection, ()):
-                self._pump(stream)
+    def _stall(self, stream: MirrorStream) -> None:
+        """Let a stream's walk wait until its connection's output is sent."""
+        if stream.connection not in self._stalled:
+            self._replica.gate.start_when_sent(stream.connection, self._resume(stream.connection))
+        self._stalled.setdefault(stream.connection, {})[stream] = None
+
+    def _resume(self, connection: ClientConnection) -> Iterator[int]:
+        for stream in self._stalled.pop(connection, ()):
+            self._pump(stream)
+        yield from ()
 
     def weight_bytes(self, connection: ClientConnection) -> int:
         """Estimate the memory of a connection's streams."""
@@ -283,8 +288,7 @@ class Mirrors:
 
     def _sweep(self) -> Iterator[int]:
         work_ns = 0
-        for connection, feeds in list(self._by_connection.items()):
-            self.resume(connection)
+        for feeds in list(self._by_connection.values()):
             for stream in list(feeds.values()):
                 if stream.zxid < self._replica.tree.zxid and not stream.queue:
                     self._mark(stream)
@@ -458,11 +462,10 @@ class Mirrors:
                 return
             item = queue[0]
             if isinstance(item, SubtreeSnapshot):
-                if stream.connection.out_bytes <= _UNSENT_BYTES_MAX:
+                if stream.connection.out_bytes <= limits.OUTPUT_BYTES_MAX:
                     self._schedule(stream, stream.connection)
                 else:
-                    self.stalled.setdefault(stream.connection, {})[stream] = None
-                    stream.connection.paused = True  # The network layer then reports when the output is sent.
+                    self._stall(stream)
                 return
             stream.queued_bytes -= _queued_size(queue.popleft())
             self._replica.turns.work_ns += _STREAM_NS
@@ -496,7 +499,7 @@ class Mirrors:
         """Take one step for a stream's snapshots: save old records, or send rows. Return the work."""
         rows = next((rows for rows in stream.rows if rows.unsaved), stream.rows[0])
         began_ns, before_bytes = rows.work_ns, rows.weight_bytes
-        has_room = stream.unacked_bytes < mirror.WINDOW_BYTES and stream.connection.out_bytes <= _UNSENT_BYTES_MAX
+        has_room = stream.unacked_bytes < mirror.WINDOW_BYTES and stream.connection.out_bytes <= limits.OUTPUT_BYTES_MAX
         if rows.unsaved:
             rows.save_next()
             self._schedule(stream, stream.connection)

@@ -39,7 +39,7 @@ class Proposal:
         operations: a multi's opcodes in order, which its reply needs.
         outcomes: what its conditional operations did, if it has any (`replica.outcomes`).
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
-        work_ns: its estimated work on the server of its client, which counts as backlog there (`turns`).
+        work_ns: its estimated work on the server of its client, which counts there (`flow.window`).
         failure: (error code, body) of the reply, if the request has failed.
         request: the request's body, kept only for the audit log.
     """

@@ -7,17 +7,16 @@ same code (`commit`) applies them and replies.
     add_pending() or learn()   queue a segment that is not committed yet
     commit_to(zxid)            apply what a quorum has, fire watches and reply
     drop_after(zxid)           discard segments that will never be committed
-    resume_clients()           after each outside event, continue with requests that had to wait
-    turns.begin(), take_turn() before and after a round of clients' input; repeat them while `turns.is_busy`
 
 Before each event, the server sets `now_ms` (monotonic, for sessions and latencies) and `time_ms` (wall clock, for
-txns). It also calls `tick` periodically.
+txns). It also calls `tick` periodically, and serves clients through `flow.loop`. `clock` times the turns, in ns.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 from zkstore.consensus.membership import Membership
@@ -27,8 +26,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients import authentication, blocking_reads, pending_connections, requests, sessions
-from zkstore.replica.clients.request_throttle import RequestThrottle
+from zkstore.replica.clients import authentication, pending_connections, requests, sessions
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.leader import LeaderRole
@@ -41,7 +39,6 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 _DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
-_PINGS_PER_TIMEOUT: Final = 4
 
 
 class Replica(ReplicaState):
@@ -53,8 +50,6 @@ class Replica(ReplicaState):
         "_idle_since_ms",
         "_recent",
         "_replies_early",
-        "_serve",
-        "_throttle",
     )  # fmt: skip
 
     def __init__(
@@ -65,15 +60,15 @@ class Replica(ReplicaState):
         now_ms: int,
         time_ms: int,
         last_crc: int,
+        clock: Callable[[], int],
         make_password: Callable[[], bytes],
     ) -> None:
         """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
-        super().__init__(tree, settings, now_ms=now_ms, time_ms=time_ms, last_crc=last_crc, make_password=make_password)
-        self._throttle = None if settings.requests is None else RequestThrottle(self, settings.requests)
-        self._serve = requests.serve if self._throttle is None else self._throttle.serve
+        super().__init__(
+            tree, settings, now_ms=now_ms, time_ms=time_ms, last_crc=last_crc, clock=clock, make_password=make_password
+        )
         self._idle_since_ms = now_ms
         self._replies_early = False
-        self.turns.resume = self._resume
 
     def _set_tree(self, tree: Tree, crc: int) -> None:
         super()._set_tree(tree, crc)
@@ -138,9 +133,8 @@ class Replica(ReplicaState):
                 proposal.connection = None
                 proposal.size = 0
         self.outstanding.clear()
-        self.outstanding_bytes = 0
+        self.window.size_bytes = 0
         self.syncs.waiting.clear()
-        self.just_connected.clear()
         self.tracker = SessionTracker(self.settings.tick_ms)
 
     def set_tree_readable(self, has_tree: bool) -> None:
@@ -155,17 +149,14 @@ class Replica(ReplicaState):
 
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
+        self.gate.tick()
         self.role.tick()
         pending_connections.release_overdue(self)
         authentication.reply_to_failed_logins(self)
         self.mirrors.tick()
         self.children_cache.tick(self.now_ms)
-        self._keep_queued_alive()
-        for connection in list(self.long_replies):  # The job must count what piles up for it, or see that it is over.
-            self.long_replies.pop(connection)()
         if self.local_sessions and self.role.is_serving:
             sessions.expire_local(self)
-        self.resume_clients()
         if self.settings.read_only_mode and type(self.role) is IdleRole and self._has_tree:
             idle_ms = self.now_ms - self._idle_since_ms
             if idle_ms >= max(READ_ONLY_DELAY_MS, self.settings.tick_ms):
@@ -180,60 +171,13 @@ class Replica(ReplicaState):
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def receive(self, connection: ClientConnection, data: bytes) -> None:
-        """Process a client's bytes. Pass b"" to continue with buffered input after backpressure ends.
-
-        This does not raise. A protocol error ends the connection, and sets its `end_reason`.
-        """
-        if not data and connection in self.long_replies:
-            self.long_replies.pop(connection)()
-        else:
-            requests.receive(self, connection, data, self._serve)
-        if self.mirrors.stalled:
-            self.mirrors.resume(connection)
-
     def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
-        """Like `receive`, for several clients."""
-        requests.receive_all(self, arrivals, self._serve)
+        """Process clients' bytes. This does not raise: a protocol error ends the connection, with an `end_reason`."""
+        requests.receive_all(self, arrivals)
 
-    def is_blocked(self, connection: ClientConnection) -> bool:
-        """Return whether to apply backpressure, by leaving the client's bytes in the socket until replies are sent."""
-        return requests.is_blocked(self, connection)
-
-    def take_turn(self) -> None:
-        """Do a turn's worth of the queued work: heavy clients' requests, and jobs. See `Turns.advance`."""
-        self.turns.advance()
-
-    def _resume(self, connection: ClientConnection) -> None:
-        if connection.state is ConnectionState.SERVING and not self.is_blocked(connection):
-            connection.queued_ms = self.now_ms - connection.queued_at_ms
-            if connection.queued_ms >= self.load.slow.threshold_ms:
-                self.load.slow.add_queued(connection, self.now_ms)
-            self.receive(connection, b"")
-            connection.queued_ms = 0
-        self.ready[connection] = None  # The network layer then checks whether to resume reading.
-
-    def _keep_queued_alive(self) -> None:
-        """Keep alive the clients that the server itself delays, because their pings wait too."""
-        for connection in (*self.turns.waiting(), *self.limiter.waiting()):
-            is_due = self.now_ms - connection.last_response_ms > connection.timeout_ms // _PINGS_PER_TIMEOUT
-            if is_due and connection.state is ConnectionState.SERVING and connection.paused and not connection.out:
-                blocking_reads.keep_alive(self, connection)
-
-    def resume_clients(self) -> None:
-        """Continue with throttled and stalled requests, and with those that followed a ConnectRequest.
-
-        Call this after every event that did not come from a client.
-        """
-        if self._throttle is not None:
-            self._throttle.advance()
-        if self.stalled and self.outstanding_bytes <= self.outstanding_bytes_max:
-            self.ready.update(self.stalled)  # The network layer will see that they can continue.
-            self.stalled.clear()
-        while self.just_connected:
-            connection, _ = self.just_connected.popitem()
-            if connection.has_input:
-                self.receive(connection, b"")
+    def serve_queue(self) -> None:
+        """Do a turn's worth of the queued work: held requests, and jobs."""
+        self.turns.advance(partial(requests.resume, self))
 
     # --- segments ---------------------------------------------------------------------------------
 

@@ -137,10 +137,6 @@ class Role(Protocol):
     def has_long_unsealed(self) -> bool:
         """Whether the last of those is a long write."""
 
-    @property
-    def is_overloaded(self) -> bool:
-        """Whether to stop reading connections that have an outstanding write (globalOutstandingLimit)."""
-
     def has_session(self, session_id: int) -> bool:
         """Return whether the session is alive."""
 
@@ -191,7 +187,6 @@ class IdleRole:
 
     is_serving = False
     is_read_only = False
-    is_overloaded = False
     outstanding_count = 0
     unsealed_count = 0
     has_long_unsealed = False

@@ -1,4 +1,4 @@
-"""A replica's settings. They are fixed while the server runs."""
+"""A replica's settings. Only the limits on memory change while the server runs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class RequestLimits:
     """The limits of the request throttle. A value of 0 or False disables a limit.
 
     Attributes:
-        in_flight_max: requests are queued while this many writes are in flight.
+        in_flight_max: writes wait while this many are in flight.
         wait_ms_max: a request that has waited longer fails with ThrottledOpError.
         drops_stale: whether a request that has waited longer than its session timeout closes its connection instead.
     """
@@ -26,6 +26,26 @@ class RequestLimits:
     in_flight_max: int
     wait_ms_max: int = 0
     drops_stale: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryLimits:
+    """The memory that a replica may use, as of the server's last check.
+
+    Attributes:
+        server_bytes: the limit of the whole server.
+        headroom_bytes: how far the tree may still grow. It can be negative.
+        free_bytes: how far the process may still grow.
+        reserve_bytes: what small writes may use once the tree is full (`leading.reserve`).
+        window_bytes, listings_bytes: the limits of the writes in flight, and of the cached listings.
+    """
+
+    server_bytes: int
+    headroom_bytes: int
+    free_bytes: int
+    reserve_bytes: int
+    window_bytes: int
+    listings_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +62,7 @@ class ReplicaSettings:
         sasl: the SASL settings, or None if SASL is disabled.
         any_sasl_user: the ACL id that matches every client authenticated by SASL.
         requests: the limits of the request throttle, or None if it is disabled.
-        turn_ns: the work of one turn (`turns`), or None if the caller does not take turns.
+        turn_ns, window_ns, output_bytes_max, deferred_bytes_max: the limits of flow control; see `limits`.
         keeper_features_off: the features of ClickHouse Keeper that are neither announced nor served.
         availability_zone: where this server runs, for clients that prefer a near one, or "".
         close_session_paths_max: the most ephemerals that the end of a session deletes in one txn.
@@ -90,7 +110,10 @@ class ReplicaSettings:
     container_reaps_per_minute: int = limits.CONTAINER_REAPS_PER_MINUTE
     throttle: TokenBucket = UNLIMITED
     requests: RequestLimits | None = None
-    turn_ns: int | None = None
+    turn_ns: int = limits.TURN_NS
+    window_ns: int = limits.WINDOW_NS
+    output_bytes_max: int = limits.OUTPUT_BYTES_MAX
+    deferred_bytes_max: int = limits.DEFERRED_BYTES_MAX
     close_session_paths_max: int = limits.CLOSE_SESSION_PATHS_MAX
     closing_batch_paths: int = limits.CLOSING_BATCH_PATHS
     crowd_watchers_min: int = limits.CROWD_WATCHERS_MIN

@@ -22,8 +22,11 @@ from zkstore.protocol.segment import Segment
 from zkstore.replica.children_cache import ChildrenCache
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
+from zkstore.replica.flow.gate import Gate
+from zkstore.replica.flow.limiter import Limiter
+from zkstore.replica.flow.turns import SLICE_NS, Turns
+from zkstore.replica.flow.window import WriteWindow
 from zkstore.replica.keeper_features import KeeperFeatures
-from zkstore.replica.limiter import Limiter
 from zkstore.replica.load.accounting import Load
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import LongRequests
@@ -31,9 +34,8 @@ from zkstore.replica.mirrors import Mirrors
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import IdleRole, Role
-from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.settings import MemoryLimits, ReplicaSettings
 from zkstore.replica.stats import Stats
-from zkstore.replica.turns import SLICE_NS, Turns
 from zkstore.replica.waiting import FailedLogin, HistoryRead, SyncQueue
 
 _DIGEST_EVERY_TXNS: Final = 128
@@ -76,9 +78,8 @@ class ReplicaState:
         tree: the committed tree, which is all that reads see.
         role: this server's role in the ensemble, which handles writes.
         outstanding: the changes that the leader has proposed but not applied. It is empty on other servers.
-        outstanding_bytes: the size of this server's writes in flight.
-        outstanding_bytes_max: above this, clients have to wait. The server lowers it if it has little memory.
-        stalled: the connections whose next write is waiting for that reason, in order.
+        gate: holds the connections whose requests have to wait.
+        window: bounds the writes in flight.
         turns: counts work, and queues the connections and jobs that have much of it.
         limiter: applies an operator's rate limits and refusals.
         memory: accounts for the connections' memory.
@@ -86,7 +87,6 @@ class ReplicaState:
         learned_zxid, learned_crc: the end of the last segment that was received or proposed.
         applied_crc: the CRC of the last segment that was applied.
         long_requests: the large requests that are still arriving.
-        long_replies: the connections whose long reply waits for the client to read, and what resumes its job.
         pending_count: the number of txns that await their commit.
         epoch_zxid: the start of the current leader's epoch. All txns committed in earlier epochs are in the tree.
         pending_connections, hold_until_ms: the clients that wait for a session, and how long they may wait for a leader
@@ -100,7 +100,6 @@ class ReplicaState:
         syncs: the pending syncs of this server's clients.
         tracker: the live global sessions and their deadlines. Only the leader fills it.
         local_sessions: the sessions that only this server knows.
-        just_connected: connections that have just got their session, and may have requests buffered.
         failed_logins: the connections that wait for the reply to a failed login (`clients.authentication`).
         by_session: maps a session id to its connection on this server.
         ready: the connections that have output or must be closed, in order. The server empties it in place.
@@ -115,7 +114,7 @@ class ReplicaState:
         notices: messages for the server to log. The server empties the list.
         is_memory_tight: whether the server is at its memory limit. The server sets it.
         refuses_growth: whether the leader refuses writes that grow the tree (`leading.memory_limit`).
-        reserve_bytes: the memory that small writes may still use then (`leading.reserve`). The server sets it.
+        reserve_bytes: the memory that small writes may still use then (`leading.reserve`).
     """
 
     __slots__ = (
@@ -132,17 +131,16 @@ class ReplicaState:
         "epoch_zxid",
         "failed_logins",
         "frame_bytes_max",
+        "gate",
         "held_for_switch",
         "hold_until_ms",
         "is_memory_tight",
-        "just_connected",
         "keeper",
         "learned_crc",
         "learned_zxid",
         "limiter",
         "load",
         "local_sessions",
-        "long_replies",
         "long_requests",
         "make_password",
         "memory",
@@ -151,8 +149,6 @@ class ReplicaState:
         "notices",
         "now_ms",
         "outstanding",
-        "outstanding_bytes",
-        "outstanding_bytes_max",
         "pending_connections",
         "pending_count",
         "read_history",
@@ -163,7 +159,6 @@ class ReplicaState:
         "send_early",
         "sends_on",
         "settings",
-        "stalled",
         "stats",
         "syncs",
         "time_ms",
@@ -171,6 +166,7 @@ class ReplicaState:
         "tree",
         "turns",
         "watches",
+        "window",
         "words",
     )
 
@@ -182,6 +178,7 @@ class ReplicaState:
         now_ms: int,
         time_ms: int,
         last_crc: int,
+        clock: Callable[[], int],
         make_password: Callable[[], bytes],
     ) -> None:
         """Start idle from a recovered tree. `last_crc` is the CRC of its last segment, or 0 if there is none."""
@@ -189,11 +186,12 @@ class ReplicaState:
         self.now_ms: i64 = now_ms
         self.time_ms: i64 = time_ms
         self.frame_bytes_max: i64 = settings.frame_bytes_max
-        self.turns = Turns(settings.turn_ns)
+        self.window = WriteWindow(settings)
+        self.turns = Turns(settings.turn_ns, self.window, clock)
+        self.gate = Gate(self, self.turns, settings)
         self.watches: Watches[ClientConnection] = Watches(settings.crowd_watchers_min)
         self.mirrors = Mirrors(self)
         self.memory = ConnectionMemory(self)
-        self.stalled: dict[ClientConnection, None] = {}
         self.reserve_bytes = 0
         self.tracker = SessionTracker(settings.tick_ms)
         self.local_sessions = LocalSessions(settings.tick_ms)
@@ -206,7 +204,6 @@ class ReplicaState:
         self.stats = Stats()
         self.limiter = Limiter(self.stats)
         self.long_requests = LongRequests()
-        self.long_replies: dict[ClientConnection, Callable[[], None]] = {}
         self.load: Load = Load(self)
         self.read_history: Callable[[HistoryRead], None] | None = None
         self.words: dict[bytes, FourLetterWordHandler] = {}
@@ -221,12 +218,9 @@ class ReplicaState:
         self.make_password = make_password
         self.next_session_id = first_session_id(settings.server_id, time_ms)
         self.role: Role = IdleRole("the server is starting")
-        self.outstanding_bytes: i64 = 0
-        self.outstanding_bytes_max: i64 = limits.OUTSTANDING_BYTES_MAX
         self.pending_count: i64 = 0
         self.epoch_zxid = 0
         self.syncs = SyncQueue()
-        self.just_connected: dict[ClientConnection, None] = {}
         self.failed_logins: dict[ClientConnection, FailedLogin] = {}
         self._pending: deque[tuple[Segment, list[Proposal]]] = deque()
         self._set_tree(tree, last_crc)
@@ -271,6 +265,18 @@ class ReplicaState:
             return 0
         return _ACL_ENTRY_NS * len(acl) + _IDENTITY_NS * len(identities)
 
+    def has_spare_memory(self) -> bool:
+        """Return whether connections may take memory that they could do without."""
+        return self.memory.has_spare()
+
+    def set_limits(self, memory: MemoryLimits) -> None:
+        """Put new limits on memory in force."""
+        self.memory.set_limit(memory.server_bytes, memory.headroom_bytes)
+        self.reserve_bytes = memory.reserve_bytes
+        self.long_requests.room_bytes = memory.free_bytes
+        self.window.bytes_max = memory.window_bytes
+        self.children_cache.bytes_max = memory.listings_bytes
+
     def make_nonce(self) -> str:
         """Return an unguessable string of letters and digits."""
         return self.make_password().hex()
@@ -294,9 +300,8 @@ class ReplicaState:
             self.turns.start(self._sweep_watches())
         self.mirrors.drop(connection)
         connection.waiting.clear()
-        self.turns.remove_backlog(connection, connection.backlog_ns)
-        self.just_connected.pop(connection, None)
-        self.stalled.pop(connection, None)
+        self.window.free(connection, connection.in_flight_count, connection.in_flight_ns)
+        self.gate.drop(connection)
         if self.limiter.is_active:
             self.limiter.drop(connection)
         self.pending_connections.pop(connection, None)

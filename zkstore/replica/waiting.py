@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 from typing import Final, NamedTuple, Protocol
 
 from zkstore.model.acl import Identity
@@ -27,6 +27,17 @@ class ConnectionState(IntEnum):
     ENDED = 4
     AUTHENTICATING = 5
     REPORTING = 6
+
+
+class Hold(Enum):
+    """The reasons for which a connection's next request can wait. The package `flow` describes them."""
+
+    OUTPUT = auto()
+    LONG_READ = auto()
+    PIPELINE = auto()
+    WINDOW = auto()
+    TURN = auto()
+    RATE = auto()
 
 
 class Deferred(NamedTuple):
@@ -85,9 +96,6 @@ class HistoryRead(Protocol):
     @property
     def is_wanted(self) -> bool:
         """Whether the client is still waiting for the reply."""
-
-    def keep_alive(self) -> None:
-        """Touch the session and send a ping reply, so that neither side times out during a slow request."""
 
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply. Do nothing if the client has disconnected."""

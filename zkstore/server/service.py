@@ -62,9 +62,8 @@ _TICK_S_MIN: Final = 0.005
 _WAKEUPS_PER_TICK: Final = 10  # Wake this often per ensemble tick (tickTime), which may be short.
 _LIMIT_CHECK_INTERVAL_MS: Final = 1_000
 _TRIM_INTERVAL_MS: Final = 500
-_LISTINGS_DIVISOR: Final = 32
 _PLENTY_DIVISOR: Final = 4
-_PYTHON_SLOWDOWN: Final = 3  # Work is counted as the compiled build would take it.
+_PYTHON_SLOWDOWN: Final = 3  # Work is forecast as the compiled build would take it.
 
 # A thread that has finished a commit must not wait for the GIL for 5 ms, Python's default. That would severely limit
 # the write throughput.
@@ -115,7 +114,7 @@ class Service:
         self.port = self._make_port(config, auth)
         self.cluster.attach(self.host, self.port)
         self._load_monitor = LoadMonitor(self.replica, config)
-        self._limit_worker = LimitWorker(self.replica, self._dispatch_and_seal)
+        self._limit_worker = LimitWorker(self.replica, self._dispatch)
         self._history = HistoryWorkers(self.replica, config, store, self.checkpoints, self.port.settle)
         self.forget_worker = self._history.forget_worker
         self.view: ServerView = self._make_view(auth)
@@ -154,8 +153,7 @@ class Service:
                 handshake_timeout_ms=config.handshake_timeout_ms,
             ),
             clock=self._read_clocks,
-            after_input=self.host.gather,
-            before_wait=self.host.before_wait,
+            batching=self.host.batching,
             certificates=auth.certificates,
         )
         port.add_source(self.host.disk.descriptor, self.host.acknowledge)
@@ -233,8 +231,8 @@ class Service:
         if self.member.peer.logged_zxid < self.replica.tree.zxid:
             self.port.close()  # The disk is late, and may take long. The clients are better off at another server.
         while True:
-            self.port.settle()  # Flush replies, so that waiting clients can continue.
-            self.host.seal()
+            self.port.settle()
+            self.host.batching.seal()
             if self.host.disk.is_busy:
                 await trio.lowlevel.wait_readable(self.host.disk.descriptor)
                 self._read_clocks()
@@ -255,12 +253,6 @@ class Service:
         """Run a member event that happened outside the client port's loop."""
         self._read_clocks()
         event()
-        self.port.settle()
-
-    def _dispatch_and_seal(self, event: Callable[[], None]) -> None:
-        """Like `_dispatch`, for an event that executes clients' writes."""
-        self._dispatch(event)
-        self.host.seal()
         self.port.settle()
 
     def _move_clients(self, before: Member, now: Member) -> None:
@@ -294,7 +286,7 @@ class Service:
                 logger.warning("%s", notice)
             self.replica.notices.clear()
             self.port.tick()
-            self.host.seal()
+            self.host.batching.seal()
             self.port.settle()
 
     def _check_memory(self) -> None:
@@ -312,11 +304,7 @@ class Service:
             memory.release_free_memory()
             used = memory.resident_bytes()
             allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
-        replica.memory.set_limit(limit.total_bytes, allowance.headroom_bytes)
-        replica.reserve_bytes = memory.reserve_bytes(used, limit.total_bytes)
-        replica.long_requests.room_bytes = max(0, limit.growth_bytes - used)
-        replica.outstanding_bytes_max = allowance.outstanding_bytes_max
-        replica.children_cache.bytes_max = min(limits.LISTINGS_BYTES_MAX, limit.total_bytes // _LISTINGS_DIVISOR)
+        replica.set_limits(memory.replica_limits(limit, allowance, used))
         self.host.headroom_bytes = max(0, allowance.headroom_bytes)
         # Checkpointing in batches is slower, and unnecessary while most of the machine's memory is free.
         has_plenty = limit.is_unset and used < limit.total_bytes // _PLENTY_DIVISOR
@@ -370,6 +358,7 @@ def _make_replica(config: Config, auth: Authentication, store: Store, recovered:
         now_ms=monotonic_ms(),
         time_ms=wall_ms(),
         last_crc=boot.last_crc(store, recovered),
+        clock=time.perf_counter_ns,
         make_password=lambda: secrets.token_bytes(limits.PASSWORD_BYTES),
     )
 
@@ -415,7 +404,7 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         container_reaps_per_minute=config.container_reaps,
         throttle=config.connection_throttle(),
         requests=config.request_limits(),
-        turn_ns=limits.TURN_NS if native.is_used() else limits.TURN_NS // _PYTHON_SLOWDOWN,
+        window_ns=limits.WINDOW_NS if native.is_used() else limits.WINDOW_NS // _PYTHON_SLOWDOWN,
         reconfig_enabled=config.reconfig_enabled,
         standalone_enabled=config.ensemble is None or config.ensemble.standalone_enabled,
         eager_acl_check=config.checks_acl_early and config.ensemble is not None,

@@ -16,9 +16,10 @@ from typing import Any
 import pytest
 
 from tests.net.conftest import Caller, MakeWorld, World
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.raw_client import connect_request, create, get_data, request, set_data
 from zkstore import limits
+from zkstore.net import tcp_state
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import XID_NOTIFICATION, XID_PING, Opcode
 from zkstore.protocol.records import PathWatchRequest
@@ -63,7 +64,7 @@ def test_the_wait_time_is_recomputed_after_a_write_but_not_after_reads(
         return 10.0
 
     caller, xids = world.join(), iter([1, 4])
-    monkeypatch.setattr(world.port, "_before_wait", send_meanwhile)
+    monkeypatch.setattr(world, "before_wait", send_meanwhile)
     assert world.port.turn(may_wait=True)
     for frame in (get_data(2, b"/"), create(3, b"/a")):
         late = threading.Timer(0.01, caller.socket.sendall, [frame])  # The port finds nothing at first.
@@ -85,7 +86,7 @@ def test_replies_that_become_ready_just_before_the_port_waits_are_sent_first(
     caller = world.join()
     world.holds_disk = True
     caller.say(create(1, b"/a"))
-    monkeypatch.setattr(world.port, "_before_wait", write_at_once)
+    monkeypatch.setattr(world, "before_wait", write_at_once)
     world.port.turn(may_wait=True)
     assert not world.replica.ready
     assert [(reply.xid, reply.code) for reply in caller.replies()] == [(1, 0)]
@@ -152,10 +153,8 @@ def test_a_write_is_answered_when_the_disk_has_it_and_others_are_served_meanwhil
     assert [(reply.xid, reply.code) for reply in writer.replies()] == [(1, 0), (2, 0)]
 
 
-def test_requests_beyond_the_queue_limit_are_all_executed_without_a_tick(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 16)  # checked at every sixteenth request
+def test_requests_beyond_the_queue_limit_are_all_executed_without_a_tick(world: World) -> None:
+    world.replica.window.count_max = 16
     caller = world.join()
     world.holds_disk = True
     caller.say(b"".join(create(number, b"/n%d" % number) for number in range(35)))
@@ -168,10 +167,8 @@ def test_requests_beyond_the_queue_limit_are_all_executed_without_a_tick(
     assert [reply.xid for reply in caller.replies()] == list(range(35))
 
 
-def test_the_queue_limit_also_holds_for_requests_that_arrive_one_by_one(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 16)
+def test_the_queue_limit_also_holds_for_requests_that_arrive_one_by_one(world: World) -> None:
+    world.replica.window.count_max = 16
     caller = world.join()
     world.holds_disk = True
     for number in range(35):
@@ -184,7 +181,7 @@ def test_the_queue_limit_also_holds_for_requests_that_arrive_one_by_one(
 
 
 def test_clients_with_large_writes_in_flight_are_paused_at_the_shared_limit(world: World) -> None:
-    world.replica.outstanding_bytes_max = 100_000
+    world.replica.window.bytes_max = 100_000
     callers = [world.join() for _ in range(3)]
     world.holds_disk = True
     for number in range(6):
@@ -198,7 +195,7 @@ def test_clients_with_large_writes_in_flight_are_paused_at_the_shared_limit(worl
 
 
 def test_a_large_write_waits_for_memory_while_small_writes_and_reads_pass(world: World) -> None:
-    world.replica.outstanding_bytes_max = 10_000
+    world.replica.window.bytes_max = 10_000
     first, large, small, reader = (world.join() for _ in range(4))
     world.holds_disk = True
     first.say(create(1, b"/first", bytes(20_000)))
@@ -214,7 +211,7 @@ def test_a_large_write_waits_for_memory_while_small_writes_and_reads_pass(world:
 
 
 def test_pings_are_answered_while_one_write_is_too_much_by_itself(world: World) -> None:
-    world.replica.outstanding_bytes_max = 10_000
+    world.replica.window.bytes_max = 10_000
     caller = world.join()
     world.holds_disk = True
     caller.say(create(1, b"/large", bytes(50_000)))
@@ -236,6 +233,20 @@ def test_a_reply_that_does_not_fit_is_sent_as_the_client_reads(world: World) -> 
     assert [reply.xid for reply in replies] == list(range(12))
     assert all(reply.body[4 : 4 + len(data)] == data for reply in replies)
     assert sock.connection.out_bytes == 0
+
+
+def test_a_client_that_reads_too_slowly_for_the_poller_keeps_its_session_until_it_stops(world: World) -> None:
+    world.make(b"/large", bytes(400_000))
+    caller = world.join(receive_buffer=8192)
+    caller.say(get_data(1, b"/large") * 30)
+    [client] = world.port.clients.values()
+    for _ in range(8):
+        world.pass_time(5_000)
+        unread = tcp_state.unacknowledged_bytes(client.socket)
+        wait_until(lambda before=unread: caller.read() and tcp_state.unacknowledged_bytes(client.socket) < before)
+    assert caller.session_id in world.replica.tree.sessions
+    world.pass_time(45_000)
+    assert caller.session_id not in world.replica.tree.sessions
 
 
 @pytest.mark.own_process
@@ -260,7 +271,7 @@ def test_a_long_reply_is_not_copied_for_each_part_that_a_slow_client_reads(world
 def reader(world: World, monkeypatch: pytest.MonkeyPatch) -> Caller:
     """Return a client and a znode with much data and many children, while the disk holds back all writes."""
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 2_000_000)
-    monkeypatch.setattr(limits, "DEFERRED_BYTES_MAX", 500_000)
+    world.replica.gate._deferred_bytes_max = 500_000
     world.make(b"/large", bytes(100_000))
     caller = world.join()
     caller.say(b"".join(create(number, b"/large/%0100d" % number) for number in range(1_000)))
@@ -291,7 +302,7 @@ def test_a_burst_of_reads_after_a_write_gets_all_replies(world: World, reader: C
 
 def test_reads_of_a_znode_that_is_being_written_get_all_replies(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 2_000_000)
-    monkeypatch.setattr(limits, "DEFERRED_BYTES_MAX", 500_000)
+    world.replica.gate._deferred_bytes_max = 500_000
     caller = world.join()
     world.holds_disk = True
     paths = [b"/%d" % number for number in range(30)]

@@ -17,9 +17,9 @@ from tools.harness.raw_client import connect_request, create, get_data, set_data
 from zkstore import limits
 from zkstore.common import system
 from zkstore.net.clients.active_clients import ACTIVE_MS
+from zkstore.net.clients.client_port import EVENTS_MAX, EVENTS_MIN
 from zkstore.net.clients.client_socket import PortSettings
-from zkstore.net.clients.turn_timer import EFFICIENT_EVENTS, EVENTS_MAX, EVENTS_MIN
-from zkstore.replica.turns import SLICE_NS
+from zkstore.replica.flow.turns import SLICE_NS
 
 pytestmark = pytest.mark.request_path
 
@@ -101,7 +101,7 @@ def test_the_disk_and_the_peers_are_heard_in_a_turn_that_many_clients_fill(
     port: tuple[World, Join], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world, join = port
-    monkeypatch.setattr(world.port._timer, "events_max", 4)
+    monkeypatch.setattr(world.port, "_events_max", 4)
     clients, heard = [join() for _ in range(10)], []
     with closing(system.Wakeup()) as disk:
         world.port.add_source(disk.descriptor, lambda: heard.append(disk))
@@ -112,14 +112,14 @@ def test_the_disk_and_the_peers_are_heard_in_a_turn_that_many_clients_fill(
     assert (count_readable(clients) <= 4, disk in heard) == (True, True)
 
 
-@pytest.mark.parametrize(("backlog_ns_max", "handed_over"), [(0, 1), (limits.TURN_NS, 0)])
+@pytest.mark.parametrize(("work_ns_max", "handed_over"), [(0, 1), (limits.TURN_NS, 0)])
 def test_a_new_write_goes_to_the_disk_before_a_commit_only_if_that_may_be_long(
-    port: tuple[World, Join], backlog_ns_max: int, handed_over: int
+    port: tuple[World, Join], work_ns_max: int, handed_over: int
 ) -> None:
     world, join = port
     writer, seen = join(), []
     world.segment_sizes.clear()
-    world.replica.turns.backlog_ns_max = backlog_ns_max
+    world.replica.window.work_ns_max = work_ns_max
     with closing(system.Wakeup()) as disk:
         world.port.add_source(disk.descriptor, lambda: seen.append(len(world.segment_sizes)))
         writer.sendall(set_data(1, b"/", b"x"))
@@ -138,13 +138,16 @@ def test_requests_that_wait_for_their_turn_are_executed_although_the_client_has_
 
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="needs Linux")
-def test_a_delayed_client_must_acknowledge_within_its_session_timeout(world: World) -> None:
+def test_a_client_that_is_not_read_must_acknowledge_within_its_session_timeout(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "READ_AHEAD_BYTES_MAX", 0)
     caller = world.join()
     (client,) = world.port.clients.values()
     world.holds_disk = True
     caller.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
-    caller.say(set_data(1, b"/", b"") * 3_000)
-    wait_until(lambda: world.turn() or client.connection.is_queued)
+    caller.say(set_data(1, b"/", b"") * 5_000)
+    wait_until(lambda: world.turn() or client.connection.is_paused)
     world.pass_time(1_000)
     assert client.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 20_000
 
@@ -176,7 +179,7 @@ def test_a_queued_request_is_executed_although_the_end_of_file_has_come_with_it(
     leaving.sendall(create(1, b"/large", bytes(50_000)))
     world.turn()
     client = list(world.port.clients.values())[-1]
-    assert client.connection.is_queued
+    assert client.connection.hold
     world.port._handle_eof(client)  # TLS delivers its close_notify together with the last requests.
     world.holds_disk = False
     world.finish_disk()
@@ -196,7 +199,7 @@ def test_an_active_client_overtakes_a_herd(port: tuple[World, Join], pause_ms: i
     for client in (*herd, active):
         client.sendall(get_data(3, b"/"))
     world.port.turn(may_wait=False)
-    assert (count_readable(herd), count_readable([active])) == (EFFICIENT_EVENTS, overtakes)
+    assert (count_readable(herd), count_readable([active])) == (EVENTS_MIN, overtakes)
     world.turn()
     assert count_readable([*herd, active]) == 600
 
@@ -210,7 +213,7 @@ def test_a_turn_has_fewer_slices_on_a_slow_core_but_at_least_one(world: World, s
             done.append(number)
             yield SLICE_NS
 
-    world.timer_step_ns = slice_ns
+    world.timer.step_ns = slice_ns
     world.replica.turns.start(job())
     world.port.turn(may_wait=False)
     assert len(done) == count
@@ -228,7 +231,7 @@ def test_requests_that_take_longer_than_estimated_end_the_turn(
     before = first.received
     heavy.sendall(get_data(1, b"/") * 1_000)
     light.sendall(get_data(1, b"/"))
-    world.timer_step_ns = step_ns
+    world.timer.step_ns = step_ns
     world.port.turn(may_wait=False)
     assert first.received - before in counts
     assert count_readable([light]) == 1
@@ -243,37 +246,19 @@ def test_a_turn_serves_as_many_sockets_as_fit_at_the_speed_of_the_one_before(por
     world.now_ms += 1_000
     for client in herd:
         client.sendall(get_data(1, b"/"))
-    world.replica.turns.has_time = lambda: True  # So the timer is read twice, and one step is the whole turn.
-    for step_ns in (0, 2 * limits.TURN_NS, 100 * limits.TURN_NS, 0, 0):
-        world.timer_step_ns = step_ns
+    for request_ns in (0, 2 * limits.TURN_NS // EVENTS_MAX, limits.TURN_NS, 0, 0):
+        world.replica.turns.clock = lambda each_ns=request_ns: each_ns * world.replica.stats.requests
         world.now_ms += ACTIVE_MS
         world.port.turn(may_wait=False)
         served.append(count_readable(herd) - sum(served))
-    assert served[1:] == [EFFICIENT_EVENTS, EVENTS_MAX, EVENTS_MAX // 2, EFFICIENT_EVENTS, EVENTS_MAX]
-
-
-def test_beside_an_active_client_a_herds_turns_shrink_further_and_grow_slowly(port: tuple[World, Join]) -> None:
-    world, join = port
-    system.raise_open_files_limit()
-    *herd, active = [join() for _ in range(300)]
-    world.now_ms += 1_000
-    for xid in (1, 2):
-        ask(world, active, get_data(xid, b"/"))
-    for client in herd:
-        client.sendall(get_data(1, b"/"))
-    served = [0]
-    for step_ns in (100 * limits.TURN_NS, 0, 0, 0):
-        world.timer_step_ns = step_ns
-        world.port.turn(may_wait=False)
-        served.append(count_readable(herd) - sum(served))
-    assert served[1:] == [EFFICIENT_EVENTS, EVENTS_MIN, 40, 50]
+    assert served[1:] == [EVENTS_MIN, EVENTS_MAX, EVENTS_MAX // 2, EVENTS_MIN, EVENTS_MAX]
 
 
 def test_a_turn_accepts_fewer_connections_on_a_slow_core_and_loses_none() -> None:
     with closing(World(PortSettings(connections_per_address_max=0))) as world, ExitStack() as stack:
         for _ in range(20):
             stack.enter_context(socket.create_connection(world.address))
-        world.timer_step_ns = limits.TURN_NS // 8
+        world.timer.step_ns = limits.TURN_NS // 8
         wait_until(lambda: world.port.turn(may_wait=False))
         assert 1 <= len(world.port.clients) <= 4
         wait_until(lambda: world.turn() or len(world.port.clients) == 20)

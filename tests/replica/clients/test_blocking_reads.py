@@ -8,7 +8,7 @@ from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore.errors import UnimplementedError
 from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
-from zkstore.protocol.opcodes import XID_PING
+from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.settings import RequestLimits
 
@@ -45,7 +45,6 @@ def test_later_requests_wait_until_it_is_answered(world: World, begun: list[Bloc
     assert outcome(client) == []
     assert b"/a" not in world.tree.records
     begun[0].reply(0, b"found")
-    client.receive(b"")
     world.run_disk()
     assert outcome(client) == [(first, 0), (second, 0)]
 
@@ -69,12 +68,11 @@ def test_it_begins_after_a_sync(world: World, begun: list[BlockingRead]) -> None
     assert outcome(client) == [(write, 0), (sync, 0), (asked, 0)]
 
 
-def test_a_waiting_client_gets_ping_replies_and_keeps_its_session(world: World, begun: list[BlockingRead]) -> None:
+def test_a_waiting_client_gets_ping_replies(world: World, begun: list[BlockingRead]) -> None:
     client = world.client()
     asked = ask(client)
-    begun[0].keep_alive()
+    client.request(Opcode.PING, b"", xid=XID_PING)
     begun[0].reply(0, b"")
-    begun[0].keep_alive()
     assert outcome(client) == [(XID_PING, 0), (asked, 0)]
 
 
@@ -84,7 +82,6 @@ def test_the_reply_to_a_disconnected_client_is_dropped(world: World, begun: list
     client.disconnect()
     assert not begun[0].is_wanted
     begun[0].reply(0, b"")
-    begun[0].keep_alive()
     assert client.output() == b""
 
 
@@ -98,7 +95,6 @@ def test_requests_that_are_let_in_after_it_keep_their_order() -> None:
     assert len(begun) == 1
     assert b"/b" not in world.tree.records
     begun[0].reply(0, b"")
-    client.receive(b"")
     world.run_disk()
     assert outcome(client) == [(xid, 0) for xid in sent]
     assert world.tree.stat(b"/b").czxid < world.tree.stat(b"/c").czxid

@@ -24,13 +24,11 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
     """A server whose turn is one slice, in which a job looks at one parent."""
     monkeypatch.setattr(descendants, "SLICE_NS", 1)
     monkeypatch.setattr(long_replies, "SLICE_NS", 1)
-    return World(turn_ns=1)
+    return World(is_stepped=True, turn_ns=1)
 
 
 def write(writer: Client, chance: random.Random) -> None:
     """Try a random change below /t or /tt. The writer's turn comes at once, and no job runs meanwhile."""
-    turns = writer.world.replica.turns
-    turns.end_ns = turns.backlog_ns_max = 1 << 58
     path = chance.choice([b"/t", b"/t", b"/tt"])
     path += b"".join(chance.choices([b"/a", b"/b", b"/c"], k=chance.randint(1, 3)))
     acl, verb = UNREADABLE if chance.random() < 0.15 else OPEN_ACL, chance.random()
@@ -43,7 +41,6 @@ def write(writer: Client, chance: random.Random) -> None:
 
 
 def with_subtree(world: World, chance: random.Random) -> Client:
-    world.replica.turns.end_ns = world.replica.turns.backlog_ns_max = 1 << 58
     writer = world.client()
     for path in (b"/t", b"/t/d", b"/t/d/a", b"/t/d/a/a", b"/tt"):
         writer.create(path)
@@ -67,7 +64,7 @@ def test_changes_between_the_slices_do_not_show(world: World, request_: Request,
         for _ in range(12):
             write(writer, chance)
         world.replica.turns.begin()
-        world.replica.take_turn()
+        world.replica.serve_queue()
         turns += 1
     assert turns > 1
     assert content(request_, replies[0]) == content(request_, unsliced)
@@ -81,5 +78,5 @@ def test_the_job_of_a_client_that_has_gone_no_longer_follows_the_tree(world: Wor
     reader.request(*request_)
     assert world.tree.on_seal
     reader.disconnect()
-    world.replica.take_turn()
+    world.replica.serve_queue()
     assert not world.tree.on_seal

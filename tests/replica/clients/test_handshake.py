@@ -177,10 +177,10 @@ def test_what_is_no_connect_request_ends_the_connection_with_a_reason(world: Wor
 def test_while_a_session_is_made_a_client_cannot_fill_the_memory(world: World) -> None:
     anonymous = world.raw_client()
     anonymous.send_connect()
-    assert not anonymous.is_blocked
+    assert world.replica.gate.on_sent(anonymous.connection)
     for _ in range(10):
         anonymous.receive(bytes(1 << 16))
-    assert anonymous.is_blocked
+    assert not world.replica.gate.on_sent(anonymous.connection)
 
 
 def test_four_letter_words_are_answered_in_place_of_a_handshake(world: World) -> None:

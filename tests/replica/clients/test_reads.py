@@ -241,12 +241,12 @@ def test_persistent_watches_are_restored_without_events(history: Client) -> None
     assert again.events() == [(DATA_CHANGED, b"/changed"), (DATA_CHANGED, b"/parent/child")]
 
 
-def test_a_client_cut_off_while_it_is_told_leaves_no_watches(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_cut_off_while_it_is_told_leaves_no_watches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNSENT_BYTES_MAX", 16 << 20)
+    world = World(output_bytes_max=1 << 30)
     client = world.client()
     paths = tuple(b"/" + bytes([97 + number]) * 900_000 for number in range(26))
     for _ in range(2):
-        client.receive(b"")
         for path in paths:
             client.send.set_watches(SetWatches(0, (path, b"/"), (), ()))
             if client.is_ended:

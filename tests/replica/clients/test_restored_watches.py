@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.replica.test_turns import TURN_NS, Frames, finish, plant, turn
+from tests.replica.flow.test_turns import TURN_NS, Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore.model.watches import EventType
 from zkstore.protocol.records import SetWatches, SetWatches2
 from zkstore.replica.clients import restored_watches
-from zkstore.replica.turns import SLICE_NS
+from zkstore.replica.flow.turns import SLICE_NS
 
 pytestmark = pytest.mark.request_path
 
@@ -19,7 +19,7 @@ PATHS = st.lists(st.sampled_from([b"", b"/", b"/old", b"/new", b"/new/child", b"
 
 
 def test_other_clients_are_served_while_many_watches_are_restored() -> None:
-    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
     returning, other = world.client(), world.client()
     frames = Frames()
     works_ns = [turn(world, (returning, frames.set_watches(SetWatches(0, (), paths, ())) + frames.exists(b"/")))]
@@ -32,7 +32,7 @@ def test_other_clients_are_served_while_many_watches_are_restored() -> None:
 
 
 def test_a_change_between_two_slices_fires_once_whether_its_watch_is_restored_yet_or_not() -> None:
-    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
     returning, writer = world.client(), world.client()
     turn(world, (returning, Frames().set_watches(SetWatches(world.tree.zxid, (), paths, ()))))
     turn(world, (writer, Frames().create(paths[0]) + Frames().create(paths[-1])))
@@ -42,7 +42,7 @@ def test_a_change_between_two_slices_fires_once_whether_its_watch_is_restored_ye
 
 
 def test_missed_events_come_before_those_of_changes_between_two_slices_and_the_reply_comes_last() -> None:
-    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
     plant(world, [paths[-1]])
     returning, writer = world.client(), world.client()
     turn(world, (returning, Frames().set_watches(SetWatches(0, (), paths, ()))))
@@ -57,7 +57,7 @@ def test_missed_events_come_before_those_of_changes_between_two_slices_and_the_r
 
 
 def test_a_client_that_leaves_between_two_slices_leaves_no_watch() -> None:
-    world, paths = World(turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
     returning = world.client()
     turn(world, (returning, Frames().set_watches(SetWatches(0, (), paths, ()))))
     assert world.replica.watches.watchers(paths[0])
@@ -71,7 +71,7 @@ def test_a_client_that_leaves_between_two_slices_leaves_no_watch() -> None:
 def test_slices_of_any_size_restore_the_same(lists: tuple[tuple[bytes, ...], ...], size: int) -> None:
     outcomes = []
     for slice_paths in (size, 100):
-        world = World(turn_ns=TURN_NS)
+        world = World(is_stepped=True, turn_ns=TURN_NS)
         plant(world, [b"/old"])
         seen_zxid = world.tree.zxid
         plant(world, [b"/new", b"/new/child"])

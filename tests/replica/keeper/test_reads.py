@@ -186,13 +186,13 @@ def take_turns(world: World, client: Client) -> tuple[Reply, int]:
     for turns in range(1_000):
         if replies := client.replies():
             return replies[0], turns
-        world.replica.take_turn()
+        world.replica.serve_queue()
     raise AssertionError("the reply never comes")
 
 
 def test_a_long_list_takes_several_turns_and_shows_the_moment_of_its_request() -> None:
     filled = with_many_children(World(), 13_000).world
-    world = World(filled.tree, turn_ns=200_000)
+    world = World(filled.tree, is_stepped=True, turn_ns=200_000)
     reader, writer = world.client(), world.client()
     reader.request(*list_with(b"/p"))
     assert call(writer, multi(set_data(b"/p/12999", b"late"), remove(b"/p/12998"))).codes == [0, 0]
@@ -204,9 +204,10 @@ def test_a_long_list_takes_several_turns_and_shows_the_moment_of_its_request() -
 
 
 def test_a_list_that_begins_within_a_segment_shows_the_earlier_writes_but_not_the_later_ones() -> None:
-    world = World(turn_ns=1 << 30)
+    world = World(is_stepped=True, turn_ns=1 << 30, window_ns=1 << 30)
     reader, writer = world.client(), world.client()
     reader.request(*multi(create(b"/p"), *(create(b"/p/%d" % number, b"early") for number in range(5_000))))
+    world.replica.serve_queue()
     reader.request(*list_with(b"/p"))
     writer.request(*set_data(b"/p/4999", b"late"))
     world.seal()
@@ -218,7 +219,7 @@ def test_a_list_that_begins_within_a_segment_shows_the_earlier_writes_but_not_th
 
 def test_a_multi_read_with_many_new_names_takes_several_turns_and_its_events_follow_it() -> None:
     filled = with_many_children(World(), 13_000).world
-    world = World(filled.tree, turn_ns=200_000)
+    world = World(filled.tree, is_stepped=True, turn_ns=200_000)
     reader, writer = world.client(), world.client()
     read_flags(reader)
     reader.request(*multi_read(read(4, b"/p/0", watch=True), filtered_list(b"/p", ALL, watch=True)))
@@ -241,7 +242,7 @@ def code_between_writes(client: Client, request: Request) -> int:
 
 def test_only_a_reply_that_is_built_in_one_step_has_the_usual_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 4_000)
-    client = World(frame_bytes_max=4_000).client()
+    client = World(frame_bytes_max=4_000, turn_ns=1 << 30).client()
     read_flags(client)
     for path in (b"/p", *(b"/p/%d" % number + b"x" * 1_500 for number in range(3))):
         client.create(path, bytes(1_500))
@@ -253,7 +254,7 @@ def test_only_a_reply_that_is_built_in_one_step_has_the_usual_limit(monkeypatch:
 
 def test_only_a_multi_read_that_is_served_in_one_step_has_a_limit_of_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MULTI_READ_NS_MAX", 1_000_000)
-    client = with_many_children(World(), 1_000)
+    client = with_many_children(World(turn_ns=1 << 30, window_ns=1 << 30, deferred_bytes_max=1 << 30), 1_000)
     read_flags(client)
     request = multi_read(*[filtered_list(b"/p", EPHEMERAL)] * 20)
     assert (call(client, request).code, code_between_writes(client, request)) == (0, SYSTEM_ERROR)

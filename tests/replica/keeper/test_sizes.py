@@ -34,8 +34,8 @@ from tests.replica.world import World
 from zkstore import limits
 from zkstore.errors import BadArgumentsError
 from zkstore.protocol import jute
-from zkstore.protocol.opcodes import XID_PING
-from zkstore.replica.clients import blocking_reads, long_replies
+from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.replica.clients import long_replies
 from zkstore.replica.settings import RequestLimits
 
 MIB = 1 << 20
@@ -48,14 +48,13 @@ THROTTLES = pytest.mark.parametrize("requests", [None, RequestLimits(in_flight_m
 def clickhouse(**settings: Any) -> Client:
     filled = World()
     filled.client().create(b"/value", VALUE)
-    client = World(filled.tree, turn_ns=limits.TURN_NS, **settings).client()
+    client = World(filled.tree, is_stepped=True, turn_ns=limits.TURN_NS, **settings).client()
     read_flags(client)
     return client
 
 
 def turn(world: World) -> None:
-    world.replica.turns.begin()
-    world.replica.take_turn()
+    world.port.loop.turn()
     world.run_disk()
 
 
@@ -64,9 +63,9 @@ def exchange(client: Client, *requests: Request, meanwhile: Callable[[], object]
     connection, output = client.connection, []
     data = b"".join(jute.buffer(jute.int32(1) + jute.int32(opcode) + body) for opcode, body in requests)
     pieces = [data[:6]] + [data[at : at + limits.RECEIVE_BYTES] for at in range(6, len(data), limits.RECEIVE_BYTES)]
-    while not client.is_ended and (pieces or connection.paused or connection.waiting or connection.throttled):
-        if not client.is_blocked:
-            client.receive(b"" if connection.paused or not pieces else pieces.pop(0))
+    while not client.is_ended and (pieces or connection.hold or connection.waiting):
+        if pieces and not connection.is_paused:
+            client.receive(pieces.pop(0))
         meanwhile()
         turn(client.world)
         assert connection.out_bytes < 2 * MIB
@@ -142,7 +141,7 @@ def test_other_output_follows_a_reply_that_is_partly_sent() -> None:
     stall(client, multi_read(*TEN_VALUES, read(4, b"/value", watch=True), read(3, b"/new", watch=True)))
     writer.set_data(b"/value", b"late")
     writer.create(b"/new")
-    blocking_reads.keep_alive(client.world.replica, client.connection)
+    client.request(Opcode.PING, b"", xid=XID_PING)
     reply, ping, *events = exchange(client)
     assert (reply.zxid, reply.codes, ping.xid) == (zxid, [0] * 11 + [NO_NODE], XID_PING)
     assert events == [WatchEvent(CHANGED, b"/value", zxid + 1), WatchEvent(CREATED, b"/new", zxid + 2)]
@@ -156,7 +155,7 @@ def test_a_client_that_never_reads_its_reply_expires_and_leaves_nothing() -> Non
         world.pass_time(1_000)
         turn(world)
     assert client.is_ended
-    assert (world.tree.on_seal, world.replica.long_replies) == ([], {})
+    assert (world.tree.on_seal, world.replica.gate._jobs) == ([], {})
 
 
 @pytest.mark.parametrize("is_read", [True, False])
@@ -197,7 +196,7 @@ def content(reply: Reply) -> list[object]:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_changes_during_either_pass_do_not_show(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    world = World(turn_ns=1)
+    world = World(is_stepped=True, turn_ns=1)
     writer = with_subtree(world, chance := random.Random(seed))
     parts = [list_recursive(b"/t", 2)]
     for path in (b"/t", b"/t/a", b"/t/b/c", b"/tt/a", b"/keeper/api_version", b"/\0"):

@@ -25,7 +25,7 @@ COUNT = 100
 
 @pytest.fixture
 def world() -> World:
-    return World(turn_ns=200_000, close_session_paths_max=TXN_PATHS_MAX, closing_batch_paths=PATHS_MAX)
+    return World(is_stepped=True, turn_ns=200_000, close_session_paths_max=TXN_PATHS_MAX, closing_batch_paths=PATHS_MAX)
 
 
 def fill(client: Client, count: int = COUNT, padding: int = 0) -> list[bytes]:
@@ -41,7 +41,7 @@ def fill(client: Client, count: int = COUNT, padding: int = 0) -> list[bytes]:
 def step(world: World) -> int:
     """Let the jobs propose all that they may, commit that, and return the number of znodes that it has changed."""
     while world.replica.turns.is_busy:
-        world.replica.take_turn()
+        world.replica.serve_queue()
     logged = len(world.segments)
     world.run_disk()
     world.replica.turns.begin()
@@ -73,7 +73,7 @@ def test_ephemerals_go_in_slices_and_newest_first_before_the_reply(world: World)
     ]
     assert isinstance(reply, Reply) and reply.code == 0
     assert client.is_ended and not world.tree.sessions and not world.tree.ephemerals
-    assert world.replica.turns.backlog_ns == world.replica.outstanding_bytes == 0
+    assert world.replica.window.work_ns == world.replica.window.size_bytes == 0
     assert world.check_chain().digest == world.tree.digest
 
 
@@ -128,7 +128,7 @@ def test_a_small_session_need_not_wait_for_a_large_one(world: World) -> None:
     fill(large)
     fill(small, 2)
     large.send.close()
-    world.replica.take_turn()
+    world.replica.serve_queue()
     world.replica.turns.begin()
     small.send.close()
     step(world)
@@ -153,7 +153,7 @@ def test_a_session_survives_whole_if_the_disk_is_full_before_its_tombstone(world
     client = world.client()
     paths = fill(client)
     client.send.close()
-    world.replica.take_turn()
+    world.replica.serve_queue()
     world.lose()
     assert client.is_ended
     assert finish(world) == [0]
@@ -167,7 +167,7 @@ def test_a_session_stays_closing_if_the_disk_is_full_after_its_tombstone(world: 
     client.send.close()
     for _ in range(steps):
         step(world)
-    world.replica.take_turn()
+    world.replica.serve_queue()
     world.lose()
     assert client.is_ended
     again = ask_to_resume(client, world.raw_client)

@@ -200,7 +200,7 @@ def test_the_longest_multi_of_one_user_is_taken(client: Client) -> None:
 
 def test_an_expanded_acl_counts_as_under_way(wordy: Client) -> None:
     replica = wordy.world.replica
-    replica.outstanding_bytes_max = limits.FRAME_BYTES_MAX
+    replica.window.bytes_max = limits.FRAME_BYTES_MAX
     for number in range(5):
         wordy.send.create(b"/%d" % number, acl=AUTH)
     assert (replica.role.outstanding_count, wordy.is_blocked) == (1, True)
@@ -208,7 +208,7 @@ def test_an_expanded_acl_counts_as_under_way(wordy: Client) -> None:
 
 def test_a_leader_that_is_swamped_refuses_what_would_expand(wordy: Client) -> None:
     world, other = wordy.world, wordy.world.client()
-    world.replica.outstanding_bytes_max = 1_000
+    world.replica.window.bytes_max = 1_000
     other.send.create(b"/large", bytes(10_000))
     wordy.send.create(b"/a", acl=AUTH)
     world.run_disk()

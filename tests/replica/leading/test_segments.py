@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.client import Client
+from tests.replica.world import World
 from zkstore import limits
 from zkstore.protocol import segment
 
@@ -64,22 +65,12 @@ def test_the_bytes_per_segment_are_bounded_but_one_txn_always_fits(
     assert [sealed.last_zxid - sealed.first_zxid + 1 for sealed in client.world.sealed] == [2, 1, 1, 2]
 
 
-def test_too_many_outstanding_writes_pause_the_clients_that_have_one(client: Client) -> None:
-    replica, other = client.world.replica, client.world.client()
-    replica.settings = type(replica.settings)(outstanding_max=2)
+def test_too_many_outstanding_writes_hold_further_writes_but_no_reads() -> None:
+    world = World(outstanding_max=2)
+    client, other = world.client(), world.client()
     for number in range(3):
         client.send.create(b"/n%d" % number)
-    assert replica.role.is_overloaded
-    assert client.is_blocked
-    assert not other.is_blocked
-    client.world.run_disk()
-    assert not client.is_blocked
-
-
-def test_too_many_requests_of_one_connection_stop_it(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 3)
-    client.send.create(b"/a")
-    client.send.exists(b"/a")
-    assert not client.is_blocked
-    client.send.exists(b"/a")
-    assert client.is_blocked
+    other.send.exists(b"/")
+    assert (world.leading.outstanding_count, client.is_blocked, len(other.replies())) == (2, True, 1)
+    world.run_disk()
+    assert len(client.replies()) == 3

@@ -178,7 +178,7 @@ def test_an_expiring_session_with_very_many_long_ephemerals_makes_no_segment_tha
     count = 50_000 // part
     for number in range(count):
         client.send.create(b"/" + b"%05d" % number + b"x" * 1_500, flags=1)
-        if number % 2_000 == 1_999 or number == count - 1:
+        if number % 500 == 499 or number == count - 1:
             world.run_disk()
             client.replies()
     assert len(world.tree.ephemerals[client.session_id]) == count

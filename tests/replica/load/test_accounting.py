@@ -9,23 +9,24 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
+from tests.replica.flow.test_turns import TURN_NS, Frames
 from tests.replica.load.test_patterns import name
-from tests.replica.test_turns import TURN_NS, Frames
 from tests.replica.world import World
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import Opcode
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.load import accounting
 from zkstore.replica.load.accounting import MINUTE_MS, MINUTES, PERIOD_MS
 from zkstore.replica.load.sampling import SAMPLES_PER_S, parts_of
 from zkstore.replica.load.tables import COLUMNS, SHORT_SESSIONS, Period
-from zkstore.replica.turns import SLICE_NS
 
 
 def close_period(world: World, after_ms: int = PERIOD_MS) -> Period:
     world.replica.now_ms += after_ms
     world.replica.time_ms += after_ms
     world.replica.load.tick(0, 0.0)
+    world.serve()
     return world.replica.load.recent[-1]
 
 
@@ -168,7 +169,7 @@ def test_memory_is_bounded_whatever_clients_send_and_the_heaviest_keeps_its_row(
 
 
 def test_many_connections_are_read_in_slices() -> None:
-    world = World(turn_ns=TURN_NS)
+    world = World(is_stepped=True, turn_ns=TURN_NS)
     for _ in range(1000):
         world.raw_client()
     world.replica.now_ms += PERIOD_MS
@@ -176,7 +177,7 @@ def test_many_connections_are_read_in_slices() -> None:
     turns, works_ns = world.replica.turns, []
     while turns.is_busy:
         before_ns = turns.work_ns
-        turns.advance()
+        world.replica.serve_queue()
         works_ns.append(turns.work_ns - before_ns)
     assert len(works_ns) > 5 and max(works_ns) < 2 * SLICE_NS
     assert world.replica.load.recent[-1].connections == 1000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.replica.client import Ops
 from tests.replica.ensemble import Ensemble, Host
-from tests.replica.test_turns import TURN_NS, Frames, finish, plant, turn
+from tests.replica.flow.test_turns import TURN_NS, Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore.replica.load.slow_log import PER_CLIENT_MAX, SlowLog
 from zkstore.replica.replica import Replica
@@ -76,7 +76,7 @@ def test_a_server_that_stands_still_blames_neither_disk_nor_quorum(world: World)
 
 
 def test_requests_that_wait_in_the_queue_blame_their_turn() -> None:
-    world = World(turn_ns=TURN_NS)
+    world = World(is_stepped=True, turn_ns=TURN_NS)
     log, reader, writer, frames = enabled(world.replica), world.client(), world.client(), Frames()
     world.replica.turns.begin()
     reader.receive(frames.exists(b"/read") * 300)
@@ -88,7 +88,7 @@ def test_requests_that_wait_in_the_queue_blame_their_turn() -> None:
 
 
 def test_a_read_that_runs_in_slices_blames_its_turn() -> None:
-    world = World(turn_ns=TURN_NS)
+    world = World(is_stepped=True, turn_ns=TURN_NS)
     plant(world, [b"/big", *(b"/big/%d%b" % (number, below) for number in range(3000) for below in (b"", b"/x"))])
     log, client = enabled(world.replica), world.client()
     client.send.get_all_children_number(b"/big")

@@ -17,7 +17,6 @@ from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import WRITES, Opcode
 from zkstore.protocol.records import AuthPacket, CreateRequest, SetDataRequest
 from zkstore.replica.clients.authentication import add_identities
-from zkstore.replica.clients.requests import BACKPRESSURE_INTERVAL
 
 WINDOW_BYTES = 290_000
 
@@ -60,7 +59,7 @@ def test_small_writes_with_long_identities_are_forwarded_a_few_at_a_time(ensembl
 def test_a_client_with_long_identities_cannot_put_many_writes_before_its_neighbours(follower: Host) -> None:
     client = with_long_identities(follower, 30)
     client.receive(sets(2000))
-    assert len(client.connection.waiting) == BACKPRESSURE_INTERVAL
+    assert len(client.connection.waiting) <= 16
     assert client.is_blocked
 
 

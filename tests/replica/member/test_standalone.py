@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.client import Client, Ops
+from tools.harness.turns import ManualPort, SteppingClock
 from zkstore.consensus.effects import Adopt, Append, Effect, Lead, LogLine, Look, Promise, SetEnsembleId
 from zkstore.model import apply
 from zkstore.model import zxid as zxids
@@ -25,8 +26,15 @@ class Standalone:
 
     def __init__(self, tree: Tree | None = None) -> None:
         self.replica = Replica(
-            tree or Tree.new(), ReplicaSettings(), now_ms=0, time_ms=0, last_crc=0, make_password=lambda: bytes(16)
+            tree or Tree.new(),
+            ReplicaSettings(),
+            now_ms=0,
+            time_ms=0,
+            last_crc=0,
+            clock=SteppingClock(),
+            make_password=lambda: bytes(16),
         )
+        self.serve = ManualPort(self.replica).run
         self.member = standalone_member(self.replica)
         self.member.start()
 

@@ -13,6 +13,7 @@ import pytest
 from tests.authority import Authority
 from tests.server.health.test_large_znodes import put
 from tests.waiting import wait_until
+from tools.harness.turns import SteppingClock
 from zkstore.cli.common import local_servers
 from zkstore.cli.status import ensemble_survey
 from zkstore.cli.status import program as status
@@ -31,7 +32,15 @@ HOUR_MS = 3_600_000
 
 
 def without_server(data_dir: Path, **settings: Any) -> tuple[Replica, Warnings]:
-    replica = Replica(Tree.new(), ReplicaSettings(), now_ms=0, time_ms=wall_ms(), last_crc=0, make_password=bytes)
+    replica = Replica(
+        Tree.new(),
+        ReplicaSettings(),
+        now_ms=0,
+        time_ms=wall_ms(),
+        last_crc=0,
+        clock=SteppingClock(),
+        make_password=bytes,
+    )
     config = Config(data_dir=data_dir, frame_bytes_max=2000, **settings)
     return replica, Warnings(replica, lambda: config)
 

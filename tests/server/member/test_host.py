@@ -13,20 +13,18 @@ import pytest
 
 from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import Reply, connect_request, create
-from zkstore import limits
+from tools.harness.turns import SteppingClock
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.protocol.segment import Segment
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
-from zkstore.replica.turns import Turns
-from zkstore.server.member import disk_tasks, host
+from zkstore.server.member import disk_tasks
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk_tasks import Probe, TaskReport
-from zkstore.server.member.host import Batching, Host
+from zkstore.server.member.host import Host
 from zkstore.server.member.peers import NoPeers
 from zkstore.storage.store import Store
 
@@ -78,6 +76,7 @@ class World:
             now_ms=0,
             time_ms=0,
             last_crc=0,
+            clock=SteppingClock(),
             make_password=lambda: bytes(16),
         )
         member = standalone_member(self.replica)
@@ -85,14 +84,14 @@ class World:
         checkpoints = SimpleNamespace(lock=threading.Lock(), resume=lambda tree: None)
         self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoPeers())
         self.client = self.replica.open_connection(("127.0.0.1", 1))
-        self.replica.receive(self.client, connect_request())
+        self.replica.receive_all([(self.client, connect_request())])
         self.write_out()
         self.codes()
 
     def write(self, *numbers: int) -> None:
         """Send requests whose xid is their number, without handing them to the disk yet."""
         for number in numbers:
-            self.replica.receive(self.client, create(number, b"/n%d" % number))
+            self.replica.receive_all([(self.client, create(number, b"/n%d" % number))])
 
     def collect(self) -> None:
         """Wait for the writer's report, and take it."""
@@ -102,7 +101,7 @@ class World:
         self.host.acknowledge()
 
     def write_out(self) -> None:
-        self.host.seal()
+        self.host.batching.seal()
         while self.host.disk.is_busy:
             self.collect()
 
@@ -145,7 +144,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
 def test_nothing_is_answered_before_it_is_durable(world: World) -> None:
     world.disk.gate.clear()
     world.write(1)
-    world.host.seal()
+    world.host.batching.seal()
     world.host.acknowledge()
     assert world.codes() == []
     assert world.host.disk.is_busy
@@ -158,9 +157,9 @@ def test_nothing_is_answered_before_it_is_durable(world: World) -> None:
 def test_what_comes_while_the_disk_writes_forms_the_next_segment(world: World) -> None:
     world.disk.gate.clear()
     world.write(1)
-    world.host.seal()
+    world.host.batching.seal()
     world.write(2, 3, 4)
-    world.host.gather()
+    world.host.batching.gather()
     world.disk.gate.set()
     world.collect()
     world.write_out()
@@ -174,14 +173,14 @@ def test_a_batch_smaller_than_the_last_waits_until_nothing_more_arrives(world: W
     world.write(1, 2, 3)
     world.write_out()
     world.write(4)
-    world.host.gather()
+    world.host.batching.gather()
     assert not world.host.disk.is_busy
     world.write(5, 6)
-    world.host.gather()
+    world.host.batching.gather()
     assert world.host.disk.is_busy
     world.collect()
     world.write(7)
-    world.host.gather()
+    world.host.batching.gather()
     assert not world.host.disk.is_busy
     world.write_out()
     assert world.codes() == [(number, 0) for number in range(1, 8)]
@@ -190,10 +189,10 @@ def test_a_batch_smaller_than_the_last_waits_until_nothing_more_arrives(world: W
 def test_a_fast_disk_is_written_without_the_thread(world: World) -> None:
     world.quicken()
     world.write(1)
-    world.host.seal()
+    world.host.batching.seal()
     assert world.codes() == [(1, 0)]
     world.write(2, 3)
-    world.host.gather()
+    world.host.batching.gather()
     assert world.codes() == [(2, 0), (3, 0)]
     assert set(world.disk.threads) == {threading.current_thread().name}
 
@@ -202,7 +201,7 @@ def test_a_stalling_disk_is_written_by_the_thread_until_it_is_fast_again(world: 
     world.quicken()
     world.disk.takes_s = 0.02
     world.write(1)
-    world.host.seal()
+    world.host.batching.seal()
     assert world.codes() == [(1, 0)]
     for number in range(60):
         world.write(number)
@@ -211,7 +210,7 @@ def test_a_stalling_disk_is_written_by_the_thread_until_it_is_fast_again(world: 
     world.disk.takes_s = 0.0
     world.quicken()
     world.write(2)
-    world.host.seal()
+    world.host.batching.seal()
     assert world.disk.threads == [threading.current_thread().name]
 
 
@@ -250,7 +249,7 @@ def test_writes_that_queue_up_after_one_that_found_no_space_are_refused_with_it(
     world.disk.gate.clear()
     world.disk.failures = [DiskFullError("no space")]
     world.write(1)
-    world.host.seal()
+    world.host.batching.seal()
     world.write(2, 3)
     world.disk.gate.set()
     world.collect()
@@ -264,10 +263,10 @@ def test_a_full_disk_takes_nothing_back_that_is_durable_already(world: World) ->
     world.disk.is_asked.clear()
     world.disk.failures = [None, DiskFullError("no space")]
     world.write(1)
-    world.host.seal()
+    world.host.batching.seal()
     assert world.disk.is_asked.wait(DEADLINE_S)
     world.write(2)
-    world.host.seal()
+    world.host.batching.seal()
     world.disk.gate.set()
     world.collect()
     while world.host.disk.is_busy:
@@ -280,7 +279,7 @@ def test_a_full_disk_takes_nothing_back_that_is_durable_already(world: World) ->
 def test_any_other_failure_of_the_disk_ends_it(world: World) -> None:
     world.disk.failures = [StorageError("the disk is on fire")]
     world.write(1)
-    world.host.seal()
+    world.host.batching.seal()
     with pytest.raises(StorageError, match="on fire"):
         world.collect()
     assert world.codes() == []
@@ -298,182 +297,3 @@ def test_a_full_disk_that_has_room_for_a_probe_is_not_said_to_take_writes(
     world.write(2)
     world.write_out()
     assert caplog.messages == ["the disk takes writes again"]
-
-
-class FakeMember:
-    """A fake with open writes and segments in flight. Proposing takes all open writes."""
-
-    def __init__(self) -> None:
-        self.replica = SimpleNamespace(
-            role=SimpleNamespace(unsealed_count=0, has_long_unsealed=False), pending_count=0, outstanding_bytes=0
-        )
-        self.replica.turns = Turns(limits.TURN_NS)
-        self.peer = SimpleNamespace(in_flight_count=0)
-        self.effects: list[str] = []
-        self.forwards: list[str] = []
-        self.sealed: list[int] = []
-        self.carried_out = 0
-        self.batching = Batching(cast(StateMachine, self), self.carry_out)
-
-    def ask(self, count: int) -> None:
-        self.replica.role.unsealed_count += count
-
-    def dispatch(self) -> None:
-        self.effects, self.forwards = self.effects + self.forwards, []
-
-    def flush(self) -> None:
-        role: Any = self.replica.role
-        if role.unsealed_count:
-            self.sealed.append(role.unsealed_count)
-            self.replica.pending_count += role.unsealed_count
-            role.unsealed_count = 0
-            self.peer.in_flight_count += 1
-
-    def carry_out(self) -> None:
-        self.carried_out += 1
-
-    def answer(self) -> None:
-        self.peer.in_flight_count = self.replica.pending_count = 0
-
-
-@pytest.mark.parametrize("awaited", ["pending_count", "outstanding_bytes"])
-def test_a_learner_waits_as_long_for_its_leader_as_a_leader_for_its_quorum(awaited: str) -> None:
-    leader, learner = FakeMember(), FakeMember()
-    leader.peer.in_flight_count = 1
-    idle_s = learner.batching.before_wait()
-    setattr(learner.replica, awaited, 1)
-    assert learner.batching.before_wait() == leader.batching.before_wait() > idle_s
-
-
-def test_a_request_that_was_let_in_after_the_others_is_forwarded_before_the_server_waits() -> None:
-    learner = FakeMember()
-    learner.batching.before_wait()
-    assert learner.carried_out == 0
-    learner.forwards.append("a write")
-    learner.batching.before_wait()
-    assert learner.carried_out == 1
-
-
-def test_the_first_request_waits_for_nobody() -> None:
-    leader = FakeMember()
-    leader.ask(1)
-    leader.batching.gather()
-    assert leader.sealed == [1]
-
-
-def test_a_few_writes_wait_for_the_segment_before_and_many_do_not() -> None:
-    leader = FakeMember()
-    leader.ask(1)
-    leader.batching.gather()
-    leader.ask(15)
-    leader.batching.gather()
-    assert leader.sealed == [1]
-    assert leader.carried_out == 2, "what is for others does not wait"
-    leader.ask(1)
-    leader.batching.gather()
-    assert leader.sealed == [1, 16]
-
-
-def test_a_long_write_does_not_wait_for_the_segment_before() -> None:
-    leader = FakeMember()
-    for is_long in (False, False, True):
-        leader.replica.role.has_long_unsealed = is_long
-        leader.ask(1)
-        leader.batching.gather()
-    assert leader.sealed == [1, 2]
-
-
-def test_a_small_batch_is_sealed_although_reads_keep_the_loop_busy(monkeypatch: pytest.MonkeyPatch) -> None:
-    leader, clock = FakeMember(), SimpleNamespace(perf_counter=lambda: 1.0)
-    monkeypatch.setattr(host, "time", clock)
-    for count in (8, 1):
-        leader.answer()
-        leader.ask(count)
-        leader.batching.gather()
-    assert leader.sealed == [8]
-    clock.perf_counter = lambda: 1.002
-    leader.batching.gather()
-    assert leader.sealed == [8, 1]
-
-
-def test_a_small_batch_does_not_wait_for_a_turn_of_heavy_work() -> None:
-    leader = FakeMember()
-    leader.replica.turns.start(iter([1]))
-    for count in (8, 1):
-        leader.answer()
-        leader.ask(count)
-        leader.batching.gather()
-    assert leader.sealed == [8, 1]
-
-
-def test_a_small_batch_does_not_wait_until_a_long_backlog_is_committed() -> None:
-    leader = FakeMember()
-    leader.replica.turns.backlog_ns = leader.replica.turns.backlog_ns_max + 1
-    for _ in range(14):
-        leader.ask(1)
-        leader.batching.gather()
-    assert leader.sealed == [1] * 12
-
-
-def test_a_pipelined_segment_waits_until_it_is_as_large_as_those_in_flight_or_large_enough() -> None:
-    leader = FakeMember()
-    for _ in range(200):
-        leader.ask(1)
-        leader.batching.gather()
-    assert leader.sealed == [1, 16, 17, 34]
-    leader.answer()
-    leader.batching.gather()
-    for _ in range(200):
-        leader.ask(1)
-        leader.batching.gather()
-    assert leader.sealed[4:] == [132, 64, 64, 64]
-
-
-def test_the_number_of_segments_in_flight_is_limited() -> None:
-    leader = FakeMember()
-    for _ in range(6):
-        leader.ask(100)
-        leader.batching.gather()
-    assert leader.sealed == [100] * 4
-    leader.answer()
-    leader.batching.gather()
-    assert leader.sealed == [100] * 4 + [200]
-
-
-def test_clients_that_were_answered_together_are_gathered_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    now_s = 0.0
-    monkeypatch.setattr(host, "time", SimpleNamespace(perf_counter=lambda: now_s))
-    leader = FakeMember()
-    leader.ask(5)
-    leader.batching.gather()
-    leader.answer()
-    leader.ask(4)
-    leader.batching.gather()
-    assert leader.batching.before_wait() == 0.0
-    assert leader.sealed == [5]
-    leader.ask(1)
-    leader.batching.gather()
-    assert leader.sealed == [5, 5]
-    leader.answer()
-    leader.ask(1)
-    assert leader.batching.before_wait() == 0.0
-    now_s = 0.001
-    assert leader.batching.before_wait() > 0
-    assert leader.sealed == [5, 5, 1]
-
-
-def test_a_batch_is_awaited_only_while_its_requests_keep_coming(monkeypatch: pytest.MonkeyPatch) -> None:
-    now_s = 0.0
-    monkeypatch.setattr(host, "time", SimpleNamespace(perf_counter=lambda: now_s))
-    leader = FakeMember()
-    leader.ask(10)
-    leader.batching.gather()
-    leader.answer()
-    for _ in range(6):
-        leader.ask(1)
-        assert leader.batching.before_wait() == 0.0
-        now_s += 0.00004
-        assert leader.batching.before_wait() == 0.0
-    now_s += 0.00002
-    assert leader.batching.before_wait() > 0
-    assert leader.sealed == [10, 6]

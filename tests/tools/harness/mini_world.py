@@ -10,6 +10,7 @@ from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.history import RunHistory
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
+from tools.harness.turns import SteppingClock
 from tools.sim.world.client_network import ClientNetwork
 from tools.sim.world.client_port import SimulatedClientPort
 from tools.sim.world.clock import EPOCH_MS, Scheduler
@@ -88,10 +89,11 @@ class MiniWorld:
             now_ms=self.agenda.now_us // 1000,
             time_ms=EPOCH_MS + self.agenda.now_us // 1000,
             last_crc=self.segments[-1].crc if self.segments else 0,
+            clock=SteppingClock(),
             make_password=lambda: next(self._passwords).to_bytes(16, "big"),
         )
         self.leading = self.replica.lead()
-        self.client_port = SimulatedClientPort(self.doors, self.replica)
+        self.client_port = SimulatedClientPort(self.doors, self.replica, self._propose)
         self.remembering = HistoryReadQueue(self.replica, self.recollection)
 
     # --- the server -------------------------------------------------------------------------------
@@ -105,7 +107,11 @@ class MiniWorld:
 
     def settle(self) -> None:
         """Carry out the replica's pending sends and disk writes."""
-        self.client_port.flush()
+        self.client_port.turn()
+        while self.client_port.is_busy:
+            self.client_port.turn()
+
+    def _propose(self) -> None:
         if self._writing:
             return
         segment = self.leading.next_segment()
@@ -121,7 +127,6 @@ class MiniWorld:
 
     def _durable(self, segment: Segment) -> None:
         self.replica.commit_to(segment.last_zxid)
-        self.replica.resume_clients()
         self.history.applied(1, segment, self.agenda.now_us)
         self.history.digest(1, segment.last_zxid, self.replica.tree.digest)
         self.history.queued(1, "outstanding writes", self.replica.role.outstanding_count, 20_000)

@@ -5,7 +5,7 @@ Subclasses of the replica and the state machine report internal events to the in
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from random import Random
@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
+from tools.harness.turns import SteppingClock
 from tools.sim.world.client_network import ClientNetwork
 from tools.sim.world.client_port import SimulatedClientPort
 from tools.sim.world.disk import CheckpointImage, Row, Sessions, SimulatedDisk
@@ -34,9 +35,11 @@ from zkstore.protocol.records import ReconfigRequest
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import SUPPORTED_BY_0_1
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.batching import Batching
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.prepare import RequestContext
 from zkstore.replica.learning import LearnerRole
+from zkstore.replica.limit_enforcer import LimitEnforcer
 from zkstore.replica.member import StateMachine
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
@@ -132,14 +135,15 @@ class ObservedReplica(Replica):
         work_ns = self.turns.work_ns - began_ns
         context.history.queued(self.settings.server_id, f"ns of work for {step}", work_ns, context.step_ns_max)
 
-    def receive(self, connection: ClientConnection, data: bytes) -> None:
+    def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
         """Report the work, as do the following two methods."""
-        with self._bounded("a client's input"):
-            super().receive(connection, data)
+        for arrival in arrivals:
+            with self._bounded("a client's input"):
+                super().receive_all([arrival])
 
-    def take_turn(self) -> None:
+    def serve_queue(self) -> None:
         with self._bounded("a turn"):
-            super().take_turn()
+            super().serve_queue()
 
     def tick(self) -> None:
         with self._bounded("a tick"):
@@ -262,6 +266,7 @@ class MemberHost:
             now_ms=now_ms,
             time_ms=time_ms,
             last_crc=crc,
+            clock=SteppingClock(),
             make_password=lambda: random.randbytes(16),
         )
         self.replica.context = context
@@ -271,7 +276,9 @@ class MemberHost:
         )
         self.member.context = context
         self.member.life = life
-        self.client_port = SimulatedClientPort(context.client_network, self.replica)
+        self._batching = Batching(self.member, lambda: None)  # The node executes the effects after each event.
+        self.client_port = SimulatedClientPort(context.client_network, self.replica, self._batching.gather)
+        self._enforcer = LimitEnforcer(self.replica)
         self._history_reads = HistoryReadQueue(self.replica, context.history_store)
 
     @property
@@ -291,11 +298,9 @@ class MemberHost:
 
     def set_time(self, now_ms: int, time_ms: int) -> None:
         self.member.set_clocks(now_ms, time_ms)
-        self.replica.turns.begin()
 
     def take_turn(self) -> None:
-        self.is_turn_scheduled = False
-        self.replica.take_turn()
+        self.is_turn_scheduled = False  # `take_effects` takes the turn, as after every event.
 
     def start(self) -> None:
         self.member.start()
@@ -303,6 +308,7 @@ class MemberHost:
     def tick(self) -> None:
         self.member.tick()
         self._history_reads.tick()
+        self._batching.seal()
         self._measure()
 
     def on_vote(self, vote: Vote) -> None:
@@ -350,7 +356,7 @@ class MemberHost:
     def write(self, count: int, size: int) -> bool:
         """Propose txns that change nothing, so that the world can tell whether there is a working leader."""
         leading = self.replica.role
-        if not isinstance(leading, LeaderRole) or leading.is_overloaded:
+        if not isinstance(leading, LeaderRole) or leading.outstanding_count > OUTSTANDING_MAX:
             return False
         for _ in range(count):
             txn = ErrorTxn(ERROR, 0, 0, self.replica.time_ms, 0)
@@ -390,14 +396,15 @@ class MemberHost:
     # --- effects ----------------------------------------------------------------------------------
 
     def take_effects(self) -> list[Effect]:
-        """Send replies and propose pending writes, then return the effects that the world must carry out."""
-        member, replica, client_port = self.member, self.replica, self.client_port
-        while True:
-            if replica.ready or client_port.has_blocked_input:
-                client_port.flush()
-            member.flush()
-            if not replica.ready:
-                break
+        """Take a turn as the client port does, then return the effects that the world must carry out."""
+        member = self.member
+        if self.replica.limiter.is_active:
+            self._enforcer.release()
+        self.client_port.turn()
+        while not self._batching.before_wait():
+            pass
+        if self.replica.ready:
+            self.client_port.settle()
         effects, member.effects = member.effects, []
         return effects
 
@@ -417,7 +424,7 @@ class ServingNode(Node):
         """Give queued work its turn a little later, so that other events and faults come between its slices."""
         super()._step(event, arguments)
         host = self.host
-        if isinstance(host, MemberHost) and not host.is_turn_scheduled and host.replica.turns.is_busy:
+        if isinstance(host, MemberHost) and not host.is_turn_scheduled and host.client_port.is_busy:
             host.is_turn_scheduled = True
             self.world.scheduler.call_in(_TURN_US, self.post, self.life, host.take_turn)
 

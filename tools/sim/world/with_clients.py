@@ -7,6 +7,7 @@ all notifications arrive and the servers converge. The history is checked at the
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from random import Random
 from typing import Final, NamedTuple
 
@@ -37,10 +38,11 @@ from zkstore.limits import EPOCH_COUNTER_MAX
 from zkstore.model import apply
 from zkstore.model import record as records
 from zkstore.model.acl import digest_id
+from zkstore.model.client_limits import Action, ClientLimit, Kind, Target
 from zkstore.model.stat import wrap32
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
-from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.settings import ReplicaSettings, RequestLimits
 
 TIMEOUTS_MS: Final = (1_000, 2_000, 4_000)
 _NUMBERED: Final = (b"/queue", b"/members", b"/tree")
@@ -74,6 +76,19 @@ REAL_LIMITS: Final = StepLimits(
 )
 SMALL_LIMITS: Final = StepLimits(60_000, 8, 4, 2, step_ns_max=400_000, closed_paths_max=12)
 """The limits beside greedy clients. One of their batches, or the end of one of their sessions, exceeds the bounds."""
+
+
+def _with_flow_limits(settings: ReplicaSettings, step: StepLimits, random: Random) -> ReplicaSettings:
+    """Draw one server's limits, so that ordinary workloads are held for each reason in some seeds."""
+    return replace(
+        settings,
+        turn_ns=step.turn_ns // random.choice((1, 1, 4)),
+        window_ns=step.turn_ns * random.choice((1, 3, 3)),
+        outstanding_max=random.choice((OUTSTANDING_MAX, OUTSTANDING_MAX, 20)),
+        requests=random.choice((None, None, None, RequestLimits(8))),
+        output_bytes_max=random.choice((limits.OUTPUT_BYTES_MAX, limits.OUTPUT_BYTES_MAX, 200)),
+        deferred_bytes_max=random.choice((limits.DEFERRED_BYTES_MAX, limits.DEFERRED_BYTES_MAX, 200)),
+    )
 
 
 class ServingWorld(World):
@@ -152,8 +167,6 @@ class ServingWorld(World):
             tick_ms=case.tick_ms,
             session_timeout_ms_min=2 * case.tick_ms,
             session_timeout_ms_max=max(TIMEOUTS_MS),
-            outstanding_max=OUTSTANDING_MAX,
-            turn_ns=step.turn_ns,
             close_session_paths_max=step.close_session_paths_max,
             closing_batch_paths=step.closing_batch_paths,
             crowd_watchers_min=step.crowd_watchers_min,
@@ -164,9 +177,10 @@ class ServingWorld(World):
             local_sessions_upgrading=case.upgrades_sessions,
             go_over_ms=case.go_over_ms or limits.VERSION_SWITCH_DELAY_MS,
         )
+        chance = Random(f"limits {case.seed} {node.server_id}")
         host = MemberHost(
             self.settings_of(node),
-            settings,
+            _with_flow_limits(settings, step, chance),
             self.config_of(node),
             node.disk,
             self.context_of(node, step),
@@ -174,6 +188,9 @@ class ServingWorld(World):
             node.life,
             (node.clock.now_ms, node.clock.time_ms),
         )
+        host.replica.window.bytes_max //= chance.choice((1, 1, 1, 1_000))
+        if rate := chance.choice((0, 0, 0, 300)):
+            host.replica.limiter.update([ClientLimit(Action.LIMIT, Target(Kind.SUBTREE, "/"), rate, None, "the seed")])
         host.peer.abilities = node.admission.abilities if isinstance(node, MixedNode) else self.abilities
         return host
 

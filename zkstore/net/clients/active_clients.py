@@ -26,14 +26,13 @@ _SERVING: Final = ConnectionState.SERVING
 class ActiveClients:
     """The active ones among `clients`. If there are more than `count_max`, they are the herd, and none overtakes."""
 
-    __slots__ = ("_clients", "_count_max", "_descriptors", "_herd_until_ms", "_overtaking_until_ms")
+    __slots__ = ("_clients", "_count_max", "_descriptors", "_herd_until_ms")
 
     def __init__(self, clients: dict[int, ClientSocket], count_max: i64) -> None:
         self._clients = clients
         self._count_max = count_max
         self._descriptors: set[int] = set()
         self._herd_until_ms: i64 = -1 << 60
-        self._overtaking_until_ms: i64 = -1 << 60
 
     @compiled
     def note(self, events: Sequence[Event], now_ms: i64) -> None:
@@ -44,11 +43,6 @@ class ActiveClients:
                 if now_ms - client.ready_ms < ACTIVE_MS:
                     self._descriptors.add(event[0])
                 client.ready_ms = now_ms
-
-    @compiled
-    def are_overtaking(self, now_ms: i64) -> bool:
-        """Return whether a few clients are active beside a herd, so that shorter turns shorten their waits."""
-        return self._herd_until_ms <= now_ms < self._overtaking_until_ms
 
     @compiled
     def overtaking(self, events: Sequence[Event], now_ms: i64) -> list[Event]:
@@ -65,8 +59,6 @@ class ActiveClients:
         if len(self._descriptors) > self._count_max:
             self._herd_until_ms = now_ms + ACTIVE_MS  # Counting them in every turn would slow a busy server.
             return []
-        if waiting:
-            self._overtaking_until_ms = now_ms + ACTIVE_MS
         reported = dict(events)
         found = system.readable([descriptor for descriptor in waiting if descriptor not in reported])
         return [(descriptor, system.READABLE) for descriptor in found]

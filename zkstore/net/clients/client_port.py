@@ -10,10 +10,8 @@ millisecond (a few while the disk is writing), and yields to other trio tasks ev
 Ready connections are served in batches: receive from all, process all, then send to all. Each of these phases runs more
 code than the CPU's innermost caches hold, so batching is faster than serving one client at a time.
 
-The order within a turn (one iteration of the loop) matters. All input comes first, so that its writes share one group
-commit. Disk completions come next, through another descriptor in the same epoll set. Then heavy clients and jobs get
-their share (`replica.turns`), and `after_input` and the resulting replies come last. The port's own heavy work takes
-turns too: long replies, events for thousands of sockets, and TLS handshakes. `turn_timer` times each part.
+`replica.flow.loop` has the order within a turn. The port's own heavy work takes turns too: long replies, events for
+thousands of sockets, and TLS handshakes. A turn takes as many sockets as fit at the speed of the one before.
 """
 
 from __future__ import annotations
@@ -41,6 +39,7 @@ from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
 from zkstore.net.clients.client_socket import (
     ClientSocket,
+    Event,
     PortSettings,
     is_steady,
     receive_all,
@@ -51,28 +50,29 @@ from zkstore.net.clients.client_tls import ClientTls
 from zkstore.net.clients.handshake_queue import HandshakeQueue
 from zkstore.net.clients.timeouts import DRAIN_MS, Timeouts
 from zkstore.net.clients.traffic import Traffic
-from zkstore.net.clients.turn_timer import EVENTS_MAX, EVENTS_MIN, TurnTimer
 from zkstore.net.listeners import Encryption, Listener
 from zkstore.net.local_sockets import is_loopback
 from zkstore.net.log_throttle import LogThrottle
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.replica.clients.authentication import add_identities, authenticate_certificate
-from zkstore.replica.clients.requests import SOFT_UNSENT_BYTES
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.batching import Batching
+from zkstore.replica.flow.loop import Arrivals, TurnLoop
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.replica import Replica
-from zkstore.replica.turns import SLICE_NS
-from zkstore.replica.waiting import ConnectionState
+from zkstore.replica.waiting import ConnectionState, Hold
 
 if TYPE_CHECKING:
     from zkstore.net.tls.certificates import Certificates
 
 logger = logging.getLogger(__name__)
 
+EVENTS_MAX: Final = 256  # sockets per turn
+EVENTS_MIN: Final = 64  # With fewer, the fixed cost of a turn lowers the throughput.
 _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
 _LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
 _SEND_NS: Final = 8_000  # the work of a short send
-_SENDS_PER_SLICE: Final = 32  # Few, because a send of many events takes ten times as long.
 _SENDS_AT_ONCE: Final = 500
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
@@ -82,7 +82,6 @@ _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
-_SERVING: Final = ConnectionState.SERVING
 _CLOSING: Final = ConnectionState.CLOSING
 _ENDED: Final = ConnectionState.ENDED
 _PLAIN: Final = Encryption.NONE
@@ -95,11 +94,9 @@ class ClientPort:
 
     Args:
         clock: updates the replica's time. It is called once per turn.
-        after_input: called once per turn, after all input has been processed.
-        before_wait: called when there is no more input. It returns the seconds to wait, or 0 to poll again immediately.
-        The result is reused while only reads arrive, which saves a call and a poll per synchronous read.
+        batching: proposes the writes, and says how long to wait for input. That wait is reused while only reads
+        arrive, which saves a call and a poll per synchronous read.
         certificates: the server's TLS certificates.
-        timer_ns: the clock that times the turns.
     """
 
     def __init__(
@@ -109,17 +106,15 @@ class ClientPort:
         settings: PortSettings,
         *,
         clock: Callable[[], None],
-        after_input: Callable[[], None],
-        before_wait: Callable[[], float],
+        batching: Batching,
         certificates: Certificates | None = None,
-        timer_ns: Callable[[], int] = time.perf_counter_ns,
     ) -> None:
         self.clients: dict[int, ClientSocket] = {}
         self._replica = replica
         self._settings = settings
         self._clock = clock
-        self._after_input = after_input
-        self._before_wait = before_wait
+        self._batching = batching
+        self._loop = TurnLoop(replica, batching.gather, self._send_ready)
         self._certificates = certificates
         self._epoll = system.new_poller()
         self._acceptor = Acceptor(
@@ -132,7 +127,7 @@ class ClientPort:
         self._by_connection: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
         self._active = ActiveClients(self.clients, EVENTS_MAX)
-        self._timer = TurnTimer(timer_ns)
+        self._events_max = EVENTS_MAX
         self._next_sweep_ms = 0
         self._refusal_log = LogThrottle()
         self._close_log = LogThrottle()
@@ -143,7 +138,6 @@ class ClientPort:
         self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
         self._sleeps = self._sleeps_left = 0
         self._turns = replica.turns
-        self._turns.has_time = self._timer.has_time
         self._is_asleep = False
         self._wakeup = system.Wakeup()
         self.add_source(self._wakeup.descriptor, self._wakeup.clear)
@@ -157,9 +151,8 @@ class ClientPort:
         """Serve until cancelled. Errors that clients cause are handled here, and all others propagate."""
         while True:
             if not self._turns.is_busy:
-                self._is_asleep, began_ns = True, time.perf_counter_ns()
+                self._is_asleep = True
                 await trio.lowlevel.wait_readable(self._epoll.fileno())
-                self._turns.note_idle(time.perf_counter_ns() - began_ns)
                 self._is_asleep = False
             busy = True
             while busy:
@@ -175,11 +168,11 @@ class ClientPort:
         turns = self._turns
         wait_s = self._wait_s if may_wait and not turns.is_busy else 0.0
         self._wait_s = 0.0
-        events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, self._timer.events_max)
+        events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, self._events_max)
         if wait_s and not events:
             return False
         while not events:
-            wait_s = self._before_wait()
+            wait_s = self._batching.before_wait()
             # `before_wait` proposed the pending writes, and a fast disk has already synced them.
             if self._replica.ready:
                 self.settle()
@@ -189,60 +182,59 @@ class ClientPort:
                 break
             if not may_wait:
                 return False
-            events = self._wait(wait_s)
+            events = self._epoll.poll(wait_s, self._events_max)
             if wait_s and not events:
                 return False
         self._clock()
-        turns.begin()
-        self._timer.start()
-        is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
-        if is_sampling:
-            self.traffic.begin_turn(time.perf_counter())
         reports: list[Callable[[], None]] = []
-        if len(events) == self._timer.events_max:  # The disk and the peers must not queue behind thousands of clients.
+        if len(events) == self._events_max:  # The disk and the peers must not queue behind thousands of clients.
             reports += self._sources.values()
             if len(self.clients) >= EVENTS_MAX:
                 events[:0] = self._active.overtaking(events, self._replica.now_ms)
         elif len(self.clients) >= EVENTS_MAX and len(events) <= _BATCH_MIN:
-            self._timer.note_quiet()
+            self._events_max = EVENTS_MIN  # The next herd begins with a short turn, as its cost is unknown.
         self._active.note(events, self._replica.now_ms)
-        if len(events) > _BATCH_MIN:
-            self._serve_in_batches(events, reports)
-        else:
-            self._serve(events, reports)
-        if is_sampling:
-            self._is_sampling = not self.traffic.end_turn(time.perf_counter())
-        if wait_s and not (reports or self._replica.ready or self._replica.role.unsealed_count):
-            self._wait_s = wait_s
-        is_busy = turns.is_busy  # Work that only a commit admits can wait until new input has been read.
-        if reports and turns.backlog_ns > turns.backlog_ns_max:
-            self._after_input()  # The disk can then sync new writes during a long commit.
-        for report in reports:
-            report()
-        self.settle()  # The light clients' writes and replies need not wait for the heavy ones'.
-        if len(events) >= EVENTS_MIN and self._active.are_overtaking(self._replica.now_ms):
-            self._timer.note_replied(len(events))
-        if is_busy:
-            self._wait_s = 0.0
-            self._timer.start()
-            self._replica.take_turn()
-            self.settle()
+        self._loop.turn(self._batches(events, reports, wait_s), reports)
         return True
 
-    def _serve_in_batches(self, events: list[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
-        count = 0
-        while batch := events[count : count + self._batch_size()]:
-            self._serve(batch, reports)
+    def _batches(self, events: list[Event], reports: list[Callable[[], None]], wait_s: float) -> Iterator[Arrivals]:
+        """Receive from a batch of sockets, let the loop process it, and send to them. Other sources go to `reports`."""
+        replica, count = self._replica, 0
+        began_ns = self._turns.clock() if len(events) >= EVENTS_MIN else 0
+        is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
+        if is_sampling:
+            self.traffic.begin_turn(time.perf_counter())
+        while count < len(events):
+            batch = events[count : count + self._batch_size()] if len(events) > _BATCH_MIN else events
             count += len(batch)
+            special, arrived, others = receive_all(batch, self.clients)
+            closed = self._receive_special(special, arrived) if special else ()
+            if arrived:
+                yield arrived
+                if is_sampling:
+                    self.traffic.sample(arrived)
+                # A held connection is flushed at the end of the turn, in which it may well be served.
+                self._flush_all([connection for connection, _ in arrived if connection.hold is None])
+            for client in closed:
+                self._handle_eof(client)
+            if others:
+                self._handle_others(others, reports)
         if count >= EVENTS_MIN:
-            self._timer.note_served(count)
+            fitting = count * limits.TURN_NS // max(1, self._turns.clock() - began_ns)
+            self._events_max = max(EVENTS_MIN, min(EVENTS_MAX, fitting))
+        if is_sampling:
+            self._is_sampling = not self.traffic.end_turn(time.perf_counter())
+        if not (reports or replica.role.unsealed_count or self._turns.is_busy):
+            self._wait_s = wait_s
 
     def _batch_size(self) -> int:
         """Return the batch size. Replies are accounted for only after a batch, so all of them must fit in memory."""
         memory = self._replica.memory
         if memory.bytes_max is None:
             return _BATCH_MAX
-        return max(_BATCH_MIN, min(_BATCH_MAX, (memory.bytes_max - memory.counted_bytes) // (2 * SOFT_UNSENT_BYTES)))
+        return max(
+            _BATCH_MIN, min(_BATCH_MAX, (memory.bytes_max - memory.counted_bytes) // (2 * limits.OUTPUT_BYTES_MAX))
+        )
 
     def _wait_after_reads(self, wait_s: float) -> list[tuple[int, int]]:
         """Wait up to `wait_s` for events, after a turn that contained only reads.
@@ -255,29 +247,23 @@ class ClientPort:
         else:
             until_s = time.perf_counter() + _BUSY_POLL_S
             while time.perf_counter() < until_s:
-                if events := self._epoll.poll(0, self._timer.events_max):
+                if events := self._epoll.poll(0, self._events_max):
                     self._sleeps = 0
                     return events
             self._sleeps = self._sleeps_left = min(2 * self._sleeps + 1, _SLEEPS_MAX)
-        return self._wait(wait_s)
-
-    def _wait(self, wait_s: float) -> list[tuple[int, int]]:
-        began_ns = time.perf_counter_ns()
-        events = self._epoll.poll(wait_s, self._timer.events_max)
-        self._turns.note_idle(time.perf_counter_ns() - began_ns)
-        return events
+        return self._epoll.poll(wait_s, self._events_max)
 
     def settle(self) -> None:
-        """Finish a round of input: hand the writes to the disk, and send the replies that have become ready."""
-        self._after_input()
-        while self._replica.ready:
-            failpoints.hit("client.before_answers")
-            ready = list(self._replica.ready)
-            self._replica.ready.clear()
-            self._flush_all(ready if len(ready) <= _SENDS_AT_ONCE else self._postpone_events(ready))
+        """Finish an event outside a turn: hand on the writes, send the replies, and wake up if there is work."""
+        self._loop.settle()
         if self._is_asleep and self._turns.is_busy:
             self._is_asleep = False
             self._wakeup.set()
+
+    def _send_ready(self, ready: list[ClientConnection]) -> None:
+        failpoints.hit("client.before_answers")
+        self._wait_s = 0.0
+        self._flush_all(ready if len(ready) <= _SENDS_AT_ONCE else self._postpone_events(ready))
 
     def _postpone_events(self, ready: list[ClientConnection]) -> list[ClientConnection]:
         """Return the connections that have just got a reply. Flush the others in slices, as a job."""
@@ -286,15 +272,16 @@ class ClientPort:
         return replied
 
     def _flush_in_slices(self, connections: list[ClientConnection]) -> Iterator[int]:
-        for at in range(0, len(connections), _SENDS_PER_SLICE):
-            self._flush_all(part := connections[at : at + _SENDS_PER_SLICE])
+        for at in range(0, len(connections), _BATCH_MAX):
+            self._flush_all(part := connections[at : at + _BATCH_MAX])
             yield _SEND_NS * len(part)
 
     # --- receiving ------------------------------------------------------------------------------
 
-    def _serve(self, events: Sequence[tuple[int, int]], reports: list[Callable[[], None]]) -> None:
-        """Serve one batch: receive from all, process all, then send to all. Other sources are added to `reports`."""
-        special, arrived, events = receive_all(events, self.clients)
+    def _receive_special(
+        self, special: list[tuple[ClientSocket, bytes | int]], arrived: Arrivals
+    ) -> list[ClientSocket]:
+        """Handle errors and the end of file, and add TLS's plaintext to `arrived`. Return those that TLS has closed."""
         closed = []
         for client, data in special:
             if isinstance(data, int):
@@ -308,10 +295,9 @@ class ClientPort:
                 arrived.append((client.connection, self._decrypt(client, client.channel, data)))
                 if client.channel is not None and client.channel.is_closed:
                     closed.append(client)
-        if arrived:
-            self._process(arrived)
-        for client in closed:
-            self._handle_eof(client)
+        return closed
+
+    def _handle_others(self, events: list[Event], reports: list[Callable[[], None]]) -> None:
         for descriptor, _ in events:
             if descriptor in self.clients:
                 self._flush(self.clients[descriptor])
@@ -320,15 +306,9 @@ class ClientPort:
             elif descriptor in self._acceptor:
                 self._accept(descriptor)
 
-    def _process(self, arrived: list[tuple[ClientConnection, bytes]]) -> None:
-        self._replica.receive_all(arrived)
-        if self._is_sampling:
-            self.traffic.sample(arrived)
-        # A queued connection is flushed at the end of the turn, in which it may well be served.
-        self._flush_all([connection for connection, _ in arrived if not connection.is_queued])
-
     def _resume_handshake(self, client: ClientSocket, channel: ClientTls, data: bytes) -> None:
-        self._process([(client.connection, self._decrypt(client, channel, data))])
+        self._replica.receive_all([(client.connection, self._decrypt(client, channel, data))])
+        self._flush_all([client.connection])
         if channel.is_closed:
             self._handle_eof(client)
 
@@ -362,13 +342,13 @@ class ClientPort:
     # --- sending --------------------------------------------------------------------------------
 
     def send_early(self) -> None:
-        """Send the replies that are ready. Input that was blocked on them is left for `settle`."""
+        """Send the replies that are ready. Whatever else their connections need is left for the end of the turn."""
         ready = self._replica.ready
         for connection in list(ready):
             client = self._by_connection.get(connection)
             if client is None or not connection.out or not self._send(client):
                 continue
-            if is_steady(client):
+            if is_steady(client) and self._replica.gate.on_sent(connection):
                 del ready[connection]
 
     def _flush_all(self, connections: Iterable[ClientConnection]) -> None:
@@ -379,20 +359,10 @@ class ClientPort:
                 self._flush(client)
 
     def _flush(self, client: ClientSocket) -> None:
-        """Send the queued output, and resume any input that was blocked on it."""
+        """Send the queued output, and decide what to wait for next."""
         connection = client.connection
-        while True:
-            if connection.out and not self._send(client):
-                break
-            if not connection.paused:
-                if client.interest == _IN and connection.state is _SERVING:
-                    return  # Everything is sent, and no input is waiting.
-                break
-            if self._replica.is_blocked(connection) or connection.state is not _SERVING:
-                break
-            self._replica.receive(connection, b"")
-            if not connection.out:
-                break
+        if connection.out:
+            self._send(client)
         if client.socket.fileno() < 0:
             return
         if connection.state is _ENDED and not connection.out:
@@ -401,7 +371,7 @@ class ClientPort:
         if client.is_half_closed and not client.is_owed_replies():
             self._lose(client)
             return
-        is_reading = not (self._replica.is_blocked(connection) or client.is_half_closed)
+        is_reading = self._replica.gate.on_sent(connection) and not client.is_half_closed
         is_writing = connection.out and not client.has_postponed_output
         self._set_interest(client, (_IN if is_reading else 0) | (_OUT if is_writing else 0))
 
@@ -435,12 +405,11 @@ class ClientPort:
         except OSError as error:
             self._handle_error(client, error)
             return False
+        if has_progress and connection.session_id and (client.interest & _OUT or connection.hold is Hold.OUTPUT):
+            self._replica.touch(connection.session_id)  # Only a client that reads makes room for so much.
         if not connection.out:
             connection.out_bytes = 0
-            return True
-        if has_progress and connection.session_id:
-            self._replica.touch(connection.session_id)  # a slow reader counts as alive while it keeps reading
-        return False
+        return not connection.out
 
     def _send_later(self, client: ClientSocket) -> Iterator[int]:
         client.has_postponed_output = False
@@ -451,8 +420,8 @@ class ClientPort:
     # --- accepting ------------------------------------------------------------------------------
 
     def _accept(self, descriptor: int) -> None:
-        waiting = self._acceptor.accept(descriptor, self._replica.now_ms)
-        for accepted, address, encryption in self._timer.limit_accepts(waiting):
+        until_ns = self._turns.clock() + limits.TURN_NS // 2  # The rest is for the handshakes of earlier ones.
+        for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
             host, port = address[0].partition("%")[0], address[1]
             fixed_bytes = limits.CONNECTION_BYTES if encryption is _PLAIN else limits.TLS_CONNECTION_BYTES
             if (refusal := self._refusal(host, fixed_bytes)) is not None:
@@ -461,8 +430,10 @@ class ClientPort:
                 with contextlib.suppress(OSError):
                     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                 accepted.close()
-                continue
-            self._open(accepted, host, port, encryption, fixed_bytes)
+            else:
+                self._open(accepted, host, port, encryption, fixed_bytes)
+            if self._turns.clock() >= until_ns:
+                return
 
     def _refusal(self, host: str, fixed_bytes: int) -> str | None:
         replica = self._replica

@@ -61,7 +61,7 @@ class ClientSocket:
         draining_until_ms: set once everything is sent and our side is shut down. Input is discarded until the client
         closes or this deadline passes. Closing immediately could destroy the last reply in flight.
         give_up_ms: the deadline for an ended connection whose client is not reading its last replies.
-        unread_bytes: the unacknowledged bytes at the time when `give_up_ms` was set.
+        unread_bytes: the unacknowledged bytes when `timeouts` last looked.
         sent_bytes: how much of the first queued frame has been sent.
         is_half_closed: the client has shut down its side, and is waiting for outstanding replies.
         postponed_input: bytes of a TLS handshake that wait for their turn.
@@ -69,7 +69,7 @@ class ClientSocket:
         has_postponed_output: a long reply waits for its turn to be sent.
         full_since_ms, full_bytes: when the socket was last found full, and how much output was waiting then.
         full_logged_ms: how much of that time the slow log already has.
-        has_tcp_timeout: TCP gives up on the client after its session timeout, because the server delays it.
+        has_tcp_timeout: TCP gives up on the client after its session timeout, because the server does not read it.
     """
 
     socket: socket.socket
@@ -125,8 +125,8 @@ class ClientSocket:
     def is_owed_replies(self) -> bool:
         """Return whether the client is still owed any replies."""
         connection = self.connection
-        has_requests = connection.waiting or connection.is_queued or connection.state in _BEFORE_REPLY
-        return bool(connection.out or connection.is_delayed or (has_requests and connection.state is not _ENDED))
+        has_requests = connection.waiting or connection.hold is not None or connection.state in _BEFORE_REPLY
+        return bool(connection.out or (has_requests and connection.state is not _ENDED))
 
     def discard_input(self) -> None:
         """Discard pending input. Closing with unread bytes sends a reset, which can overtake the last replies."""
@@ -170,7 +170,7 @@ def receive_all(
 def send_all(
     connections: Iterable[ClientConnection], clients: dict[ClientConnection, ClientSocket], ready: dict[Any, None]
 ) -> list[tuple[ClientSocket, int]]:
-    """Send the output of connections that have little of it, and are neither paused nor closing.
+    """Send the output of connections that have little of it, and are neither held nor closing.
 
     Those that are done leave `ready`. Return the others, each with an errno or 0. No connection may be listed twice.
     """
@@ -232,7 +232,7 @@ def with_timeouts(clients: list[ClientSocket]) -> list[ClientSocket]:
     found = []
     client: ClientSocket
     for client in clients:
-        if not is_steady(client) or client.has_tcp_timeout:
+        if not is_steady(client) or client.has_tcp_timeout or client.unread_bytes:
             found.append(client)
     return found
 
@@ -240,7 +240,7 @@ def with_timeouts(clients: list[ClientSocket]) -> list[ClientSocket]:
 @compiled
 def is_steady(client: ClientSocket) -> bool:
     """Return whether a client needs no more attention once its output is sent."""
-    return client.connection.state is _SERVING and not client.connection.paused and client.interest == _IN
+    return client.connection.state is _SERVING and client.connection.hold is None and client.interest == _IN
 
 
 @compiled

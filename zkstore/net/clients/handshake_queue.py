@@ -1,4 +1,4 @@
-"""Lets TLS handshakes take turns (`replica.turns`), because a crowd of them would take seconds."""
+"""Lets TLS handshakes take turns (`flow.turns`), because a crowd of them would take seconds."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from zkstore.net.clients.client_socket import ClientSocket
 from zkstore.net.clients.client_tls import ClientTls
 from zkstore.net.clients.traffic import Traffic
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.replica import Replica
-from zkstore.replica.turns import SLICE_NS
 
 _STEP_NS: Final = 700_000  # the work of one of a handshake's two steps
 

@@ -11,8 +11,8 @@ from zkstore.net import tcp_state
 from zkstore.net.clients.client_socket import ClientSocket, with_timeouts
 from zkstore.net.clients.traffic import Traffic
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState
 
 DRAIN_MS: Final = 2_000
@@ -72,6 +72,8 @@ class Timeouts:
         now_ms, connection = self._replica.now_ms, client.connection
         if client.interest & system.WRITABLE:
             self.log_if_full_for_long(client)
+        if connection.session_id and connection.state is not _ENDED and (connection.out or client.unread_bytes):
+            self._touch_if_reading(client)
         if client.draining_until_ms is not None:
             if now_ms >= client.draining_until_ms:
                 self._drop(client, None)
@@ -81,13 +83,19 @@ class Timeouts:
             if client.postponed_input is None:  # Otherwise it is the server that is late.
                 self._traffic.silent += 1
                 self._drop(client, f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting")
-        elif connection.paused and not connection.out and not client.has_tcp_timeout:
-            # The replica keeps a delayed client's session alive, which must end if its machine has vanished.
+        elif connection.is_paused and not connection.out and not client.has_tcp_timeout:
+            # The gate keeps an unheard client's session alive, which must end if its machine has vanished.
             client.has_tcp_timeout = True
             tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
-        elif client.has_tcp_timeout and not connection.paused:
+        elif client.has_tcp_timeout and not connection.is_paused:
             client.has_tcp_timeout = False
             tcp_state.fail_unless_acknowledged(client.socket, 0)
+
+    def _touch_if_reading(self, client: ClientSocket) -> None:
+        """Renew a slow reader's session. The poller reports a full socket only once megabytes of it are free."""
+        before, client.unread_bytes = client.unread_bytes, tcp_state.unacknowledged_bytes(client.socket)
+        if client.unread_bytes < before:
+            self._replica.touch(client.connection.session_id)
 
     def _drop_if_stalled(self, client: ClientSocket) -> None:
         """Drop an ended connection whose client has stopped reading its last replies."""

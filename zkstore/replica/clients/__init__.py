@@ -8,10 +8,8 @@ authentication        auth packets, SASL and certificates
 reads                 the requests that do not change the tree
 descendants           counts a subtree
 restored_watches      serves setWatches, after a client has reconnected
-costs                 estimates the work of a request, for fair turns
 replies               keeps replies in request order
 events                decides which clients receive a watch event
 eager_acl_check       rejects forbidden writes before they reach the leader
 blocking_reads        reads that take a while, and block their connection
-request_throttle      limits the number of requests in flight
 """

@@ -1,8 +1,7 @@
-"""Reads that take a while: those that run as a job (`replica.turns`), and history requests, which read files.
+"""Reads that take a while: those that run as a job (`flow.turns`), and history requests, which read files.
 
-Such a read waits for the connection's earlier requests. Later ones are not read until its reply is sent, so nothing
-queues behind it and no reply overtakes it. That includes pings, so `keep_alive` sends unsolicited ping replies in the
-meantime.
+Such a read waits for the connection's earlier requests. Later ones are held until its reply is sent, so nothing
+queues behind it and no reply overtakes it.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ from collections.abc import Callable, Generator
 from typing import TypeVar, cast
 
 from zkstore.model.acl import Identity
-from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
@@ -52,14 +50,10 @@ class BlockingRead:
         self._began = self.replica.now_ms, self.connection.work_ns
         self._start(self)
 
-    def keep_alive(self) -> None:
-        """Keep both sides from timing out during a slow request."""
-        if self.is_wanted:
-            keep_alive(self.replica, self.connection)
-
     def unblock(self) -> None:
         """Leave the connection's queue. The caller must send the reply at once."""
         self.connection.waiting.popleft()
+        self.connection.has_long_read = False
         self.connection.deferred_bytes -= len(self.body)
         began_ms, work_ns = self._began
         self.replica.load.on_long_read(self.connection, self._started_ms, began_ms, self.connection.work_ns - work_ns)
@@ -74,15 +68,13 @@ class BlockingRead:
 def enqueue(
     replica: ReplicaState, connection: ClientConnection, xid: int, body: bytes, start: Callable[[BlockingRead], None]
 ) -> None:
-    """Queue a read that `start` begins to serve, and pause the connection until it is replied to."""
+    """Queue a read that `start` begins to serve, and block the connection until it is replied to."""
     request = BlockingRead(replica, connection, xid, body, start)
     connection.waiting.append(request)
     connection.deferred_bytes += len(body)
-    connection.paused = True
+    connection.has_long_read = True
     if len(connection.waiting) == 1:
         request.begin()
-    else:
-        replica.turns.note_blocked(connection)
 
 
 def start_now(
@@ -117,15 +109,3 @@ def start_now(
     except StopIteration as end:
         return cast("T", end.value)
     return rest
-
-
-def is_in_flight(connection: ClientConnection) -> bool:
-    """Return whether the connection is waiting for a blocking read."""
-    return bool(connection.waiting) and type(connection.waiting[-1]) is BlockingRead
-
-
-def keep_alive(replica: ReplicaState, connection: ClientConnection) -> None:
-    """Touch the session of a client whose pings are not being read, and send it a ping reply."""
-    if replica.touch(connection.session_id):
-        connection.last_response_ms = replica.now_ms
-        connection.reply(XID_PING, replica.tree.zxid, 0, b"")

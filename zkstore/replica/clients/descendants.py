@@ -21,8 +21,8 @@ from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.tree import Tree
 from zkstore.replica.clients.blocking_reads import start_now
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 
 _VISIT_NS: Final = 1_000  # to visit one parent
 _LIST_NS: Final = 5_000  # to list one parent, not counting its children

@@ -36,9 +36,9 @@ from zkstore.protocol.records import (
     decode_operation,
 )
 from zkstore.replica.clients import descendants, events, restored_watches
-from zkstore.replica.clients.costs import READ_NS, is_plain_listing
 from zkstore.replica.clients.reads import requested_path, reserve_memory, reserve_watch
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.costs import READ_NS, is_plain_listing
 from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 

@@ -17,8 +17,8 @@ from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.clients.authentication import authenticate, is_authenticated, negotiate_sasl
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState
 
 _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.

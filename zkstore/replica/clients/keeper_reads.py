@@ -16,12 +16,12 @@ from zkstore.protocol.multi import TERMINATOR, encode_failed_read, encode_result
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import FilteredListRequest, ListWithDataRequest, SubtreeRequest
 from zkstore.replica.clients import reads
-from zkstore.replica.clients.costs import READ_NS, is_plain_listing
 from zkstore.replica.clients.frozen_reads import NO_DETAILS, PIECE_BYTES, FrozenList, FrozenMultiRead, FrozenRead
 from zkstore.replica.clients.reads import Response, requested_path
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.costs import READ_NS, is_plain_listing
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 
 _EXISTS: Final = int(Opcode.EXISTS)
 _GET_DATA: Final = int(Opcode.GET_DATA)

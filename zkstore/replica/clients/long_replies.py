@@ -1,7 +1,7 @@
 """Sends the reply to a `FrozenRead`: in slices, and with little memory whatever its length.
 
 A frame begins with its length. So a long response is encoded twice: first to measure it, and then as fast as the client
-reads it. While the client is behind, the job waits in `ReplicaState.long_replies`.
+reads it. While the client is behind, the job waits at the gate.
 
 The reply shows the tree at the time of the request. So later events are postponed until it is sent, and none can
 overtake the reply that tells the client of its watch.
@@ -20,8 +20,8 @@ from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.frozen_reads import PIECE_BYTES, FrozenRead
 from zkstore.replica.clients.reads import reserve_reply
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState
 
 _Slices = Generator[int, None, None]
@@ -58,7 +58,7 @@ class LongReply:
 
         def begin(blocking: BlockingRead) -> None:
             self._blocking = blocking
-            self._resume(slices)
+            self._replica.turns.start(self._run(slices), self._connection)
 
         if (first_ns := next(slices, None)) is not None:
             self._replica.turns.work_ns += first_ns
@@ -67,14 +67,11 @@ class LongReply:
             else:
                 blocking_reads.enqueue(self._replica, self._connection, self._xid, b"", begin)
 
-    def _resume(self, slices: _Slices) -> None:
-        self._replica.turns.start(self._run(slices), self._connection)
-
     def _run(self, slices: _Slices) -> Iterator[int]:
         while self._connection.state is not ConnectionState.ENDED and (work_ns := next(slices, None)) is not None:
             yield work_ns
             if self._is_client_behind():
-                self._replica.long_replies[self._connection] = lambda: self._resume(slices)
+                self._replica.gate.start_when_sent(self._connection, self._run(slices))
                 return
         slices.close()
 
@@ -144,7 +141,7 @@ class LongReply:
         connection.end_long_reply()
 
     def _send_buffer(self) -> None:
-        self._replica.touch(self._connection.session_id)  # The client reads, and its pings are not being read.
+        self._replica.touch(self._connection.session_id)  # The client reads, so it is alive.
         self._connection.continue_long_reply(bytes(self._buffer))
         self._buffer.clear()
 

@@ -49,8 +49,8 @@ from zkstore.protocol.records import (
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
 from zkstore.replica.clients import descendants, events, restored_watches
-from zkstore.replica.clients.costs import ENTRY_NS, EPHEMERAL_NS, READ_NS
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.costs import ENTRY_NS, EPHEMERAL_NS, READ_NS
 from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 
@@ -61,7 +61,7 @@ _SHORT_REPLY_BYTES: Final = 4 << 10  # A reply up to this size is built without 
 Body = bytes | tuple[bytes, ...] | None
 """A response's body, in one piece or in parts, or None if the znode does not exist."""
 SlicedRead = Generator[int, None, Body]
-"""A job (`replica.turns`) that returns the response's body. `costs` must estimate its request as long."""
+"""A job (`flow.turns`) that returns the response's body. `costs` must estimate its request as long."""
 Response = Body | SlicedRead
 
 

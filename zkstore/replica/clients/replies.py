@@ -25,17 +25,18 @@ from zkstore.errors import (
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
-from zkstore.replica.clients import blocking_reads, costs, events
+from zkstore.replica.clients import blocking_reads, events
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.frozen_reads import FrozenRead
 from zkstore.replica.clients.keeper_reads import KEEPER_HANDLERS, KeeperResponse
 from zkstore.replica.clients.long_replies import LongReply
 from zkstore.replica.clients.reads import READS, SlicedRead
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow import costs
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.long_requests import NO_MEMORY, TOO_LARGE
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
 
 _SETTING_WATCHES: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2})
@@ -112,7 +113,7 @@ def reply_to_write(
         return
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
-    replica.turns.remove_backlog(connection, proposal.work_ns)
+    replica.window.free(connection, 1, proposal.work_ns)
     connection.events_ns -= connection.events_ns // costs.AVERAGED_WRITES
     latency_ms = replica.now_ms - proposal.started_ms
     connection.last_zxid, connection.last_response_ms, connection.last_latency_ms = zxid, replica.now_ms, latency_ms
@@ -139,7 +140,7 @@ def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: Pen
         serve_deferred(replica, connection)
         return
     connection.deferred_bytes -= len(sync.body)
-    replica.turns.remove_backlog(connection, costs.SYNC_NS)
+    replica.window.free(connection, 0, costs.SYNC_NS)
     if replica.now_ms - sync.started_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_sync(connection, sync.body, sync.started_ms, replica.now_ms)
     serve_read(replica, connection, sync.xid, Opcode.SYNC, Reader(sync.body))
@@ -162,14 +163,14 @@ def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode:
     body = request.rest()
     size = costs.reply_bytes(replica, connection, opcode, body)
     cost_ns = costs.read_ns(replica, connection, opcode, body, size)
-    if cost_ns >= SLICE_NS and replica.settings.turn_ns is not None:
+    if 3 * cost_ns >= replica.turns.turn_ns:
         _defer_long_read(replica, connection, xid, opcode, Reader(body), cost_ns)
         return
     cost_ns += size // 2  # The reply is also sent with the commit, outside the connection's turn.
     size += len(body)
     connection.deferred_bytes += size
     connection.waiting.append(Deferred(xid, opcode, body, connection.identities, size, cost_ns))
-    replica.turns.add_backlog(connection, cost_ns)
+    replica.turns.add_in_flight(connection, 0, cost_ns)
 
 
 def _defer_long_read(
@@ -215,7 +216,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
     while waiting and type(deferred := waiting[0]) is Deferred:
         waiting.popleft()
         connection.deferred_bytes -= deferred.reply_bytes
-        replica.turns.remove_backlog(connection, deferred.cost_ns)
+        replica.window.free(connection, 0, deferred.cost_ns)
         now, connection.identities = connection.identities, deferred.identities
         serve_read(replica, connection, deferred.xid, deferred.opcode, Reader(deferred.body))
         connection.identities = now

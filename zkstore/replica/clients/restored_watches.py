@@ -19,10 +19,10 @@ from zkstore.native.primitives import int64_at
 from zkstore.protocol.records import SetWatches2
 from zkstore.replica.clients import events
 from zkstore.replica.clients.blocking_reads import start_now
-from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.costs import READ_NS
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 from zkstore.replica.waiting import ConnectionState
 
 _SLICE_PATHS: Final = SLICE_NS // READ_NS

@@ -19,7 +19,7 @@ from zkstore.protocol.records import ConnectRequest, ConnectResponse
 from zkstore.replica.clients.authentication import is_authenticated
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.waiting import ConnectionState
+from zkstore.replica.waiting import ConnectionState, Hold
 
 _EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
 _ABANDONED_MAX: Final = 8_192  # While memory is low, local sessions may outnumber connections by at most this many.
@@ -100,7 +100,7 @@ def admit(
 ) -> None:
     """Attach a new or resumed session to the connection, and send the ConnectResponse.
 
-    Requests that arrived in the meantime are processed next.
+    Requests that arrived in the meantime are processed in its next turn.
     """
     replica.pending_connections.pop(connection, None)
     previous = replica.by_session.get(session_id)
@@ -114,7 +114,8 @@ def admit(
     connection.last_opcode, connection.last_xid = _CREATE_SESSION, 0
     connection.last_zxid, connection.last_response_ms = replica.tree.zxid, replica.now_ms
     _respond(replica, connection, timeout_ms, session_id, password)
-    replica.just_connected[connection] = None
+    if connection.inbox:
+        replica.gate.hold(connection, Hold.TURN)
 
 
 def readmit(

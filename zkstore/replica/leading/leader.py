@@ -96,16 +96,6 @@ class LeaderRole:
         """Whether the last of those is a long write."""
         return self.queue.has_long_unsealed
 
-    @property
-    @compiled
-    def is_overloaded(self) -> bool:
-        """Whether to stop reading connections that have an outstanding write (globalOutstandingLimit)."""
-        replica = self._replica
-        return (
-            self.queue.unsealed_count() + replica.pending_count > replica.settings.outstanding_max
-            or replica.outstanding_bytes > replica.outstanding_bytes_max
-        )
-
     # --- requests ---------------------------------------------------------------------------------
 
     @compiled

@@ -23,6 +23,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import segment, versions
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.segment import Segment
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import TxnPreparer
@@ -30,7 +31,6 @@ from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, RemoteRequester, Requester
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 
 _ORIGIN_NS: Final = 5_000  # The work of logging one origin.
 
@@ -121,7 +121,7 @@ class ProposalQueue:
         """Queue a proposal that was prepared for the next zxid."""
         self.proposed_zxid += 1
         self._open.append(proposal)
-        self._replica.outstanding_bytes += proposal.size
+        self._replica.window.size_bytes += proposal.size
         reserve = self.memory_limit.reserve
         if reserve is not None:
             reserve.refund(proposal.txn)
@@ -147,7 +147,7 @@ class ProposalQueue:
         lost = replica.discard_pending() + self._open
         self._open = []
         replica.outstanding.clear()
-        replica.outstanding_bytes = 0
+        replica.window.size_bytes = 0
         self.proposed_zxid = self._sealed_zxid = max(replica.tree.zxid, self._base_zxid)
         self.reconfiguration.pending = None
         self.origins = Origins()
@@ -166,11 +166,11 @@ class ProposalQueue:
         if not proposals:
             return None
         replica = self._replica
-        if replica.outstanding_bytes > replica.outstanding_bytes_max < replica.pending_bytes:
+        if replica.window.size_bytes > replica.window.bytes_max < replica.pending_bytes:
             return None  # Wait for commits: a segment is a second copy of its txns, and every learner holds it too.
         if (
             len(proposals) > limits.SEGMENT_TXNS_MAX
-            or replica.outstanding_bytes > self._segment_bytes_max
+            or replica.window.size_bytes > self._segment_bytes_max
             or self.proposed_zxid > self._zxid_max
             or self.reconfiguration.pending is not None
         ):
@@ -201,7 +201,7 @@ class ProposalQueue:
 
     @property
     def _segment_bytes_max(self) -> int:
-        most = self._replica.outstanding_bytes_max
+        most = self._replica.window.bytes_max
         return most if most < limits.SEGMENT_BYTES_MAX else limits.SEGMENT_BYTES_MAX  # This is much faster than `min`.
 
     def _count_sealable(self) -> int:

@@ -8,8 +8,8 @@ from typing import Final
 
 from zkstore.model.large_table import parts_of
 from zkstore.model.record import CONTAINER_OWNER, ttl_ms_of
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import SLICE_NS
 
 _MINUTE_MS: Final = 60_000
 _CHECKS_PER_TICK: Final = 5_000  # Bounds the deletions in flight, behind which other writes wait.

@@ -33,10 +33,10 @@ from zkstore.protocol.records import (
     ReconfigRequest,
     decode_operation,
 )
-from zkstore.replica.clients.costs import READ_NS
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.costs import READ_NS
 from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, stored_acl_bytes
 from zkstore.replica.leading.proposal_queue import ProposalQueue
 from zkstore.replica.leading.sessions import LeaderSessions
@@ -108,7 +108,7 @@ class LeaderWrites:
         else:
             request = decode_operation(opcode, body)
         reserve = self._queue.memory_limit.reserve
-        is_flooded = replica.outstanding_bytes > _OVERLOAD_FACTOR * replica.outstanding_bytes_max
+        is_flooded = replica.window.size_bytes > _OVERLOAD_FACTOR * replica.window.bytes_max
         if opcode != _DELETE and (is_flooded or reserve is not None):
             parts = [Op(opcode, cast("Operation", request))] if ops is None else ops
             if is_flooded:

@@ -16,13 +16,13 @@ from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.turns import SLICE_NS, Turns
 from zkstore.replica.load.namespaces import Namespaces
 from zkstore.replica.load.patterns import Patterns, shortened
 from zkstore.replica.load.sampling import Part, Sampler, parts_of
 from zkstore.replica.load.slow_log import SlowLog, SlowRequest, describe
 from zkstore.replica.load.tables import COLUMNS, NO_USAGE, SHORT_SESSIONS, Client, Period, Target, Usage, identity_text
 from zkstore.replica.stats import Stats
-from zkstore.replica.turns import SLICE_NS, Turns
 from zkstore.replica.waiting import Deferred
 
 PERIOD_MS: Final = 2_000

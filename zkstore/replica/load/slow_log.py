@@ -143,11 +143,10 @@ class SlowLog:
             part, size = describe(connection, frame)
             self._add(connection, part, size, (turn_ms + now_ms - begun_ms, disk_ms, quorum_ms, 0), now_ms)
 
-    def add_queued(self, connection: ClientConnection, now_ms: int) -> None:
-        """Add the request that has waited for its turn at the start of `inbox`. A write is added when it commits."""
-        frame = connection.inbox
-        if len(frame) >= 8 + connection.xid_bytes and connection.opcode_at(frame, 0) not in WRITES:
-            self.add_read(connection, frame, connection.queued_at_ms, connection.queued_at_ms, now_ms)
+    def add_queued(self, connection: ClientConnection, frame: bytes, queued_ms: int, now_ms: int) -> None:
+        """Add the request at the start of `frame`, which has waited for its turn. A write is added when it commits."""
+        if connection.opcode_at(frame, 0) not in WRITES:
+            self.add_read(connection, frame, queued_ms, queued_ms, now_ms)
 
     def add_long_step(self, connection: ClientConnection, part: Part, size: int, work_ms: int, now_ms: int) -> None:
         """Add a request whose work was done in one step, during which the replica's clock stood still."""

@@ -101,7 +101,7 @@ class Config:
         "most ephemerals that go in one txn when their session ends; more go in several, newest first")
     outstanding_requests_max: int = setting(
         limits.OUTSTANDING_REQUESTS_MAX, "globalOutstandingLimit", parse.at_least(1),
-        "most writes in progress before the server stops reading requests")
+        "most writes in progress for one server's clients before further ones wait")
     tick_ms: int = setting(limits.TICK_MS, "tickTime", parse.whole_number(1),
         "ms of one tick, the unit of session timeouts; 3000 with a zoo.cfg that omits it")
     session_timeout_ms_min: int = setting(
@@ -159,7 +159,7 @@ class Config:
     throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", parse.at_least(1),
         "tokens that a local session costs, if the throttle uses weights")
     requests_max: int = setting(0, "request_throttle_max_requests", parse.limit,
-        "most writes in progress before further requests wait in a queue; 0: no limit")
+        "most writes in progress before further ones wait in the throttle's queue; 0: no limit")
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", parse.limit,
         "ms that a request may wait in the throttle's queue before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", parse.boolean,

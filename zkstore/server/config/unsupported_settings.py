@@ -151,7 +151,7 @@ UNSUPPORTED: Final = (
     Unsupported("request_stale_connection_check", WARNED,
                 "queued requests are always dropped when their connection closes", ON),
     Unsupported("request_throttler.shutdownTimeout", IGNORED,
-                "a server that stops finishes the requests that it has read"),
+                "a server that stops finishes the requests that it has begun"),
     Unsupported("largeRequest*", IGNORED, "frames and memory are bounded without it"),
     Unsupported("clientTcpKeepAlive", IGNORED, "session timeouts find dead clients"),
     Unsupported("serverCnxnFactory", IGNORED, _JAVA),

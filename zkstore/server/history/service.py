@@ -1,6 +1,6 @@
 """Passes history requests from the server's event loop to a thread that reads the data directory.
 
-The thread serves one request at a time. Meanwhile the loop keeps running, and sends keepalives to the waiting client.
+The thread serves one request at a time. Meanwhile the loop keeps running, and replies to the waiting client's pings.
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from zkstore.server.history.reader import HistoryQuery, HistoryReader
 
 _CLOSE_WHEN_IDLE_S: Final = 30.0
-_KEEPALIVE_INTERVAL_S: Final = 1.0
 
 
 class HistoryService:
@@ -97,16 +96,7 @@ class HistoryService:
                 await self._serve(lookup, query)
 
     async def _serve(self, lookup: HistoryRead, query: HistoryQuery) -> None:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._send_keepalives, lookup)
-            await self._await_log(query.end_zxid)
-            code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
-            nursery.cancel_scope.cancel()
+        await self._await_log(query.end_zxid)
+        code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
         lookup.reply(code, body)
         self._settle()
-
-    async def _send_keepalives(self, lookup: HistoryRead) -> None:
-        while True:
-            await trio.sleep(_KEEPALIVE_INTERVAL_S)
-            lookup.keep_alive()
-            self._settle()

@@ -16,7 +16,7 @@ _SLEEP_MS_MIN: Final = 5  # Waking up costs more than a request does.
 
 
 class LimitWorker:
-    """`dispatch` runs an event of the replica, and then sends its replies and its writes on their way."""
+    """`dispatch` runs an event of the replica, and then wakes the client port if that has work."""
 
     def __init__(self, replica: Replica, dispatch: Callable[[Callable[[], None]], None]) -> None:
         self.enforcer = LimitEnforcer(replica)

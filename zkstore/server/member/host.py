@@ -10,7 +10,6 @@ A standalone server is an ensemble of one: it is the leader, and its own quorum.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, cast, get_args
@@ -33,6 +32,7 @@ from zkstore.consensus.effects import (
     TruncateLog,
 )
 from zkstore.errors import DiskFullError, InvariantError, LogRepairError, StorageError
+from zkstore.replica.flow.batching import Batching
 from zkstore.replica.member import StateMachine
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.commit_marker import CommitMarker
@@ -57,26 +57,12 @@ _REPORTED_OTHERWISE: Final = frozenset({Probe, Install, *get_args(MetadataTask),
 """Tasks that are not reported through `StateMachine.on_disk_done`. Nothing waits for the last three."""
 
 
-_WAIT_FOR_CLIENTS_S: Final = 0.001  # The resolution of epoll's timeout.
-_WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
-# How long to wait for one more request of a batch. Clients that got their replies together send again in a burst, so a
-# longer gap means that the rest is not coming.
-_LINGER_S: Final = 0.00005
-_BATCH_AGE_S_MAX: Final = 0.001  # The same while other input keeps the loop busy, so that it never waits.
-_BATCH_TARGET_MAX: Final = 64  # The largest batch to wait for. A sync costs as much as some tens of txns.
-_PIPELINED_BATCH_MIN: Final = 16  # The smallest batch to propose while another is in flight.
-_LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
-_IN_FLIGHT_MAX: Final = 4  # Segments in flight. The disk merges queued segments, so more would only mean smaller ones.
-# The same beside a full backlog, whose own segments must not make a light write miss the next sync.
-_BACKLOGGED_IN_FLIGHT_MAX: Final = 12
-
-
 class Host:
     """Runs one member.
 
     Attributes:
         disk: the log writer. The server's view reads its stats.
-        gather, before_wait, seal: decide when to propose; see `Batching`.
+        batching: decides when to propose.
         headroom_bytes: the memory left for the tree, or None without a limit. `check_memory` sets it.
     """
 
@@ -97,8 +83,7 @@ class Host:
         self._store = store
         self._marker = None if member.peer.settings.is_standalone else CommitMarker(store.directory.root)
         self._checkpoints = checkpoints
-        batching = Batching(member, self._run_effects)
-        self.gather, self.before_wait, self.seal = batching.gather, batching.before_wait, batching.seal
+        self.batching = Batching(member, self._run_effects)
         self._disk_tasks: list[Task] = []
         self._probe_at_ms: int | None = None
         self._is_failing = False
@@ -275,80 +260,3 @@ class Host:
                 else "this server is out of the quorum until its disk accepts writes"
             )
             logger.error("%s. %s", what, error)
-
-
-class Batching:
-    """Decides when a leader seals its clients' requests into a segment. `run_effects` executes the resulting effects.
-
-    With a few clients that each wait for their reply, it briefly waits to batch their requests. Otherwise they would
-    form many small segments, each of which costs every server a commit. Large segments are pipelined, without waiting
-    for a quorum, once they have as many txns as are in flight. So many waiting clients form two groups: one is being
-    committed while the other is prepared.
-
-    Beside heavy work, a batch is not held back. It would have to wait for a whole turn, or for all long commits.
-    """
-
-    def __init__(self, member: StateMachine, run_effects: Callable[[], None]) -> None:
-        self._member = member
-        self._replica = member.replica
-        self._run_effects = run_effects
-        self._batch_target = 0
-        self._lingering_count = 0
-        self._linger_until_s = self._batch_due_s = 0.0
-
-    def gather(self) -> None:
-        """After reading input, forward requests, and propose the open batch if it is due."""
-        open_count = self._replica.role.unsealed_count
-        if open_count and self._is_due(open_count):
-            self.seal()
-        else:
-            self._member.dispatch()
-            self._run_effects()
-
-    def _is_due(self, open_count: int) -> bool:
-        in_flight, turns = self._member.peer.in_flight_count, self._replica.turns
-        if not in_flight:
-            return open_count >= self._batch_target or turns.is_busy or self._is_overdue()
-        if turns.backlog_ns > turns.backlog_ns_max:
-            return in_flight < _BACKLOGGED_IN_FLIGHT_MAX
-        wanted = min(max(self._replica.pending_count, _PIPELINED_BATCH_MIN), _LARGE_BATCH)
-        return in_flight < _IN_FLIGHT_MAX and (open_count >= wanted or self._replica.role.has_long_unsealed)
-
-    def _is_overdue(self) -> bool:
-        now_s = time.perf_counter()
-        self._batch_due_s = self._batch_due_s or now_s + _BATCH_AGE_S_MAX
-        return now_s >= self._batch_due_s
-
-    def before_wait(self) -> float:
-        """Called when there is no more input. Return how many seconds to wait for more, or for the quorum.
-
-        0 means to poll again immediately: a fuller batch is worth waiting for, but epoll cannot wait that briefly.
-        """
-        if self._member.peer.in_flight_count:
-            return _WAIT_FOR_QUORUM_S
-        open_count = self._replica.role.unsealed_count
-        if not open_count:
-            self._batch_target = 0
-            self._member.dispatch()  # Sending replies may have admitted requests that were blocked since `gather`.
-            if self._member.effects:
-                self._run_effects()
-            awaits_leader = self._replica.pending_count or self._replica.outstanding_bytes
-            return _WAIT_FOR_QUORUM_S if awaits_leader else _WAIT_FOR_CLIENTS_S
-        if open_count < self._batch_target:
-            now_s = time.perf_counter()
-            if open_count != self._lingering_count:
-                self._lingering_count, self._linger_until_s = open_count, now_s + _LINGER_S
-            if now_s < self._linger_until_s:
-                return 0.0
-        self.seal()
-        return _WAIT_FOR_QUORUM_S if self._member.peer.in_flight_count else _WAIT_FOR_CLIENTS_S
-
-    def seal(self) -> None:
-        """Propose all open requests, up to the in-flight limit.
-
-        The same clients are likely to send again after their replies, so this batch's size is the next one's target.
-        """
-        self._lingering_count, self._batch_due_s = 0, 0.0
-        self._batch_target = min(self._replica.role.unsealed_count, _BATCH_TARGET_MAX)
-        self._member.flush()
-        self._run_effects()

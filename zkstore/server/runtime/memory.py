@@ -27,6 +27,7 @@ from zkstore.common.system import OWN_PROCESS, peak_resident_bytes
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica import connection_memory
+from zkstore.replica.settings import MemoryLimits
 
 _PROCESS: Final = OWN_PROCESS
 _RSS_FIELDS: Final = re.compile(r"^Rss(?:Anon|Shmem):\s+(\d+) kB$", re.MULTILINE)
@@ -284,6 +285,18 @@ def left_by_others_bytes(process: Path = _PROCESS) -> Iterator[int]:
 def reserve_bytes(used_bytes: int, limit_bytes: int) -> int:
     """Return what small writes may use while the tree is full: nothing once the process is over its limit."""
     return min(limit_bytes // limits.RESERVE_PARTS, limits.RESERVE_BYTES_MAX) if used_bytes < limit_bytes else 0
+
+
+def replica_limits(limit: MemoryLimit, allowance: Allowance, used_bytes: int) -> MemoryLimits:
+    """Return the replica's part of the outcome of a memory check."""
+    return MemoryLimits(
+        server_bytes=limit.total_bytes,
+        headroom_bytes=allowance.headroom_bytes,
+        free_bytes=max(0, limit.growth_bytes - used_bytes),
+        reserve_bytes=reserve_bytes(used_bytes, limit.total_bytes),
+        window_bytes=allowance.outstanding_bytes_max,
+        listings_bytes=min(limits.LISTINGS_BYTES_MAX, limit.total_bytes // limits.LISTINGS_PARTS),
+    )
 
 
 def consequence(mode: str, *, is_tight: bool) -> str:

@@ -379,7 +379,7 @@ def _expire(service: Service, session_id: int) -> None:
         role.close_session(session_id)
     else:
         raise KeyError(f"no session {hex_text(session_id)} here that this server could end")
-    service.host.seal()
+    service.host.batching.seal()
     service.port.settle()
 
 

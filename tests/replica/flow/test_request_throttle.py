@@ -1,4 +1,4 @@
-"""The request throttle, which queues requests while too many are in flight."""
+"""The request throttle, which holds writes while too many are in flight."""
 
 from __future__ import annotations
 
@@ -6,11 +6,9 @@ import pytest
 
 from tests.replica.client import Client, Reply
 from tests.replica.world import World
-from zkstore import limits
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
 from zkstore.protocol.records import AuthPacket
-from zkstore.replica.clients.request_throttle import ThrottleQueue
 from zkstore.replica.settings import RequestLimits
 
 THROTTLED = -127
@@ -24,17 +22,6 @@ def world() -> World:
 
 def codes(client: Client) -> list[tuple[int, int]]:
     return [(reply.xid, reply.code) for reply in client.replies()]
-
-
-def test_requests_are_admitted_in_arrival_order() -> None:
-    turns: ThrottleQueue[str] = ThrottleQueue(RequestLimits(1))
-    assert turns.is_open(0)
-    assert not turns.is_open(1)
-    turns.enqueue("a", 10)
-    turns.enqueue("b", 20)
-    assert not turns.is_open(0), "whoever comes now would pass those that wait"
-    assert turns.pop_next(1, 30) is None
-    assert [turns.pop_next(0, 30), turns.pop_next(0, 31), turns.pop_next(0, 32)] == [("a", 20), ("b", 11), None]
 
 
 def test_writes_in_flight_stay_within_the_limit(world: World) -> None:
@@ -58,26 +45,23 @@ def test_sets_are_answered_and_give_their_turn_to_the_next(world: World) -> None
     assert codes(client) == [(xid, 0) for xid in xids]
 
 
-def test_clients_are_let_in_in_the_order_in_which_they_asked(world: World) -> None:
-    first, second = world.client(), world.client()
-    created = [client.send.create(b"/n-", flags=2) for client in (first, second, first, second, second, first)]
+def test_a_client_with_many_writes_does_not_keep_out_one_with_few(world: World) -> None:
+    many, few = world.client(), world.client()
+    for client in [many] * 20 + [few]:
+        client.send.create(b"/n-", flags=2)
     world.run_disk()
-    paths = {1: first.replies(), 2: second.replies()}
-    assert [reply.path for reply in paths[1]] == [b"/n-%010d" % number for number in (0, 2, 5)]
-    assert [reply.path for reply in paths[2]] == [b"/n-%010d" % number for number in (1, 3, 4)]
-    assert len(created) == 6
+    assert [reply.path for reply in few.replies()] == [b"/n-%010d" % 4]
+    assert len(many.replies()) == 20
 
 
-def test_reads_wait_too_and_see_the_tree_as_it_is_when_their_turn_comes(world: World) -> None:
+def test_a_read_waits_only_behind_its_own_clients_writes(world: World) -> None:
     client, other = world.client(), world.client()
     for number in range(3):
         client.send.create(b"/n%d" % number)
-    other.send.exists(b"/n1")
-    other.send.exists(b"/n3")
-    client.send.create(b"/n3")
-    assert not other.frames()
+    own, others = client.send.exists(b"/n2"), other.send.exists(b"/n2")
+    assert (codes(client), codes(other)) == ([], [(others, -101)])
     world.run_disk()
-    assert [code for _, code in codes(other)] == [0, -101]
+    assert codes(client)[-1] == (own, 0)
 
 
 def test_where_nothing_is_in_flight_nobody_waits(world: World) -> None:
@@ -107,7 +91,7 @@ def test_a_login_behind_a_request_that_has_waited_for_too_long_counts_for_what_c
     world = World(requests=RequestLimits(1, wait_ms_max=100))
     client, other = world.client(), world.client()
     other.send.create(b"/n0")
-    late = client.send.exists(b"/n0")
+    late = client.send.delete(b"/n0")
     client.request(Opcode.AUTH, AuthPacket(0, "digest", b"bob:secret").encode(), xid=XID_AUTH)
     world.replica.now_ms += 101
     mine = client.send.create(b"/mine", acl=((31, "auth", ""),))
@@ -117,7 +101,7 @@ def test_a_login_behind_a_request_that_has_waited_for_too_long_counts_for_what_c
 
 def test_a_request_in_pieces_takes_its_turn_when_it_is_whole(world: World) -> None:
     client, slow = world.client(), world.client()
-    frame = jute.buffer(jute.int32(9) + jute.int32(Opcode.EXISTS) + jute.buffer(b"/n1") + b"\0")
+    frame = jute.buffer(jute.int32(9) + jute.int32(Opcode.DELETE) + jute.buffer(b"/n1") + jute.int32(-1))
     slow.receive(frame[:10])
     for number in range(3):
         client.send.create(b"/n%d" % number)
@@ -125,26 +109,6 @@ def test_a_request_in_pieces_takes_its_turn_when_it_is_whole(world: World) -> No
     assert not slow.frames()
     world.run_disk()
     assert codes(slow) == [(9, 0)]
-
-
-def test_a_client_with_too_many_queued_requests_is_paused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "WAITING_REQUESTS_MAX", 3)
-    client = world.client()
-    frames = [
-        jute.buffer(jute.int32(xid) + jute.int32(Opcode.EXISTS) + jute.buffer(b"/n1") + b"\0") for xid in range(9, 16)
-    ]
-    other = world.client()
-    for number in range(2):
-        other.send.create(b"/n%d" % number)
-    client.receive(b"".join(frames))
-    assert client.is_blocked
-    assert client.connection.paused
-    world.run_disk()
-    replies = codes(client)
-    while client.connection.paused and not client.is_blocked:
-        client.receive(b"")
-        replies += codes(client)
-    assert replies == [(xid, 0) for xid in range(9, 16)]
 
 
 def test_a_request_that_has_waited_for_too_long_is_refused_in_its_place() -> None:
@@ -225,7 +189,7 @@ def test_a_packet_that_cannot_be_read_ends_its_own_connection_and_nothing_else(w
     client, other = world.client(), world.client()
     for number in range(3):
         other.send.create(b"/n%d" % number)
-    client.send.exists(b"/")
+    client.send.set_data(b"/")
     client.request(Opcode.AUTH, b"\0\0")
     other.send.create(b"/n3")
     world.run_disk()
@@ -248,9 +212,9 @@ def test_replies_are_those_of_a_server_without_limits() -> None:
         clients = [world.client() for _ in range(3)]
         for number in range(30):
             client = clients[number % 3]
-            client.send.create(b"/n%d" % (number % 7), b"%d" % number)
-            client.send.get_data(b"/n%d" % (number % 5))
-            client.send.set_data(b"/n%d" % (number % 4), b"x")
+            client.send.create(b"/%d-%d" % (number % 3, number % 7), b"%d" % number)
+            client.send.get_data(b"/%d-%d" % (number % 3, number % 5))
+            client.send.set_data(b"/%d-%d" % (number % 3, number % 4), b"x")
             client.send.sync()
         world.run_disk()
         return [client.replies() for client in clients]

@@ -28,6 +28,7 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.stats import Stats
+from zkstore.replica.waiting import Hold
 
 _NS_PER_MS: Final[i64] = 1_000_000
 _BURST_NS: Final[i64] = 100_000_000  # A bucket saves the tokens of this long, so that a late timer loses none.
@@ -166,7 +167,7 @@ class Limiter:
 
     @compiled
     def delays(self, connection: ClientConnection, opcode: int, body: Reader, now_ms: i64) -> bool:
-        """Decide whether a request has to wait, and pause its connection if so. Otherwise it must be executed now."""
+        """Decide whether a request has to wait, and queue its connection if so. Otherwise it must be executed now."""
         if opcode in _NEVER_DELAYED:
             return False
         if connection in self._owed:
@@ -185,7 +186,6 @@ class Limiter:
             return False
         self._owed[connection] = owed
         self._stats.requests_delayed += 1
-        connection.is_delayed = connection.paused = True
         return True
 
     def _limits_of(self, connection: ClientConnection) -> list[Bucket]:
@@ -243,7 +243,7 @@ class Limiter:
         return min((-(-bucket.free_ns // _NS_PER_MS) for bucket in self._busy), default=None)
 
     def release(self, now_ms: int) -> list[ClientConnection]:
-        """Give the tokens that are due to those who wait. Return the connections that the caller has to resume."""
+        """Give the tokens that are due to those who wait. Return the connections that the gate has to release."""
         released = []
         now_ns = now_ms * _NS_PER_MS
         for bucket in list(self._busy):
@@ -253,7 +253,6 @@ class Limiter:
                 owed = self._owed[connection]
                 bucket.take(owed.pop(bucket), now_ns)
                 if self._pay(connection, owed, now_ms):
-                    connection.is_delayed = False
                     self._delayed_ms[connection] = now_ms
                     paid.append(connection)
             if not bucket.waiting:
@@ -262,13 +261,9 @@ class Limiter:
         self._update_is_active()
         return released
 
-    def waiting(self) -> list[ClientConnection]:
-        """Return the connections that wait for a token."""
-        return [connection for bucket in self._busy for connection in bucket.waiting]
-
     def is_delaying(self, connection: ClientConnection, now_ms: int) -> bool:
         """Return whether a connection waits, or has had to in the last seconds. Any thread may call this."""
-        return connection.is_delayed or now_ms - self._delayed_ms.get(connection, -_RECENT_MS) < _RECENT_MS
+        return connection.hold is Hold.RATE or now_ms - self._delayed_ms.get(connection, -_RECENT_MS) < _RECENT_MS
 
     def drop(self, connection: ClientConnection) -> None:
         """Forget a connection that has ended."""
@@ -276,7 +271,6 @@ class Limiter:
         self._delayed_ms.pop(connection, None)
         for bucket in self._owed.pop(connection, ()):
             bucket.waiting.pop(connection, None)
-        connection.is_delayed = False
 
 
 def _first_paths(body: Reader) -> list[bytes]:

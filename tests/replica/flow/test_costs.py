@@ -7,14 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
-from tests.replica.test_turns import Frames, finish, plant, turn
+from tests.replica.flow.test_turns import Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, Identity
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
-from zkstore.replica.clients import costs
 from zkstore.replica.clients.authentication import add_identities
+from zkstore.replica.flow import costs
 
 pytestmark = pytest.mark.request_path
 
@@ -25,7 +25,7 @@ FRAMES = Frames()
 
 def prepared() -> tuple[World, Client]:
     """Return a world with a long ACL on /long, and a client with many identities and ephemerals."""
-    world = World(turn_ns=limits.TURN_NS)
+    world = World(is_stepped=True, turn_ns=limits.TURN_NS)
     plant(world, [b"/long"], LONG_ACL)
     client = world.client()
     add_identities(world.replica, client.connection, [Identity("digest", f"{number}:x") for number in range(200)])
@@ -72,7 +72,7 @@ def test_a_writer_is_expected_to_cause_as_many_events_as_it_has_just_caused(path
         finish(world, client)
         return count
 
-    world = World(turn_ns=limits.TURN_NS)
+    world = World(is_stepped=True, turn_ns=limits.TURN_NS)
     plant(world, [b"/q"])
     writer, *watchers = [world.client() for _ in range(limits.CROWD_WATCHERS_MIN)]
     for watcher in watchers:
@@ -85,15 +85,15 @@ def test_a_writer_is_expected_to_cause_as_many_events_as_it_has_just_caused(path
     assert in_flight(writer) == pytest.approx(unwatched, rel=0.1)
 
 
-def test_syncs_that_wait_count_as_backlog() -> None:
-    world = World(turn_ns=limits.TURN_NS)
+def test_syncs_that_wait_count_in_the_window() -> None:
+    world = World(is_stepped=True, turn_ns=limits.TURN_NS)
     client = world.client()
     turn(world, (client, FRAMES.set_data(b"/") + FRAMES.sync() * 5_000), has_disk=False)
     while world.replica.turns.is_busy:
         turn(world, has_disk=False)
     assert 1_000 < len(client.connection.waiting) < 2_500
     assert len(finish(world, client)[0]) == 5_001
-    assert world.replica.turns.backlog_ns == 0
+    assert world.replica.window.work_ns == 0
 
 
 def test_long_acls_that_are_read_behind_a_write_count_as_memory() -> None:

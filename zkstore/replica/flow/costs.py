@@ -1,4 +1,4 @@
-"""Estimates what a request costs, for fair turns (`replica.turns`), and how long its reply is, for memory.
+"""Estimates what a request costs, for fair turns (`flow.turns`), and how long its reply is, for memory.
 
 The figures are nanoseconds of the compiled build on an ordinary core. Being within a factor of two is enough.
 """
@@ -25,9 +25,9 @@ from zkstore.protocol.records import (
     decode_operation,
 )
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
-from zkstore.replica.turns import LIGHT_NS, SLICE_NS
 
 READ_NS: Final[i64] = 1_200
 """A short read, or one part of a multiRead or setWatches."""
@@ -83,20 +83,18 @@ _BYTE_NS: Final[dict[int, int]] = {
     Opcode.SET_WATCHES: 30,
     Opcode.SET_WATCHES2: 30,
 }
-# Above this many outstanding bytes, assume that a queued read returns a value that is being written. Below it, even
-# many reads of such values take little memory.
-_HEAVY_WRITES_BYTES: Final = 1 << 20
 _MEASURED_CHILDREN_MAX: Final = 32  # Adding up more records than this would be work in itself.
 _UNKNOWN_BYTES: Final[i64] = 2 * SLICE_NS  # This makes a read count as long.
 
 
 @compiled
-def write_ns(proposal: Proposal, each_ns: i64) -> i64:
+def write_ns(connection: ClientConnection, proposal: Proposal, each_ns: i64) -> i64:
     """Return the cost of a write that was submitted, given the result of `operation_ns`."""
     count: i64 = len(proposal.operations)
     walks: bool = _REMOVE_RECURSIVE in proposal.operations if count else proposal.opcode == _REMOVE_RECURSIVE
     walk_ns: i64 = SLICE_NS if walks else 0
-    return _WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * proposal.size + walk_ns + each_ns * (count or 1)
+    size: i64 = proposal.size + connection.identities_bytes  # A learner forwards them with each write.
+    return _WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * size + walk_ns + each_ns * (count or 1)
 
 
 @compiled
@@ -204,15 +202,16 @@ def reply_bytes(replica: ReplicaState, connection: ClientConnection, opcode: int
     size: i64 = 0
     if opcode == _GET_DATA:
         size = len(replica.tree.records.get(body[4:-1], b""))
-        if connection.waiting and replica.outstanding_bytes > _HEAVY_WRITES_BYTES:
-            size = max(size, _average_write_bytes(replica))
+        size = max(size, _written_bytes(replica, connection))
     elif opcode in _LISTINGS:
         size = _listing_bytes(replica, body[4:-1])
     elif opcode == _MULTI_READ:
-        size = _multi_read_bytes(replica, body, connection.has_keeper_flags)
+        size = _multi_read_bytes(replica, connection, body)
     elif opcode in _KEEPER_LISTINGS:
         try:
-            size = _part_bytes(replica, opcode, decode_operation(opcode, Reader(body)), _average_write_bytes(replica))
+            size = _part_bytes(
+                replica, opcode, decode_operation(opcode, Reader(body)), _written_bytes(replica, connection)
+            )
         except TruncatedRecordError:
             size = 0
     elif opcode == _GET_ACL and (record := replica.tree.records.get(body[4:])):
@@ -232,13 +231,13 @@ def _listing_bytes(replica: ReplicaState, path: bytes) -> i64:
 
 
 @compiled
-def _multi_read_bytes(replica: ReplicaState, body: bytes, as_keeper: bool) -> i64:
+def _multi_read_bytes(replica: ReplicaState, connection: ClientConnection, body: bytes) -> i64:
     try:
-        ops = decode_ops(Reader(body), is_read=True, as_keeper=as_keeper)
+        ops = decode_ops(Reader(body), is_read=True, as_keeper=connection.has_keeper_flags)
     except (RequestError, TruncatedRecordError):
         return 0  # The reply will be an error, which is short.
     size: i64 = 0
-    written = _average_write_bytes(replica)
+    written = _written_bytes(replica, connection)
     for op in ops:
         size += _part_bytes(replica, op.opcode, op.request, written)
     return size
@@ -271,9 +270,11 @@ def is_plain_listing(opcode: int, request: object) -> bool:
 
 
 @compiled
-def _average_write_bytes(replica: ReplicaState) -> i64:
-    """Return the average size of the outstanding writes. A read queued behind them may return that much."""
-    return replica.outstanding_bytes // max(1, replica.role.outstanding_count)
+def _written_bytes(replica: ReplicaState, connection: ClientConnection) -> i64:
+    """Return the size of a value in flight that a queued read may return: the client's largest, or the average."""
+    if not connection.waiting:
+        return 0
+    return max(connection.written_bytes, replica.window.size_bytes // max(1, replica.role.outstanding_count))
 
 
 use_compiled(__name__)

@@ -10,15 +10,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops, Reply, Verbs
-from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import CREATE, OPEN_ACL, Acl
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import ListWithDataRequest, PathRequest
 from zkstore.replica.clients import descendants
+from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.settings import RequestLimits
-from zkstore.replica.turns import SLICE_NS, Turns
 
 TURN_NS = 200_000
 _HEAD = Struct(">iii")
@@ -37,31 +36,26 @@ class Frames(Verbs[bytes]):
 
 @pytest.fixture
 def world() -> World:
-    return World(turn_ns=TURN_NS)
+    return World(is_stepped=True, turn_ns=TURN_NS, window_ns=4 * TURN_NS)
 
 
 def turn(world: World, *arrivals: tuple[Client, bytes], has_disk: bool = True) -> int:
-    """Do what the client port does in one turn, and return the work."""
-    replica = world.replica
-    began_ns = replica.turns.work_ns
-    replica.turns.begin()
-    for client, data in arrivals:
-        client.receive(data)
-    replica.take_turn()
+    """Take one turn, let the disk finish, and return the work."""
+    began_ns = world.replica.turns.work_ns
+    world.port.loop.turn([[(client.connection, data) for client, data in arrivals]])
     if has_disk:
         world.run_disk()
-    for connection in list(replica.ready):
-        if connection.paused and not replica.is_blocked(connection):
-            replica.receive(connection, b"")
-    replica.ready.clear()
-    return replica.turns.work_ns - began_ns
+    return world.replica.turns.work_ns - began_ns
 
 
 def finish(world: World, *clients: Client) -> list[list[Reply]]:
     """Take turns until nothing is left, and return each client's replies."""
     replies = [client.replies() for client in clients]
-    while world.replica.turns.is_busy or world.replica.has_outstanding or any(c.connection.paused for c in clients):
-        world.replica.ready.update({client.connection: None for client in clients})
+    while (
+        world.replica.turns.is_busy
+        or world.replica.has_outstanding
+        or any(c.connection.hold or c.connection.out for c in clients)
+    ):
         turn(world)
         for client, got in zip(clients, replies, strict=True):
             got += client.replies()
@@ -79,7 +73,7 @@ def test_a_light_client_is_served_at_once_while_heavy_ones_wait(world: World) ->
     flood = Frames().get_data(b"/") * 2_000
     work_ns = turn(world, *((client, flood) for client in heavy), (light, Frames().exists(b"/")))
     assert len(light.replies()) == 1
-    assert work_ns < 2 * TURN_NS
+    assert work_ns < 3 * TURN_NS
     assert all(client.is_blocked for client in heavy)
     assert [len(replies) for replies in finish(world, *heavy)] == [2_000] * 3
 
@@ -90,7 +84,6 @@ def test_heavy_clients_get_equal_shares_of_work_whatever_their_requests_cost(wor
     turn(world, (lister, Frames().get_children(b"/q") * 1_000), (getter, Frames().get_data(b"/") * 50_000))
     for _ in range(100):
         lister.output(), getter.output()
-        world.replica.ready[lister.connection] = None
         turn(world)
     assert getter.is_blocked
     assert 0.7 < lister.connection.work_ns / getter.connection.work_ns < 1.4
@@ -105,7 +98,7 @@ def test_a_client_with_a_little_work_overtakes_those_with_much(world: World) -> 
     assert sum(client.is_blocked for client in heavy) >= 16
 
 
-def test_the_backlog_of_writes_is_bounded_and_a_light_writer_passes_it(world: World) -> None:
+def test_the_window_is_bounded_and_a_light_writer_passes_it(world: World) -> None:
     heavy, light = world.client(), world.client()
     turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)
     while world.replica.turns.is_busy:
@@ -115,73 +108,62 @@ def test_the_backlog_of_writes_is_bounded_and_a_light_writer_passes_it(world: Wo
     turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
     assert world.leading.outstanding_count == waiting + 1
     assert [len(replies) for replies in finish(world, heavy, light)] == [5_000, 1]
-    assert world.replica.turns.backlog_ns == 0
+    assert world.replica.window.work_ns == 0
 
 
-def test_light_writers_shorten_the_backlog_and_idling_lengthens_it() -> None:
-    world = World(turn_ns=2 * SLICE_NS)
-    heavy, light, turns = world.client(), world.client(), world.replica.turns
-    turn(world, (heavy, Frames().set_data(b"/", b"x") * 20_000), has_disk=False)
-    for _ in range(20):
+def test_the_window_grows_with_a_lasting_latency_and_shrinks_at_once() -> None:
+    world = World()
+    client, limits_ms = world.client(), []
+    for latency_ms, count in ((10, 20), (5_000, 1), (100, 20), (1_000, 20), (1, 1)):
+        for _ in range(count):
+            client.send.set_data(b"/")
+            world.replica.now_ms += latency_ms
+            world.run_disk()
+        limits_ms.append(world.replica.window.work_ns_max // 1_000_000)
+    assert limits_ms == [9, 10, 25, 45, 9]
+
+
+def test_what_a_client_did_alone_does_not_lower_its_share_later(world: World) -> None:
+    old, new, *watchers = [world.client() for _ in range(32)]
+    plant(world, [b"/watched"])
+    for watcher in watchers:
+        watcher.add_watch(b"/watched", 0)
+    turn(world, (old, Frames().set_data(b"/watched") * 2_000))
+    finish(world, old)
+    turn(world, *((client, Frames().set_data(b"/") * 2_000) for client in (old, new)))
+    for _ in range(40):
         turn(world)
-    assert turns.backlog_ns_max == 8 * SLICE_NS, "a client that is alone has the whole backlog"
-    turn(world, has_disk=False)
-    turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
-    assert turns.backlog_ns_max == 2 * SLICE_NS
-    turns.note_idle(8 * SLICE_NS)
-    turn(world)
-    assert turns.backlog_ns_max == 3 * SLICE_NS
+    assert len(old.replies()) == pytest.approx(len(new.replies()), rel=0.2)
 
 
-@pytest.mark.parametrize("is_heavy_at_leader", [True, False])
-def test_a_writer_at_another_server_shortens_the_backlog(is_heavy_at_leader: bool) -> None:
-    ensemble = Ensemble(1, 2, 3, turn_ns=limits.TURN_NS)
-    other, follower = ensemble.followers()
-    host = ensemble.leader() if is_heavy_at_leader else follower
-    heavy, light, turns = host.client(), other.client(), host.replica.turns
-    seen = []
-    for light_write in (b"", Frames().set_data(b"/", b"y")):
-        light.receive(light_write)
-        ensemble.flush()
-        turns.begin()
-        heavy.receive(Frames().set_data(b"/", b"x") * 400)
-        ensemble.deliver()
-        ensemble.settle()
-        seen.append(turns.backlog_ns_max // limits.TURN_NS)
-    assert seen == [4, 1]
-
-
-def test_a_herd_of_light_writers_keeps_to_the_backlogs_limit_and_a_lighter_one_passes_it() -> None:
-    world = World(turn_ns=SLICE_NS)
+def test_a_herd_of_light_writers_keeps_to_the_window_and_a_lighter_one_goes_first() -> None:
+    world = World(window_ns=4 * SLICE_NS)
     *herd, light = [world.client() for _ in range(301)]
-    turns, write = world.replica.turns, Frames().set_data(b"/", bytes(8_000))
-    for _ in range(2):
-        turn(world, *((client, write) for client in herd), has_disk=False)
-        assert turns.backlog_ns_max == 4 * SLICE_NS, "equal writers do not shorten the backlog for each other"
-        assert 5 * SLICE_NS < turns.backlog_ns < 5.2 * SLICE_NS
-        turn(world, (light, Frames().set_data(b"/", b"y")), has_disk=False)
-        assert (len(light.connection.waiting), turns.backlog_ns_max) == (1, SLICE_NS)
-        assert [len(replies) for replies in finish(world, *herd, light)] == [1] * 301
-        world.replica.now_ms += 1_000
-        light.set_data(b"/")
+    turn(world, *((client, Frames().set_data(b"/", bytes(8_000))) for client in herd), has_disk=False)
+    assert 6 * SLICE_NS < world.replica.window.work_ns < 6.2 * SLICE_NS
+    in_flight = world.replica.window.count
+    assert light.set_data(b"/").stat.version == in_flight + 1
+    assert [len(client.replies()) for client in herd] == [1] * 300
 
 
 @pytest.mark.parametrize("requests", [None, RequestLimits(1, 0)])
-def test_long_requests_of_many_clients_are_received_and_joined_in_turns(requests: RequestLimits | None) -> None:
-    world = World(turn_ns=TURN_NS, requests=requests)
+def test_long_requests_of_many_clients_count_as_memory_and_are_executed_in_turns(
+    requests: RequestLimits | None,
+) -> None:
+    world = World(is_stepped=True, turn_ns=TURN_NS, requests=requests)
     frames = Frames()
     sent = frames.set_data(b"/", bytes(400_000)) + frames.exists(b"/")
     clients = [world.client() for _ in range(20)]
     turn(world, *((client, sent[:100]) for client in clients))
     for piece, xids in ((sent[100:399_000], []), (sent[399_000:], [1, 2])):
         turn(world, *((client, piece) for client in clients))
-        assert sum(client.is_blocked and client.connection.long_request is not None for client in clients) >= 18
+        assert sum(client.is_blocked for client in clients) >= (18 if xids else 0)
         assert clients[-1].connection.queued_bytes() >= 399_000
         for _ in range(100):
             turn(world)
         got = [[(reply.xid, reply.code) for reply in client.replies()] for client in clients]
         assert got == [[(xid, 0) for xid in xids]] * 20
-        assert not any(client.is_blocked or client.connection.paused for client in clients)
+        assert not any(client.is_blocked or client.connection.is_paused for client in clients)
 
 
 def test_new_input_is_read_between_a_long_commit_and_the_next_long_write(world: World) -> None:
@@ -189,9 +171,7 @@ def test_new_input_is_read_between_a_long_commit_and_the_next_long_write(world: 
     turn(world, (heavy, Frames().multi(*[Ops.set_data(b"/", b"x")] * 2_000) * 2), has_disk=False)
     while replica.turns.is_busy:
         turn(world, has_disk=False)
-    replica.turns.begin()
-    world.run_disk()
-    replica.take_turn()
+    world.port.loop.turn(reports=[world.run_disk])
     assert (len(heavy.replies()), world.leading.outstanding_count) == (1, 0)
     turn(world, has_disk=False)
     assert world.leading.outstanding_count == 1
@@ -203,7 +183,7 @@ def test_a_long_request_waits_for_the_light_ones_that_arrive_with_it(world: Worl
     heavy.receive(Frames().multi_read(*[Ops.get_data(b"/")] * 4_000))
     light.receive(Frames().exists(b"/"))
     assert (len(heavy.replies()), len(light.replies())) == (0, 1)
-    world.replica.take_turn()
+    world.replica.serve_queue()
     assert len(heavy.replies()) == 1
 
 
@@ -217,25 +197,12 @@ def test_a_reply_is_sent_before_a_long_write_of_the_same_segment_is_applied() ->
     assert seen[0] == (1, False)
 
 
-def test_a_client_that_leaves_takes_its_backlog_and_its_place_along(world: World) -> None:
+def test_a_client_that_leaves_takes_its_part_of_the_window_and_its_place_along(world: World) -> None:
     heavy = world.client()
     turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)
     heavy.disconnect()
     finish(world)
-    assert (world.replica.turns.backlog_ns, world.replica.turns.waiting()) == (0, [])
-
-
-def test_a_delayed_client_keeps_its_session_and_hears_from_the_server(world: World) -> None:
-    heavy = world.client()
-    turn(world, (heavy, Frames().get_data(b"/") * 2_000))
-    heard = []
-    for _ in range(8):
-        heavy.output()
-        world.pass_time(heavy.timeout_ms // 3)
-        world.run_disk()
-        heard += [reply.xid for reply in heavy.replies()]
-    assert heard == [XID_PING] * 8
-    assert heavy.session_id in world.tree.sessions
+    assert (world.replica.window.work_ns, world.replica.gate.held) == (0, {})
 
 
 def test_a_long_read_sees_the_writes_before_it_and_none_after_it(world: World) -> None:
@@ -281,17 +248,18 @@ def test_taking_turns_changes_no_reply(requests: list[tuple[str, bytes]], turn_n
     frames = Frames()
     data = b"".join(getattr(frames, verb)(path) for verb, path in requests)
     outcomes = []
-    for world in (World(turn_ns=turn_ns), World()):
+    for world in (World(is_stepped=True, turn_ns=turn_ns), World()):
         client = world.client()
         turn(world, (client, data))
         outcomes.append(finish(world, client))
-        assert world.replica.turns.backlog_ns == 0
+        assert world.replica.window.work_ns == 0
     assert outcomes[0] == outcomes[1]
     assert len(outcomes[0][0]) == len(requests)
 
 
 def test_jobs_take_turns_slice_by_slice() -> None:
-    turns, done = Turns(SLICE_NS), []
+    replica, done = World(turn_ns=SLICE_NS).replica, []
+    turns = replica.turns
 
     def job(name: str) -> Iterator[int]:
         for _ in range(3):
@@ -300,15 +268,16 @@ def test_jobs_take_turns_slice_by_slice() -> None:
 
     turns.start(job("a"))
     turns.start(job("b"))
-    turns.advance()
+    replica.serve_queue()
     assert done == ["a"]
     while turns.is_busy:
-        turns.advance()
-    assert ("".join(done), turns.waiting()) == ("ababab", [])
+        replica.serve_queue()
+    assert "".join(done) == "ababab"
 
 
 def test_a_long_step_does_not_begin_late_in_a_turn() -> None:
-    turns, done = Turns(3 * SLICE_NS), []
+    replica, done = World().replica, []
+    turns = replica.turns
 
     def job(step_ns: int, count: int) -> Iterator[int]:
         for _ in range(count):
@@ -319,11 +288,11 @@ def test_a_long_step_does_not_begin_late_in_a_turn() -> None:
     turns.start(job(5 * SLICE_NS, 1), first_ns=5 * SLICE_NS)
     for _ in range(3):
         done.append([])
-        turns.advance()
+        replica.serve_queue()
     assert done == [[1, 1, 1], [1], [5]]
 
 
-def test_a_ping_is_not_held_up_by_the_backlog(world: World) -> None:
+def test_a_ping_is_not_held_up_by_the_window(world: World) -> None:
     heavy, other = world.client(), world.client()
     turn(world, (heavy, Frames().set_data(b"/", b"x") * 5_000), has_disk=False)
     for _ in range(10):
@@ -333,36 +302,24 @@ def test_a_ping_is_not_held_up_by_the_backlog(world: World) -> None:
 
 
 def test_a_request_throttle_takes_turns_too() -> None:
-    world = World(turn_ns=TURN_NS, requests=RequestLimits(10))
+    world = World(is_stepped=True, turn_ns=TURN_NS, requests=RequestLimits(10))
     heavy, frames = world.client(), Frames()
     assert turn(world, (heavy, b"".join(frames.get_data(b"/") for _ in range(2_000)))) < 3 * TURN_NS
     assert [reply.xid for reply in finish(world, heavy)[0]] == list(range(1, 2_001))
 
 
-def test_a_large_write_gets_its_turn_although_light_writers_keep_the_backlog_long(world: World) -> None:
+def test_a_large_write_gets_its_turn_although_light_writers_keep_the_window_full(world: World) -> None:
     *light, heavy = [world.client() for _ in range(91)]
     writes = Frames().set_data(b"/", b"x") * 8
-    for number in range(12):
-        turn(world, *((client, writes) for client in light[number % 3 :: 3]), has_disk=False)
+    for number in range(150):
+        turn(world, *((client, writes) for client in light[number % 3 :: 3] if not client.is_blocked), has_disk=False)
         world.seal()
         if number == 2:
-            turn(world, (heavy, Frames().set_data(b"/", bytes(100_000))), has_disk=False)
-            assert heavy.connection.is_queued
-        if number >= 2:
+            turn(world, (heavy, Frames().set_data(b"/", bytes(12_000))), has_disk=False)
+            assert heavy.connection.hold
+        if number >= 2 and world.sealed:
             world.finish()
-            assert world.replica.turns.backlog_ns > world.replica.turns.backlog_ns_max
     assert [reply.code for reply in heavy.replies()] == [0]
-
-
-def test_a_client_whose_long_read_waits_behind_a_slow_write_keeps_its_session(world: World) -> None:
-    client, frames = world.client(), Frames()
-    turn(world, (client, frames.create(b"/a") + frames.get_all_children_number(b"/a")), has_disk=False)
-    assert client.is_blocked  # So its pings are not read.
-    for _ in range(8):
-        world.pass_time(client.timeout_ms // 3)
-        assert [reply.xid for reply in client.replies()] == [XID_PING]
-    assert [reply.xid for reply in finish(world, client)[0]] == [1, 2]
-    assert client.session_id in world.tree.sessions and not world.replica.turns.waiting()
 
 
 @pytest.mark.parametrize(
@@ -383,7 +340,7 @@ def test_the_copies_that_sliced_reads_work_on_count_towards_the_memory_limit(
     for client in clients:
         world.replica.turns.begin()
         world.replica.turns.end_ns += 1 << 40
-        client.receive(_HEAD.pack(8 + len(body), 1, opcode) + body)
+        world.replica.receive_all([(client.connection, _HEAD.pack(8 + len(body), 1, opcode) + body)])
     assert 0 < sum(client.is_blocked for client in clients) < 30
     finish(world)
     assert {client.connection.deferred_bytes for client in clients} == {0}

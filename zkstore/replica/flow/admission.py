@@ -1,0 +1,91 @@
+"""Decides whether a request is executed now, or why it waits. Every request but an overtaking ping passes `admit`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkstore.errors import ProtocolError
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow import costs
+from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import Hold
+
+_SMALL_BYTES: Final = 1 << 10  # A request of this size needs neither a slice of its own nor memory to speak of.
+_PING: Final = int(Opcode.PING)
+_NEVER_REFUSED: Final = (Opcode.PING, Opcode.CLOSE_SESSION, Opcode.AUTH, Opcode.SASL)  # Later requests rely on logins.
+
+
+@compiled
+def admit(replica: ReplicaState, connection: ClientConnection, opcode: i64, body: Reader) -> bool:
+    """Return True if the request must be executed now. Otherwise hold its connection."""
+    turns = replica.turns
+    cost_ns: i64 = 0
+    reason = replica.gate.own_reason(connection)
+    if reason is None:
+        is_closed: bool = replica.window.is_full() or (turns.writer_count > 0 and not turns.is_serving_queue)
+        is_closed = is_closed and (opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0))
+        if is_closed or turns.work_ns >= turns.end_ns or body.end - body.offset > _SMALL_BYTES:
+            cost_ns = costs.request_ns(replica, connection, opcode, body)
+            if is_closed and not _overtakes(replica, connection, cost_ns, body.end - body.offset):
+                reason = Hold.WINDOW
+            elif not _fits_turn(replica, cost_ns):
+                reason = Hold.TURN
+    if (
+        reason is None
+        and replica.limiter.is_active
+        and replica.limiter.delays(connection, opcode, body, replica.now_ms)
+    ):
+        reason = Hold.RATE
+    if reason is None:
+        return True
+    replica.gate.hold(connection, reason, cost_ns)
+    return False
+
+
+@compiled
+def _overtakes(replica: ReplicaState, connection: ClientConnection, cost_ns: i64, size: i64) -> bool:
+    """Decide whether a light client may pass a full window, or those who wait for it.
+
+    A herd of light clients is heavy. So together they may add half a window, and then the queue has its turn.
+    """
+    window = replica.window
+    if connection.in_flight_ns + cost_ns > LIGHT_NS or window.overtaken_ns > window.work_ns_max // 2:
+        return False
+    if window.count + replica.turns.writer_count >= window.count_max:
+        return False
+    if window.size_bytes > window.bytes_max and (size > _SMALL_BYTES or connection.in_flight_ns > 0):
+        return False
+    window.overtaken_ns += cost_ns
+    return True
+
+
+@compiled
+def _fits_turn(replica: ReplicaState, cost_ns: i64) -> bool:
+    """Return whether there is time for a request. A long one is always queued, so that light ones go first."""
+    turns = replica.turns
+    if turns.work_ns < turns.end_ns:
+        return turns.is_serving_queue or cost_ns < SLICE_NS
+    return turns.work_ns + cost_ns <= turns.light_end_ns
+
+
+def is_throttled(replica: ReplicaState, connection: ClientConnection, opcode: int, waited_ms: int) -> bool:
+    """Decide whether Apache's request throttle refuses a request that was held. Raise ProtocolError if it is stale."""
+    throttle, stats = replica.settings.requests, replica.stats
+    assert throttle is not None, "only a throttle refuses requests"
+    stats.requests_queued += 1
+    stats.throttle_wait_ms.add(waited_ms)
+    if opcode in _NEVER_REFUSED:
+        return False
+    if throttle.drops_stale and waited_ms > connection.timeout_ms:
+        stats.requests_dropped += 1
+        raise ProtocolError(f"a request has waited for {waited_ms} ms, longer than its session's timeout")
+    is_late = 0 < throttle.wait_ms_max < waited_ms
+    stats.requests_throttled += is_late
+    return is_late
+
+
+use_compiled(__name__)

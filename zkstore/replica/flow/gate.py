@@ -1,0 +1,196 @@
+"""The one place where a connection is held and released. The package's first page has the reasons and the rules."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final, Protocol, final
+
+from zkstore import limits
+from zkstore.model.tree import Tree
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol.opcodes import XID_PING
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.turns import Turns
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.waiting import ConnectionState, Hold
+
+_PIECE_BYTES: Final = 160  # Python's overhead for each `HeldRequests`.
+_BRIEF_MS: Final = 250  # Requests that move on sooner than this can just as well wait in the socket.
+_PINGS_PER_TIMEOUT: Final = 8  # kazoo expects a ping's reply within less than a third of its timeout.
+
+# Enum members are slow to look up in Python 3.11.
+_QUEUED: Final = (Hold.TURN, Hold.WINDOW)
+_OWN: Final = (Hold.OUTPUT, Hold.LONG_READ, Hold.PIPELINE)
+_CONNECTING: Final = ConnectionState.CONNECTING
+_ENDED: Final = ConnectionState.ENDED
+
+
+class GateHost(Protocol):
+    """The part of `ReplicaState` that the gate needs."""
+
+    now_ms: int
+    tree: Tree
+    ready: dict[ClientConnection, None]
+
+    def touch(self, session_id: int) -> bool:
+        """Renew the session's timeout. Return False if the session is no longer alive."""
+
+    def has_spare_memory(self) -> bool:
+        """Return whether connections may take memory that they could do without."""
+
+
+@dataclass(slots=True)
+class HeldRequests:
+    """The whole frames from `offset` to `end`, which arrived together."""
+
+    data: bytes
+    offset: int
+    end: int
+    arrived_ms: int
+
+
+@dataclass(slots=True)
+class HeldConnection:
+    """A connection's requests that wait, in order.
+
+    Attributes:
+        queued_ms: when it last joined the fair queue.
+        released_ms: when it last waited for itself or for a rate limit, and so not for the server.
+        pinged_ms: when it last got a reply to a ping that was not read.
+    """
+
+    queued_ms: int = 0
+    released_ms: int = 0
+    pinged_ms: int = 0
+    requests: deque[HeldRequests] = field(default_factory=deque)
+
+
+@compiled
+@final
+class Gate:
+    """One server's held connections. Only this class assigns a connection's `hold`, `held_bytes` and `is_paused`."""
+
+    __slots__ = ("_deferred_bytes_max", "_jobs", "_output_bytes_max", "_replica", "_turns", "held")
+
+    def __init__(self, replica: GateHost, turns: Turns, settings: ReplicaSettings) -> None:
+        self._replica = replica
+        self._turns = turns
+        self._output_bytes_max: i64 = settings.output_bytes_max
+        self._deferred_bytes_max: i64 = settings.deferred_bytes_max
+        self.held: dict[ClientConnection, HeldConnection] = {}
+        self._jobs: dict[ClientConnection, list[Iterator[int]]] = {}
+
+    @compiled
+    def own_reason(self, connection: ClientConnection) -> Hold | None:
+        """Return why a connection has to wait for its own replies, if it does."""
+        if connection.out_bytes > self._output_bytes_max:
+            return Hold.OUTPUT
+        if connection.has_long_read:
+            return Hold.LONG_READ
+        return Hold.PIPELINE if connection.deferred_bytes > self._deferred_bytes_max else None
+
+    # --- holding and releasing --------------------------------------------------------------------
+
+    @compiled
+    def hold(self, connection: ClientConnection, reason: Hold, next_ns: i64 = 0) -> None:
+        """Stop executing a connection's requests. The next one takes about `next_ns`."""
+        if connection.state is _ENDED:
+            return
+        if connection not in self.held:
+            self.held[connection] = HeldConnection()
+        connection.hold = reason
+        if reason in _QUEUED:
+            self.held[connection].queued_ms = self._replica.now_ms
+            self._turns.enqueue(connection, next_ns, reason is Hold.WINDOW)
+
+    def release(self, connection: ClientConnection) -> None:
+        """Let a connection whose reason has passed wait for its turn."""
+        self.held[connection].released_ms = self._replica.now_ms
+        self.hold(connection, Hold.TURN)
+
+    @compiled
+    def keep(self, connection: ClientConnection, data: bytes, end: i64) -> None:
+        """Keep the whole frames up to `end`, which have just arrived for a held connection."""
+        if end and connection.hold is not None:
+            self.held[connection].requests.append(HeldRequests(data, 0, end, self._replica.now_ms))
+            connection.held_bytes += _PIECE_BYTES + len(data)
+            connection.is_paused = not self._reads_ahead(connection)
+            self._replica.ready[connection] = None
+
+    def open(self, connection: ClientConnection) -> Iterator[HeldRequests]:
+        """Yield the requests of a connection whose turn has come, until it is held again or none is left."""
+        requests, connection.hold = self.held[connection].requests, None
+        self._replica.ready[connection] = None
+        while requests:
+            yield requests[0]
+            if connection.hold is not None or connection.state is _ENDED:
+                return
+            connection.held_bytes -= _PIECE_BYTES + len(requests.popleft().data)
+        del self.held[connection]
+        connection.is_paused = False
+
+    @compiled
+    def drop(self, connection: ClientConnection) -> None:
+        """Discard the requests of a connection that has ended."""
+        self.held.pop(connection, None)
+        connection.hold, connection.held_bytes, connection.is_paused = None, 0, False
+
+    # --- the socket -------------------------------------------------------------------------------
+
+    def start_when_sent(self, connection: ClientConnection, job: Iterator[int]) -> None:
+        """Start a job once the client has taken its output. The next tick starts it anyway, so it has to check."""
+        self._jobs.setdefault(connection, []).append(job)
+
+    @compiled
+    def on_sent(self, connection: ClientConnection) -> bool:
+        """Release what has waited for a connection's output, and return whether to read its socket.
+
+        The network layer calls this for each connection in `ready`, after sending what the socket takes. It may leave
+        out one that is not held and had little output.
+        """
+        if connection.hold in _OWN and self.own_reason(connection) is not connection.hold:
+            self.release(connection)
+        if self._jobs and not connection.out:
+            self._start_jobs(connection)
+        if connection.is_paused:
+            connection.is_paused = not self._reads_ahead(connection)
+        if connection.state is _CONNECTING:
+            return len(connection.inbox) <= limits.RECEIVE_BYTES
+        return not connection.is_paused
+
+    def _start_jobs(self, connection: ClientConnection) -> None:
+        for job in self._jobs.pop(connection, ()):
+            self._turns.start(job, connection)
+
+    def _reads_ahead(self, connection: ClientConnection) -> bool:
+        if connection.held_bytes < limits.RECEIVE_BYTES // 2:
+            return True
+        if connection.out:
+            most = limits.UNBLOCKING_BYTES_MAX  # The client may not read before it has sent everything.
+        else:
+            most = limits.READ_AHEAD_BYTES_MAX if self._waited_ms(connection) >= _BRIEF_MS else 0
+        return connection.held_bytes < most and self._replica.has_spare_memory()
+
+    def _waited_ms(self, connection: ClientConnection) -> int:
+        return self._replica.now_ms - self.held[connection].requests[0].arrived_ms
+
+    def tick(self) -> None:
+        """Reconsider the sockets that are not being read, and stand in for the pings that wait in them."""
+        replica = self._replica
+        for connection in list(self._jobs):
+            self._start_jobs(connection)
+        for connection, held in list(self.held.items()):
+            if not connection.is_paused:
+                continue
+            replica.ready[connection] = None
+            if connection.out or self._reads_ahead(connection) or not replica.touch(connection.session_id):
+                continue
+            waited_ms = min(self._waited_ms(connection), replica.now_ms - held.pinged_ms)
+            if waited_ms >= connection.timeout_ms // _PINGS_PER_TIMEOUT:
+                held.pinged_ms = replica.now_ms
+                connection.reply(XID_PING, replica.tree.zxid, 0, b"")
+
+
+use_compiled(__name__)

@@ -1,0 +1,57 @@
+"""The order of one turn. The client port, the simulator, the fuzzer and the tests all run this loop.
+
+1. All new input, so that its writes share one group commit. Reads are replied to at once.
+2. The reports of the disk and the peers, which commit earlier writes.
+3. The light clients' writes and replies go out. They need not wait for the next step.
+4. The fair queue of heavy clients and jobs, and then their writes and replies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.replica import Replica
+
+Arrivals = list[tuple[ClientConnection, bytes]]
+
+
+class TurnLoop:
+    """Takes one replica's turns. Its caller must not sleep while `replica.turns.is_busy`.
+
+    Args:
+        propose: hands the new writes to the leader or the disk, if they are due (`batching`).
+        send: sends these connections' output, and reports to `Gate.on_sent`.
+    """
+
+    def __init__(
+        self, replica: Replica, propose: Callable[[], object], send: Callable[[list[ClientConnection]], None]
+    ) -> None:
+        self._replica = replica
+        self._propose = propose
+        self._send = send
+
+    def turn(self, batches: Iterable[Arrivals] = (), reports: Sequence[Callable[[], object]] = ()) -> None:
+        """Take one turn. `batches` may receive lazily, send the replies to each batch, and add to `reports`."""
+        replica = self._replica
+        replica.turns.begin()
+        for arrivals in batches:
+            replica.receive_all(arrivals)
+        is_busy = replica.turns.is_busy  # Work that only a commit admits can wait until new input has been read.
+        if reports and replica.window.is_full():
+            self._propose()  # The disk can then sync new writes during a long commit.
+        for report in reports:
+            report()
+        self.settle()
+        if is_busy:
+            replica.serve_queue()
+            self.settle()
+
+    def settle(self) -> None:
+        """Hand on the writes, and send the replies. Call this after an event outside a turn, too."""
+        self._propose()
+        ready = self._replica.ready
+        while ready:
+            connections = list(ready)
+            ready.clear()
+            self._send(connections)

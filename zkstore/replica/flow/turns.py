@@ -1,0 +1,186 @@
+"""Fair turns: decides whose work a server does next, so that no client holds up another.
+
+One thread serves everybody, in turns. A turn has two parts:
+
+    new input    Requests are executed as they arrive. Once `turn_ns` is used up, or while others are queued, a
+                 connection may still do `LIGHT_NS` of work. So small requests never wait in the queue.
+    the queue    Connections with more to do, and jobs that run in slices, share `turn_ns` by weighted fair queuing: the
+                 one that would finish its next step first, if all ran at equal speed, goes first.
+
+Work is counted as `costs` estimates it. An estimate can be too low, so the clock may end each part earlier.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from heapq import heappop, heappush
+from typing import Final, final
+
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.window import WriteWindow
+
+SLICE_NS: Final[i64] = 1_000_000
+"""The work that a connection may do when the queue comes to it, and that a job should do between two yields."""
+LIGHT_NS: Final[i64] = 50_000
+"""The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
+
+_DEBT_NS_MAX: Final[i64] = 10 * SLICE_NS
+
+
+class _Job:
+    """A generator that yields after each slice, and the connection that it works for."""
+
+    __slots__ = ("finish_ns", "owner", "slices")
+
+    def __init__(self, slices: Iterator[int], owner: ClientConnection | None) -> None:
+        self.slices = slices
+        self.owner = owner
+        self.finish_ns = 0
+
+
+_Queue = list[tuple[int, int, "ClientConnection | _Job"]]
+
+
+@compiled
+@final
+class Turns:
+    """One server's count of work, and its queue.
+
+    Attributes:
+        clock: returns nanoseconds.
+        work_ns: all work so far. Code that does work adds to it.
+        end_ns: the value of `work_ns` at which the new input, or the current slice, has used up its time.
+        light_end_ns: the value of `work_ns` up to which the connection that is being served counts as light.
+        is_serving_queue: whether the turn is in its second part.
+        writer_count: the queued connections that also wait for room in the window.
+    """
+
+    __slots__ = (
+        "_check_at_ns",
+        "_count",
+        "_deadline_ns",
+        "_entering",
+        "_queue",
+        "_virtual_ns",
+        "_window",
+        "_writers",
+        "clock",
+        "end_ns",
+        "is_serving_queue",
+        "light_end_ns",
+        "turn_ns",
+        "work_ns",
+        "writer_count",
+    )  # fmt: skip
+
+    def __init__(self, turn_ns: i64, window: WriteWindow, clock: Callable[[], int]) -> None:
+        self.turn_ns = turn_ns
+        self._window = window
+        self.clock = clock
+        self.work_ns: i64 = 0
+        self.end_ns: i64 = turn_ns
+        self.light_end_ns: i64 = 0
+        self.is_serving_queue: bool = False
+        self.writer_count: i64 = 0
+        self._check_at_ns: i64 = 0
+        self._deadline_ns: i64 = clock() + turn_ns
+        self._virtual_ns = self._count = 0
+        # An entry gets its place only when the work that it has just done is known.
+        self._entering: list[tuple[_Queue, int, ClientConnection | _Job]] = []
+        self._queue: _Queue = []
+        self._writers: _Queue = []
+
+    @property
+    @compiled
+    def is_busy(self) -> bool:
+        """Whether `advance` has something to do, so that the server must not sleep."""
+        return bool(self._entering or self._queue or (self._writers and not self._window.is_full()))
+
+    def start(self, job: Iterator[int], owner: ClientConnection | None = None, first_ns: int = SLICE_NS) -> None:
+        """Run a job in slices, of which the first takes about `first_ns`. Its work counts as that of `owner`."""
+        self._entering.append((self._queue, first_ns, _Job(job, owner)))
+
+    @compiled
+    def enqueue(self, connection: ClientConnection, next_ns: int, needs_window: bool) -> None:
+        """Let a held connection wait for its turn. Its next request takes about `next_ns`."""
+        self.writer_count += needs_window
+        self._entering.append((self._writers if needs_window else self._queue, next_ns, connection))
+
+    @compiled
+    def add_in_flight(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
+        """Add a request to the window. Its work counts in this turn, so that the window is shared fairly too."""
+        self.work_ns += work_ns
+        self._window.add(connection, count, work_ns)
+
+    @compiled
+    def charge(self, connection: ClientConnection, work_ns: i64) -> None:
+        """Count work that a connection has caused outside its turn."""
+        self.work_ns += work_ns
+        connection.work_ns += work_ns
+
+    @compiled
+    def check_time(self) -> None:
+        """Use up the current part of the turn if its real time is over."""
+        if self.work_ns >= self._check_at_ns:
+            self._check_at_ns = self.work_ns + LIGHT_NS
+            if self.work_ns < self.end_ns and self.clock() >= self._deadline_ns:
+                self.end_ns = self.work_ns
+
+    @compiled
+    def begin(self) -> None:
+        """Begin a turn, before its input is processed."""
+        self._deadline_ns = self.clock() + self.turn_ns
+        self.end_ns = self.work_ns if self.is_busy else self.work_ns + self.turn_ns
+
+    @compiled
+    def advance(self, resume: Callable[[ClientConnection], None]) -> None:
+        """Finish a turn: serve the queue. `resume` executes a connection's held requests."""
+        self._deadline_ns = self.clock() + self.turn_ns
+        first_ns, end_ns = self.work_ns, self.work_ns + self.turn_ns
+        self.is_serving_queue = True
+        while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
+            next_ns = queue[0][0] - queue[0][2].finish_ns
+            if self.work_ns > first_ns and self.work_ns + next_ns > end_ns + SLICE_NS:
+                break  # A long step gets a turn of its own.
+            sharing = len(self._queue) + (0 if self._window.is_full() else len(self._writers))
+            entry, began_ns = heappop(queue)[2], self.work_ns
+            self.end_ns, self.light_end_ns = min(end_ns, began_ns + SLICE_NS), began_ns + LIGHT_NS
+            if queue is self._writers:
+                self.writer_count -= 1
+                self._window.overtaken_ns = 0
+            if isinstance(entry, _Job):
+                self._run(entry)
+            else:
+                resume(entry)
+            self.work_ns = max(self.work_ns, began_ns + LIGHT_NS // 10)  # Switching is not free either.
+            entry.finish_ns += self.work_ns - began_ns
+            self._virtual_ns += (self.work_ns - began_ns) // sharing
+            if self.clock() >= self._deadline_ns:
+                break
+        self.end_ns, self.is_serving_queue = end_ns, False
+
+    @compiled
+    def _next_queue(self) -> _Queue | None:
+        """Return the queue whose first entry is due, or None if nothing may run."""
+        for queue, next_ns, entry in self._entering:
+            self._count += 1
+            # Being idle earns no credit, and past work no lasting debt.
+            entry.finish_ns = min(max(entry.finish_ns, self._virtual_ns), self._virtual_ns + _DEBT_NS_MAX)
+            heappush(queue, (entry.finish_ns + next_ns, self._count, entry))
+        self._entering.clear()
+        queue, writers = self._queue, self._writers
+        if writers and not self._window.is_full() and (not queue or writers[0] < queue[0]):
+            return writers
+        return queue or None
+
+    @compiled
+    def _run(self, job: _Job) -> None:
+        if (slice_ns := next(job.slices, None)) is not None:
+            self.work_ns += slice_ns
+            if job.owner is not None:
+                job.owner.work_ns += slice_ns
+            self._entering.append((self._queue, slice_ns, job))
+
+
+use_compiled(__name__)

@@ -1,0 +1,80 @@
+"""The window of one server's writes in flight. Each new write waits behind them, and their commit cannot pause.
+
+    count   `globalOutstandingLimit`, or `request_throttle_max_requests` if that is lower
+    bytes   their memory; the server lowers the limit if it has little
+    work    what `costs` forecasts for them, and for the reads and syncs that are served with their commit
+
+The request that passes a limit is still admitted, so one of any size fits.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from zkstore import limits
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.waiting import ConnectionState
+
+# A slow disk or a distant quorum delays every write anyway, and a short window would only lower the throughput. So the
+# limit on work grows to a quarter of the latency. With a larger part, a long window could justify itself.
+_WORK_NS_PER_MS: Final[i64] = 250_000
+_GROWTH_MAX: Final[i64] = 5
+_ENDED: Final = ConnectionState.ENDED
+
+
+@compiled
+@final
+class WriteWindow:
+    """What is in flight, and the limits.
+
+    Attributes:
+        count, work_ns: the writes of this server's connections, and their work.
+        size_bytes: the memory of all proposals, including learners' at a leader. The role and the commit keep it.
+        overtaken_ns: the work that light clients have added ahead of those who wait for room.
+    """
+
+    __slots__ = ("_usual_ns", "bytes_max", "count", "count_max", "overtaken_ns", "size_bytes", "work_ns", "work_ns_max")
+
+    def __init__(self, settings: ReplicaSettings) -> None:
+        self.count: i64 = 0
+        self.size_bytes: i64 = 0
+        self.work_ns: i64 = 0
+        self.overtaken_ns: i64 = 0
+        throttle_max = settings.outstanding_max if settings.requests is None else settings.requests.in_flight_max
+        self.count_max: i64 = min(settings.outstanding_max, throttle_max)
+        self.bytes_max: i64 = limits.OUTSTANDING_BYTES_MAX
+        self.work_ns_max: i64 = settings.window_ns
+        self._usual_ns: i64 = settings.window_ns
+
+    @compiled
+    def is_full(self) -> bool:
+        """Return whether any of the three limits is reached."""
+        return self.work_ns > self.work_ns_max or self.count >= self.count_max or self.size_bytes > self.bytes_max
+
+    @compiled
+    def add(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
+        """Count a request that stays in flight. `count` is 1 for a write, and 0 for a read or a sync."""
+        if connection.state is not _ENDED:
+            self.count += count
+            self.work_ns += work_ns
+            connection.in_flight_count += count
+            connection.in_flight_ns += work_ns
+
+    @compiled
+    def free(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
+        """Stop counting requests that are done, or whose connection has ended."""
+        self.count -= count
+        self.work_ns -= work_ns
+        connection.in_flight_count -= count
+        connection.in_flight_ns -= work_ns
+
+    @compiled
+    def note_commit(self, latency_ms: i64) -> None:
+        """Adjust the limit on work. It rises by an eighth at most, so that one slow sync changes little."""
+        most_ns: i64 = min(self.work_ns_max + self.work_ns_max // 8, _GROWTH_MAX * self._usual_ns)
+        self.work_ns_max = max(self._usual_ns, min(latency_ms * _WORK_NS_PER_MS, most_ns))
+
+
+use_compiled(__name__)
