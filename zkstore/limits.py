@@ -23,8 +23,8 @@ LONG_REPLY_BYTES_MAX: Final = (1 << 31) - 32
 LONG_REPLY_BUFFER_BYTES: Final = 512 << 10
 """How much of such a response is in memory at a time. A longer one is encoded as the client reads it."""
 
-MULTI_READ_NS_MAX: Final = 200_000_000
-"""The counted work after which one of Keeper's reads fails with SystemError, if it has to be served in one step.
+ONE_STEP_ZNODES_MAX: Final = 1_000_000
+"""The number of znodes after which one of Keeper's reads fails with SystemError, if it has to be served in one step.
 
 That is so only if it was short when it was queued between a client's requests, and the tree has grown since.
 """

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.admin.test_four_letter_words import RecordedServer, ask
-from tests.replica.flow.test_turns import TURN_NS, turn
+from tests.replica.flow.test_turns import turn
 from tests.replica.world import World
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.server.config.config import Config
@@ -68,7 +68,7 @@ class Crowded(RecordedServer):
 
 @pytest.mark.parametrize("word", [b"cons", b"stat", b"dump", b"wchc", b"wchp"])
 def test_a_long_reply_is_sent_in_slices_and_further_input_is_dropped(word: bytes) -> None:
-    world, view = World(is_stepped=True, turn_ns=TURN_NS), Crowded()
+    world, view = World(is_stepped=True, turn_ns=1), Crowded()
     world.replica.words.update(word_handlers(Config(data_dir=Path("data"), four_letter_words=frozenset("*")), view))
     asking, pieces = world.raw_client(), []
     asking.receive(word)

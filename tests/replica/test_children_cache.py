@@ -18,7 +18,6 @@ from zkstore.model.record import stat_bytes_of
 from zkstore.model.tree import Tree
 from zkstore.protocol import jute
 from zkstore.protocol.multi import Op
-from zkstore.replica.flow.turns import SLICE_NS
 
 LARGE = 140
 ENDS_AND_MIDDLE = (b"/large/n000", b"/large/n500", b"/large/n999")
@@ -78,7 +77,8 @@ def test_many_new_names_are_encoded_in_slices_and_the_reply_shows_the_last_momen
     first, second, writer = world.client(), world.client(), world.client()
     change = Frames().multi(Ops.delete(b"/large/11000"), Ops.create(b"/large/11000"), Ops.delete(b"/large/0"))
     listings = (first, Frames().get_children2(b"/large", watch=True)), (second, Frames().get_children(b"/large"))
-    assert turn(world, *listings, (writer, change)) < SLICE_NS
+    world.clock.step_ns = TURN_NS
+    turn(world, *listings, (writer, change))
     assert b"/large/0" not in world.tree.records
     assert first.replies() == second.replies() == []
     (with_stat,), (plain,), _ = finish(world, first, second, writer)
@@ -93,7 +93,8 @@ def test_a_multi_read_encodes_many_new_names_in_slices_and_shows_one_moment() ->
     reader, writer = world.client(), world.client()
     reads = Frames().multi_read(Ops.get_data(b"/large"), Ops.get_children(b"/large"), Ops.get_children(b"/none"))
     change = Frames().multi(Ops.delete(b"/large/0"), Ops.set_data(b"/large", b"late"))
-    assert turn(world, (reader, reads), (writer, change)) < SLICE_NS
+    world.clock.step_ns = TURN_NS
+    turn(world, (reader, reads), (writer, change))
     assert reader.replies() == []
     (reply,), _ = finish(world, reader, writer)
     assert reply.codes == [0, 0, NoNodeError.code]

@@ -28,7 +28,6 @@ from zkstore.protocol import mirror as wire
 from zkstore.protocol import segment
 from zkstore.protocol.mirror import HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.replica import mirror_entries, mirrors
-from zkstore.replica.flow.turns import SLICE_NS
 
 TOP = b"/m"
 CLOSED = (Acl(ALL & ~READ, "world", "anyone"), Acl(ALL, "ip", "10.0.0.1"))
@@ -270,17 +269,19 @@ def test_many_unread_first_copies_do_not_each_keep_the_old_tree(monkeypatch: pyt
 
 
 def read_in_turns(world: World, followers: list[Follower]) -> int:
-    """Take turns until the followers have read everything. Return the most work of one turn."""
-    most_ns, is_busy = 0, True
+    """Take turns until the followers have read everything. Return their number."""
+    count, is_busy = 0, True
     while is_busy:
-        most_ns = max(most_ns, turn(world))
+        turn(world)
+        count += 1
         is_busy = sum(follower.read() for follower in followers) > 0 or world.replica.turns.is_busy
-    return most_ns
+    return count
 
 
 def test_many_first_copies_are_read_in_slices_and_share_the_list_of_children() -> None:
     world = World(is_stepped=True, turn_ns=TURN_NS)
     plant(world, [TOP, *(b"/m/%d" % number for number in range(3_000))])
+    world.clock.step_ns = TURN_NS
     writer, at_first = world.client(), readable(world.tree, "")
     followers = [Follower(world.client()) for _ in range(10)]
     assert not any(follower.read() and follower.moments for follower in followers)
@@ -290,7 +291,7 @@ def test_many_first_copies_are_read_in_slices_and_share_the_list_of_children() -
     assert len(walks) == len(followers)
     assert len({id(rows._siblings) for rows in walks if len(rows._siblings.paths) > 1}) == 1
 
-    assert read_in_turns(world, followers) < 3 * SLICE_NS
+    assert read_in_turns(world, followers) > len(followers)
     for follower in followers:
         assert follower.moments[0][1] == at_first
         assert follower.copy.znodes == readable(world.tree, "")

@@ -65,6 +65,7 @@ class World:
             self.port.run(*arrivals)
         elif arrivals:
             self.replica.turns.begin()
+            self.replica.turns.end_ns += self.clock.step_ns  # Reading the sockets takes no time here.
             self.replica.receive_all(arrivals)
 
     # --- the disk ---------------------------------------------------------------------------------

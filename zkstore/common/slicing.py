@@ -12,7 +12,8 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 
-_BATCH_SIZE: Final = 512
+SLICE_ITEMS: Final = 512
+"""The items of one step. At a microsecond or two for each, that is about a millisecond."""
 _RUN_SIZE: Final = 4096
 
 
@@ -20,7 +21,7 @@ def let_threads_run() -> None:
     """Hand the GIL to a thread that waits for it. Entering a Python function does that, but compiled code does not."""
 
 
-def batches(items: Iterable[T], size: int = _BATCH_SIZE) -> Iterator[list[T]]:
+def batches(items: Iterable[T], size: int = SLICE_ITEMS) -> Iterator[list[T]]:
     """Yield the items in lists of up to `size`."""
     rest = iter(items)
     while batch := list(islice(rest, size)):

@@ -15,7 +15,6 @@ from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.record import acl_of, stat_of
 from zkstore.model.tree import Tree
 
-_CHANGE_NS: Final = 1_000  # The work of looking at one changed znode.
 _SAVED_BYTES: Final = 300
 
 MayRead = Callable[[tuple[Acl, ...]], bool]
@@ -36,7 +35,7 @@ class FrozenTree:
         self._unseen: list[Mapping[bytes, bytes | None]] = []
         self.saved: dict[bytes, bytes | None] = {}
         self._changed_below: dict[bytes, list[bytes]] = {}
-        self._work_ns = self.size_bytes = 0
+        self.size_bytes = 0
         self._has_paused = False
 
     def __enter__(self) -> Self:
@@ -49,14 +48,13 @@ class FrozenTree:
     def _note(self, previous: Mapping[bytes, bytes | None]) -> None:
         self._unseen.append(previous)
 
-    def pause(self, work_ns: int) -> Generator[int, None, None]:
-        """End a slice that took `work_ns`, and begin the next one by catching up with the changes since."""
+    def pause(self) -> Generator[None, None, None]:
+        """End a slice, and begin the next one by catching up with the changes since."""
         if not self._has_paused:  # What the current segment has changed so far is part of the frozen state.
             self._has_paused = True
             self._note({path: self._tree.records.get(path) for path in self._tree.touched})
-        yield work_ns + self._work_ns
+        yield
         unseen, self._unseen = self._unseen, []
-        self._work_ns = _CHANGE_NS * sum(map(len, unseen))
         for previous in unseen:
             for path in filterfalse(self.saved.__contains__, filter(self.covers, previous)):
                 record = self.saved[path] = previous[path]

@@ -19,7 +19,6 @@ from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import names, names_bytes
-from zkstore.replica.flow.turns import Turns
 
 _CACHED_CHILDREN_MIN: Final = 128  # Shorter lists are so quick to encode that they are not cached.
 _SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.
@@ -31,9 +30,6 @@ _CHANGES_AT_ONCE: Final = 10_000  # More new children are encoded in slices. Mor
 _INDEX_BYTES: Final = 40  # The memory of a name in its chunk's dict.
 _IDLE_MS: Final = 60_000  # A listing that nobody has requested for this long may be dropped.
 
-_ENCODE_NS: Final = 15  # The work to encode one name, to add it to a chunk's dict, and to look it up there.
-_INDEX_NS: Final = 80
-_LOOK_UP_NS: Final = 30
 
 SizeCheck = Callable[[int], None]
 """A callback that gets the size of many names before they are encoded, and may raise an error to prevent that."""
@@ -55,7 +51,7 @@ class _Chunk:
 @compiled
 @final
 class _Listing:
-    """The children of one znode at an earlier time, and the deletions since. Each method returns its work in ns.
+    """The children of one znode at an earlier time, and the deletions since.
 
     Attributes:
         count, size: the number of names in the chunks, and the size of their vector.
@@ -78,14 +74,12 @@ class _Listing:
         self.is_used: bool = True
 
     @compiled
-    def remove_deleted(self) -> i64:
+    def remove_deleted(self) -> None:
         """Remove the deleted children from the chunks. One that was created again counts as new."""
         chunks, deleted = self.chunks, self.deleted
         self.chunks, self.deleted = [], set()
-        work_ns: i64 = 0
         chunk: _Chunk
         for chunk in chunks:
-            work_ns += _LOOK_UP_NS * (1 + min(len(deleted), len(chunk.paths)))
             gone = chunk.paths.keys() & deleted if deleted else None
             if not gone:
                 self._append(chunk)
@@ -97,13 +91,11 @@ class _Listing:
             self.count -= len(gone)
             self.size -= len(chunk.data) - len(rest.data)
             self.parts = ()
-            work_ns += _ENCODE_NS * len(rest.paths)
             if rest.paths:
                 self._append(rest)
-        return work_ns
 
     @compiled
-    def encode_more(self) -> i64:
+    def encode_more(self) -> None:
         """Make a chunk of the first paths in `unencoded`."""
         unencoded = self.unencoded
         most = min(self._chunk_names_max(), 1 + _CHUNK_BYTES_MAX // (len(unencoded[-1]) - self.name_at))
@@ -113,7 +105,6 @@ class _Listing:
         self.size += len(chunk.data)
         self.parts = ()
         self._append(chunk)
-        return (_INDEX_NS + _ENCODE_NS) * len(chunk.paths)
 
     @compiled
     def _append(self, chunk: _Chunk) -> None:
@@ -143,11 +134,10 @@ class ChildrenCache:
         kept_bytes: the estimated memory of all listings.
     """
 
-    __slots__ = ("_largest_bytes", "_listings", "_sweep_due_ms", "_tree", "_turns", "bytes_max", "kept_bytes")
+    __slots__ = ("_largest_bytes", "_listings", "_sweep_due_ms", "_tree", "bytes_max", "kept_bytes")
 
-    def __init__(self, tree: Tree, turns: Turns, bytes_max: int = limits.LISTINGS_BYTES_MAX) -> None:
+    def __init__(self, tree: Tree, bytes_max: int = limits.LISTINGS_BYTES_MAX) -> None:
         self._tree = tree
-        self._turns = turns
         self.bytes_max: i64 = bytes_max
         self._listings: dict[bytes, _Listing] = {}
         self.kept_bytes: i64 = 0
@@ -175,7 +165,7 @@ class ChildrenCache:
         listing: _Listing | None = self._listings.get(parent)
         return listing is None or count - listing.count > _CHANGES_AT_ONCE
 
-    def prepare(self, parent: bytes, demand: SizeCheck | None = None) -> Iterator[int]:
+    def prepare(self, parent: bytes, demand: SizeCheck | None = None) -> Iterator[None]:
         """Return a job that encodes a znode's present children. The jobs of several readers share the work."""
         listing = self._listings.get(parent) or _Listing(_name_at(parent))
         if not listing.unencoded:
@@ -183,18 +173,18 @@ class ChildrenCache:
         self._keep(parent, listing)
         return self._encode_in_slices(parent, listing, listing.unencoded)
 
-    def _encode_in_slices(self, parent: bytes, listing: _Listing, unencoded: list[bytes]) -> Iterator[int]:
+    def _encode_in_slices(self, parent: bytes, listing: _Listing, unencoded: list[bytes]) -> Iterator[None]:
         while unencoded and self._listings.get(parent) is listing:
-            yield listing.encode_more()
+            listing.encode_more()
+            yield
 
     @compiled
     def _update(self, listing: _Listing, children: PathList, demand: SizeCheck | None) -> None:
-        turns: Turns = self._turns
         while listing.unencoded:
-            turns.work_ns += listing.encode_more()
+            listing.encode_more()
         self._find_changes(listing, children, demand)
         while listing.unencoded:
-            turns.work_ns += listing.encode_more()
+            listing.encode_more()
         if not listing.parts:
             parts = [pack_int32(listing.count)]
             chunk: _Chunk
@@ -205,13 +195,11 @@ class ChildrenCache:
     @compiled
     def _find_changes(self, listing: _Listing, children: PathList, demand: SizeCheck | None) -> None:
         """Remove the deleted children, and note the new ones in `unencoded`, which must be empty."""
-        turns: Turns = self._turns
         if listing.deleted:
-            turns.work_ns += listing.remove_deleted()
+            listing.remove_deleted()
         count = len(children) - listing.count
         if not count:
             return
-        turns.work_ns += 2 * _ENCODE_NS * count
         new: list[bytes] = list(islice(reversed(children), count))
         size: i64 = sum(map(len, new)) + (4 - listing.name_at) * count
         if size > _SHORT_BYTES and demand is not None:

@@ -41,7 +41,7 @@ from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.fan_out import FanOut
-from zkstore.replica.flow.costs import APPLY_NS, AVERAGED_WRITES, CROWD_EVENT_NS, EVENT_NS, NOTIFY_NS
+from zkstore.replica.flow.costs import AVERAGED_WRITES, ITEM_NS, WRITE_NS
 from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, Requester
@@ -67,7 +67,6 @@ class Committer:
         "_change_count",
         "_events_ns",
         "_fan_out",
-        "_listed_ns",
         "_outstanding",
         "_replica",
         "_tree",
@@ -81,8 +80,7 @@ class Committer:
         self._watches: Watches[ClientConnection] = replica.watches
         self._fan_out: FanOut = FanOut(replica)
         self._change_count: i64 = 0
-        self._events_ns: i64 = 0  # The work of the current txn's events.
-        self._listed_ns: i64 = 0  # The part of it that is not for crowds.
+        self._events_ns: i64 = 0  # The forecast for events like the current txn's, except those for crowds.
 
     @compiled
     def commit_all(self, segment: Segment, proposals: list[Proposal]) -> None:
@@ -96,7 +94,14 @@ class Committer:
         self._note_latency(proposals)
         zxid: i64 = segment.first_zxid
         proposal: Proposal
+        charged: ClientConnection | None = None
         for proposal in proposals:
+            writer: ClientConnection | None = (
+                proposal.connection if isinstance(proposal.connection, ClientConnection) else None
+            )
+            if writer is not charged:
+                replica.turns.charge(charged)
+                charged = writer
             replica.window.size_bytes -= proposal.size
             if proposal.size >= LONG_WRITE_BYTES and replica.ready and replica.send_early is not None:
                 replica.send_early()
@@ -106,12 +111,14 @@ class Committer:
                 self._commit_observed(proposal, zxid, publishes_each)
             else:
                 self.commit(proposal, zxid)
-            if self._events_ns:
-                self._charge_events(proposal)
+            if self._events_ns and writer is not None:
+                writer.events_ns += self._events_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
+            self._events_ns = 0
             zxid += 1
         self._fan_out.flush()
         if publishes_each:
             mirrors.finish_segment()
+        replica.turns.charge(charged)
 
     @compiled
     def _note_latency(self, proposals: list[Proposal]) -> None:
@@ -132,16 +139,6 @@ class Committer:
         if isinstance(proposal.connection, ClientConnection):
             self._fan_out.catch_up(proposal.connection)
             reply_to_syncs(self._replica, proposal.connection)
-
-    @compiled
-    def _charge_events(self, proposal: Proposal) -> None:
-        writer = proposal.connection
-        if isinstance(writer, ClientConnection):
-            writer.events_ns += self._listed_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
-            self._replica.turns.charge(writer, self._events_ns)
-        else:
-            self._replica.turns.work_ns += self._events_ns
-        self._events_ns = self._listed_ns = 0
 
     def _commit_observed(self, proposal: Proposal, zxid: int, is_published: bool) -> None:
         """Commit a proposal for mirrors or a hook that read the tree before and after each txn."""
@@ -209,8 +206,6 @@ class Committer:
         """Apply one change and fire its watches. Return the response to a request with this opcode."""
         path: bytes = txn.path
         self._count_change()
-        if opcode == _NO_REPLY:
-            self._replica.turns.work_ns += APPLY_NS  # A client's own writes were counted when they were read.
         if type(txn) is DeleteTxn:
             self._delete(path, zxid)
             return b""
@@ -285,9 +280,7 @@ class Committer:
         in_crowds: i64 = self._fan_out.hold(frame, event.crowds, acl) if event.crowds else 0
         self._replica.stats.note_event(event.event_type, len(watchers) + in_crowds, len(frame))
         self._replica.load.on_event(event.path, len(watchers) + in_crowds, len(frame))
-        listed_ns: i64 = NOTIFY_NS + EVENT_NS * len(watchers) if watchers else 0
-        self._listed_ns += listed_ns
-        self._events_ns += listed_ns + CROWD_EVENT_NS * in_crowds
+        self._events_ns += WRITE_NS + ITEM_NS * len(watchers) if watchers else 0
         watcher: ClientConnection
         for watcher in watchers:
             if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):
@@ -348,7 +341,6 @@ class Committer:
         for path in txn.paths:
             self._count_change()
             self._delete(path, zxid)
-        self._replica.turns.work_ns += APPLY_NS * len(txn.paths)
         self._tree.close_session(txn.session_id)
         self._replica.role.on_session_closed(txn.session_id)
         if proposal.connection is not None:

@@ -19,7 +19,6 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
 _AUDIENCES_MAX: Final = 32  # Catching up checks each audience, and each has a bit in a mask.
-_MEMBER_NS: Final = 500  # Finding and queuing one watcher's events.
 
 
 @compiled
@@ -99,7 +98,6 @@ class FanOut:
                         masks[connection] = masks.get(connection, 0) | audience.bit
         for connection, mask in masks.items():  # Sending may close connections, and so change the crowds.
             self._send(connection, mask)
-        self._replica.turns.work_ns += _MEMBER_NS * len(masks)
         self.frames, self._bits, self._audiences, self._starts, self._joined = [], [], {}, {}, {}
 
     @compiled

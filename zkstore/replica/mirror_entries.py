@@ -42,10 +42,6 @@ _SKIPPED_BYTES: Final = 64  # What a znode that is not sent counts as, so that n
 _SHARED_CHILDREN_MIN: Final = 1000
 READERS_MAX: Final = 16  # Each reader of a list pays at least this part, which limits the walks of a large parent.
 
-_BATCH_NS: Final = 1_500  # The work of one batch of a walk, of each row in it, and of copying one child's path.
-_ROW_NS: Final = 300
-_POINTER_NS: Final = 15
-
 
 def viewpoint(top: bytes, identities: Iterable[Identity]) -> bytes:
     """Return a hash of everything that determines what a mirror shows: its root and the client's identities."""
@@ -214,12 +210,10 @@ class SubtreeSnapshot:
 
     Attributes:
         unsaved: the old records that `save_next` has yet to go through, each with this snapshot's part of their memory.
-        work_ns: the work so far.
     """
 
     def __init__(self, tree: Tree, top: bytes, may_read: MayRead, lists: ChildLists) -> None:
         self.unsaved: deque[tuple[OldRecords, int]] = deque()
-        self.work_ns = 0
         self._tree = tree
         self._may_read = may_read
         self._lists = lists
@@ -260,7 +254,6 @@ class SubtreeSnapshot:
         for path in filter(saved.__getitem__, old.deleted):
             self._deleted.setdefault(parent_of(path), {})[path] = None
         self._transient = [path for path, is_gone in old.deleted.items() if is_gone and not saved[path]]
-        self.work_ns += _ROW_NS * (len(old.records) + len(old.deleted))
 
     def next_entry(self) -> Entry | None:
         """Return the next ROWS entry, or None after the last. `unsaved` must be empty."""
@@ -272,7 +265,6 @@ class SubtreeSnapshot:
             paths += some_paths
             images += some_images
             size += some_bytes
-            self.work_ns += _BATCH_NS + _ROW_NS * len(some_paths) + some_bytes // 2
             if size > _ROWS_BYTES:
                 break
         return (mirror.ROWS, paths, images) if size else None
@@ -307,7 +299,6 @@ class SubtreeSnapshot:
         known = self._lists.get(parent)
         if known is None or known.zxid < stat_of(self._saved.get(parent) or tree.records[parent]).pzxid:
             known = self._lists[parent] = ChildList(list(current), tree.zxid)
-            self.work_ns += _POINTER_NS * len(current)
         return known
 
     def _rows(self, siblings: list[bytes], skipped: Container[bytes]) -> Iterator[_Rows]:

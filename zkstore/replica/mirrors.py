@@ -58,8 +58,6 @@ _MARK_EVERY_MS: Final = 2000  # How often idle mirrors are advanced to the curre
 _FEW_TOPS: Final = 8  # Up to this many mirrored paths, a search in a segment's bytes can rule it out.
 _ACL_CACHE_SIZE: Final = 64  # The number of ACL decisions that each stream caches.
 _SENDS_AT_ONCE: Final = 64  # A segment sends to this many streams itself, and leaves the others to a job.
-_STREAM_NS: Final = 5_000  # The work to queue a piece for one stream, or to send it.
-_STEP_NS: Final = 1_500  # The work to encode one change.
 _NOTHING: Final[bytes] = msgpack.packb(())
 
 
@@ -256,7 +254,7 @@ class Mirrors:
             self._replica.gate.start_when_sent(stream.connection, self._resume(stream.connection))
         self._stalled.setdefault(stream.connection, {})[stream] = None
 
-    def _resume(self, connection: ClientConnection) -> Iterator[int]:
+    def _resume(self, connection: ClientConnection) -> Iterator[None]:
         for stream in self._stalled.pop(connection, ()):
             self._pump(stream)
         yield from ()
@@ -286,16 +284,13 @@ class Mirrors:
             if self.streams:
                 replica.turns.start(self._sweep())
 
-    def _sweep(self) -> Iterator[int]:
-        work_ns = 0
+    def _sweep(self) -> Iterator[None]:
         for feeds in list(self._by_connection.values()):
             for stream in list(feeds.values()):
                 if stream.zxid < self._replica.tree.zxid and not stream.queue:
                     self._mark(stream)
-                if (work_ns := work_ns + _STREAM_NS) >= SLICE_NS:
-                    yield work_ns
-                    work_ns = 0
             self._limit_saved_records([stream for stream in feeds.values() if stream.rows])
+            yield
 
     def _limit_saved_records(self, feeds: list[MirrorStream]) -> None:
         """End streams of one connection if their unsent snapshots keep more old records than a tree copy would."""
@@ -338,7 +333,6 @@ class Mirrors:
         if len(tops) <= _FEW_TOPS and not any(top in segment.data or is_at_or_below(CONFIG, top) for top in tops):
             return False
         self._sends_left = _SENDS_AT_ONCE
-        self._replica.turns.work_ns += _STEP_NS * len(proposals)
         found = mirror_entries.steps_by_top(segment.first_zxid, [proposal.txn for proposal in proposals], tops)
         if any(part[0] == SET_ACL for steps in found.values() for _, part in steps):
             return True
@@ -367,7 +361,6 @@ class Mirrors:
         variants: list[_EncodedEntries] = []
         opened = []
         streams = list(self.streams.get(top, ()))
-        self._replica.turns.work_ns += _STREAM_NS * len(streams)
         if walking := [stream for stream in streams if stream.rows]:
             self._keep_old_records(walking, steps)
         for stream in streams:
@@ -386,7 +379,6 @@ class Mirrors:
 
     def _keep_old_records(self, streams: list[MirrorStream], steps: list[Step]) -> None:
         old = OldRecords(self._replica.tree, steps)
-        self._replica.turns.work_ns += _STEP_NS * len(steps)
         part_bytes = old.weight_bytes // len(streams) + _PIECE_BYTES
         for stream in streams:
             for rows in stream.rows:
@@ -405,7 +397,6 @@ class Mirrors:
             self._schedule(stream, None)
 
     def _encode(self, stream: MirrorStream, steps: list[Step]) -> _EncodedEntries:
-        self._replica.turns.work_ns += _STEP_NS * len(steps)
         verdicts: dict[tuple[Acl, ...], bool] = {}
 
         def may_read(acl: tuple[Acl, ...]) -> bool:
@@ -468,7 +459,6 @@ class Mirrors:
                     self._stall(stream)
                 return
             stream.queued_bytes -= _queued_size(queue.popleft())
-            self._replica.turns.work_ns += _STREAM_NS
             if item.crc is None:
                 stream.send(Status.PARTIAL, item)
             else:
@@ -484,21 +474,20 @@ class Mirrors:
             self._jobs[owner] = OrderedDict({stream: None})
             self._replica.turns.start(self._job(owner), owner)
 
-    def _job(self, owner: ClientConnection | None) -> Iterator[int]:
-        streams, turns = self._jobs[owner], self._replica.turns
+    def _job(self, owner: ClientConnection | None) -> Iterator[None]:
+        streams = self._jobs[owner]
         while streams:
-            work_ns, end_ns = 0, turns.work_ns + SLICE_NS
-            while streams and turns.work_ns + work_ns < end_ns:
-                stream, _ = streams.popitem(last=False)
-                work_ns += _STREAM_NS + (self._walk(stream) if stream.rows and owner is not None else 0)
-                self._pump(stream)
-            yield work_ns
+            stream, _ = streams.popitem(last=False)
+            if stream.rows and owner is not None:
+                self._walk(stream)
+            self._pump(stream)
+            yield
         del self._jobs[owner]
 
-    def _walk(self, stream: MirrorStream) -> int:
-        """Take one step for a stream's snapshots: save old records, or send rows. Return the work."""
+    def _walk(self, stream: MirrorStream) -> None:
+        """Take one step for a stream's snapshots: save old records, or send rows."""
         rows = next((rows for rows in stream.rows if rows.unsaved), stream.rows[0])
-        began_ns, before_bytes = rows.work_ns, rows.weight_bytes
+        before_bytes = rows.weight_bytes
         has_room = stream.unacked_bytes < mirror.WINDOW_BYTES and stream.connection.out_bytes <= limits.OUTPUT_BYTES_MAX
         if rows.unsaved:
             rows.save_next()
@@ -510,7 +499,6 @@ class Mirrors:
                 stream.queued_bytes -= _queued_size(stream.queue.popleft())
                 stream.rows.pop(0).close()
         stream.connection.account_memory(max(0, rows.weight_bytes - before_bytes))
-        return rows.work_ns - began_ns
 
 
 def _may_read(

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol
 
 from zkstore import limits
+from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.sessions import SessionTracker, first_session_id
@@ -24,7 +25,7 @@ from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
 from zkstore.replica.flow.gate import Gate
 from zkstore.replica.flow.limiter import Limiter
-from zkstore.replica.flow.turns import SLICE_NS, Turns
+from zkstore.replica.flow.turns import Turns
 from zkstore.replica.flow.window import WriteWindow
 from zkstore.replica.keeper_features import KeeperFeatures
 from zkstore.replica.load.accounting import Load
@@ -40,9 +41,6 @@ from zkstore.replica.waiting import FailedLogin, HistoryRead, SyncQueue
 
 _DIGEST_EVERY_TXNS: Final = 128
 _DIGESTS_KEPT: Final = 1024
-_SWEEP_NS: Final = 400  # The work of freeing one watch of a closed connection.
-_ACL_ENTRY_NS: Final[i64] = 100  # A long ACL costs far less once it has an index, but more until then.
-_IDENTITY_NS: Final[i64] = 400
 _NOTICES_MAX: Final = 20  # Bounds the messages that wait to be logged.
 
 
@@ -80,7 +78,7 @@ class ReplicaState:
         outstanding: the changes that the leader has proposed but not applied. It is empty on other servers.
         gate: holds the connections whose requests have to wait.
         window: bounds the writes in flight.
-        turns: counts work, and queues the connections and jobs that have much of it.
+        turns: measures work, and queues the connections and jobs that have much of it.
         limiter: applies an operator's rate limits and refusals.
         memory: accounts for the connections' memory.
         load: accounts for who causes load, and keeps the slow log.
@@ -229,7 +227,7 @@ class ReplicaState:
         self.tree = tree
         self.learned_zxid = tree.zxid
         self.learned_crc = self.applied_crc = crc
-        self.children_cache = ChildrenCache(tree, self.turns)
+        self.children_cache = ChildrenCache(tree)
         self.outstanding = Outstanding(tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_DIGESTS_KEPT)
         self._keep_digest()
@@ -255,15 +253,7 @@ class ReplicaState:
         settings = self.settings
         if acl is OPEN_ACL or settings.skip_acl:
             return True
-        self.turns.work_ns += self.check_ns(acl, identities)
         return acls.allows(acl, permission, identities, settings.any_sasl_user)
-
-    @compiled
-    def check_ns(self, acl: tuple[Acl, ...], identities: tuple[Identity, ...]) -> i64:
-        """Return the work of checking an ACL (`turns`)."""
-        if acl is OPEN_ACL or self.settings.skip_acl:
-            return 0
-        return _ACL_ENTRY_NS * len(acl) + _IDENTITY_NS * len(identities)
 
     def has_spare_memory(self) -> bool:
         """Return whether connections may take memory that they could do without."""
@@ -310,9 +300,9 @@ class ReplicaState:
         if self.by_session.get(connection.session_id) is connection:
             del self.by_session[connection.session_id]
 
-    def _sweep_watches(self) -> Iterator[int]:
-        while count := self.watches.sweep(SLICE_NS // _SWEEP_NS):
-            yield _SWEEP_NS * count
+    def _sweep_watches(self) -> Iterator[None]:
+        while self.watches.sweep(SLICE_ITEMS):
+            yield
 
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""

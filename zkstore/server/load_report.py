@@ -76,7 +76,7 @@ class _Report:
             periods, slow = tuple(each.period for each in chosen), [one for each in chosen for one in each.slowest]
         whole = Period(0)
         for period in periods:
-            sum(whole.merge(period))
+            list(whole.merge(period))
         rows = _ranked(whole.clients.rows)
         return {
             "duration_ms": whole.duration_ms,

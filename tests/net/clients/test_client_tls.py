@@ -160,6 +160,7 @@ def begin_storm(world: World, context: ssl.SSLContext) -> list[SecureCaller]:
     for caller in callers:
         caller.send_hello()
     wait_for_input(world, 30)
+    world.timer.step_ns = 700_000
     world.port.turn(may_wait=False)
     return callers
 

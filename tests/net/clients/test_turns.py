@@ -90,6 +90,7 @@ def test_long_replies_to_many_clients_do_not_hold_up_a_short_one(port: tuple[Wor
     for reader in readers:
         reader.sendall(get_data(1, b"/long"))
     light.sendall(get_data(2, b"/"))
+    world.timer.step_ns = 20_000
     world.port.turn(may_wait=False)
     assert count_readable([light]) == 1
     assert count_readable(readers) < 100
@@ -157,8 +158,8 @@ async def test_a_job_that_another_task_starts_wakes_the_port(port: tuple[World, 
     world, _ = port
     done = trio.Event()
 
-    def job() -> Iterator[int]:
-        yield 1
+    def job() -> Iterator[None]:
+        yield
         done.set()
 
     async with trio.open_nursery() as nursery:
@@ -204,14 +205,14 @@ def test_an_active_client_overtakes_a_herd(port: tuple[World, Join], pause_ms: i
     assert count_readable([*herd, active]) == 600
 
 
-@pytest.mark.parametrize(("slice_ns", "count"), [(0, 3), (limits.TURN_NS // 2, 2), (10 * limits.TURN_NS, 1)])
+@pytest.mark.parametrize(("slice_ns", "count"), [(SLICE_NS, 3), (limits.TURN_NS // 2, 2), (10 * limits.TURN_NS, 1)])
 def test_a_turn_has_fewer_slices_on_a_slow_core_but_at_least_one(world: World, slice_ns: int, count: int) -> None:
     done = []
 
-    def job() -> Iterator[int]:
+    def job() -> Iterator[None]:
         for number in range(10):
             done.append(number)
-            yield SLICE_NS
+            yield
 
     world.timer.step_ns = slice_ns
     world.replica.turns.start(job())
@@ -221,10 +222,8 @@ def test_a_turn_has_fewer_slices_on_a_slow_core_but_at_least_one(world: World, s
     assert len(done) == 10
 
 
-@pytest.mark.parametrize(("step_ns", "counts"), [(0, range(1_000, 1_001)), (limits.TURN_NS // 2, range(50, 200))])
-def test_requests_that_take_longer_than_estimated_end_the_turn(
-    port: tuple[World, Join], step_ns: int, counts: range
-) -> None:
+@pytest.mark.parametrize(("step_ns", "counts"), [(0, range(1_000, 1_001)), (limits.TURN_NS // 100, range(50, 200))])
+def test_requests_that_take_long_end_the_turn(port: tuple[World, Join], step_ns: int, counts: range) -> None:
     world, join = port
     heavy, light = join(), join()
     first, _ = [client.connection for client in world.port.clients.values()]

@@ -22,7 +22,7 @@ LIST = list_recursive(b"/t")
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     """A server whose turn is one slice, in which a job looks at one parent."""
-    monkeypatch.setattr(descendants, "SLICE_NS", 1)
+    monkeypatch.setattr(descendants, "SLICE_ITEMS", 1)
     monkeypatch.setattr(long_replies, "SLICE_NS", 1)
     return World(is_stepped=True, turn_ns=1)
 

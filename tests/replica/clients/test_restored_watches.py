@@ -6,12 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.replica.flow.test_turns import TURN_NS, Frames, finish, plant, turn
+from tests.replica.flow.test_turns import Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore.model.watches import EventType
 from zkstore.protocol.records import SetWatches, SetWatches2
 from zkstore.replica.clients import restored_watches
-from zkstore.replica.flow.turns import SLICE_NS
 
 pytestmark = pytest.mark.request_path
 
@@ -19,20 +18,21 @@ PATHS = st.lists(st.sampled_from([b"", b"/", b"/old", b"/new", b"/new/child", b"
 
 
 def test_other_clients_are_served_while_many_watches_are_restored() -> None:
-    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=1), tuple(b"/%d" % number for number in range(20_000))
     returning, other = world.client(), world.client()
     frames = Frames()
-    works_ns = [turn(world, (returning, frames.set_watches(SetWatches(0, (), paths, ())) + frames.exists(b"/")))]
+    turn(world, (returning, frames.set_watches(SetWatches(0, (), paths, ())) + frames.exists(b"/")))
     while world.replica.turns.is_busy:
-        works_ns.append(turn(world, (other, Frames().exists(b"/"))))
+        before = world.replica.watches.watch_count
+        turn(world, (other, Frames().exists(b"/")))
+        assert world.replica.watches.watch_count - before < 1_000
         assert len(other.replies()) == 1
-    assert max(works_ns) < 2 * SLICE_NS
     assert [reply.xid for reply in finish(world, returning)[0]] == [1, 2]
     assert world.replica.watches.held(returning.connection) == list(paths)
 
 
 def test_a_change_between_two_slices_fires_once_whether_its_watch_is_restored_yet_or_not() -> None:
-    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=1), tuple(b"/%d" % number for number in range(20_000))
     returning, writer = world.client(), world.client()
     turn(world, (returning, Frames().set_watches(SetWatches(world.tree.zxid, (), paths, ()))))
     turn(world, (writer, Frames().create(paths[0]) + Frames().create(paths[-1])))
@@ -42,7 +42,7 @@ def test_a_change_between_two_slices_fires_once_whether_its_watch_is_restored_ye
 
 
 def test_missed_events_come_before_those_of_changes_between_two_slices_and_the_reply_comes_last() -> None:
-    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=1), tuple(b"/%d" % number for number in range(20_000))
     plant(world, [paths[-1]])
     returning, writer = world.client(), world.client()
     turn(world, (returning, Frames().set_watches(SetWatches(0, (), paths, ()))))
@@ -57,7 +57,7 @@ def test_missed_events_come_before_those_of_changes_between_two_slices_and_the_r
 
 
 def test_a_client_that_leaves_between_two_slices_leaves_no_watch() -> None:
-    world, paths = World(is_stepped=True, turn_ns=TURN_NS), tuple(b"/%d" % number for number in range(20_000))
+    world, paths = World(is_stepped=True, turn_ns=1), tuple(b"/%d" % number for number in range(20_000))
     returning = world.client()
     turn(world, (returning, Frames().set_watches(SetWatches(0, (), paths, ()))))
     assert world.replica.watches.watchers(paths[0])
@@ -71,13 +71,13 @@ def test_a_client_that_leaves_between_two_slices_leaves_no_watch() -> None:
 def test_slices_of_any_size_restore_the_same(lists: tuple[tuple[bytes, ...], ...], size: int) -> None:
     outcomes = []
     for slice_paths in (size, 100):
-        world = World(is_stepped=True, turn_ns=TURN_NS)
+        world = World(is_stepped=True, turn_ns=1)
         plant(world, [b"/old"])
         seen_zxid = world.tree.zxid
         plant(world, [b"/new", b"/new/child"])
         client = world.client()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(restored_watches, "_SLICE_PATHS", slice_paths)
+            patch.setattr(restored_watches, "SLICE_ITEMS", slice_paths)
             turn(world, (client, Frames().set_watches(SetWatches2(seen_zxid, *lists))))
             restored = finish(world, client)
         plant(world, [b"/gone", b"/gone/child", b"/old/child"])

@@ -116,7 +116,7 @@ def test_a_small_batch_is_sealed_although_reads_keep_the_loop_busy() -> None:
 
 def test_a_small_batch_does_not_wait_for_a_turn_of_heavy_work() -> None:
     leader = FakeMember()
-    leader.replica.turns.start(iter([1]))
+    leader.replica.turns.start(iter([None]))
     for count in (8, 1):
         leader.answer()
         leader.ask(count)

@@ -78,19 +78,26 @@ def test_a_light_client_is_served_at_once_while_heavy_ones_wait(world: World) ->
     assert [len(replies) for replies in finish(world, *heavy)] == [2_000] * 3
 
 
-def test_heavy_clients_get_equal_shares_of_work_whatever_their_requests_cost(world: World) -> None:
-    plant(world, [b"/q", *(b"/q/%010d" % number for number in range(20_000))])
-    lister, getter = world.client(), world.client()
-    turn(world, (lister, Frames().get_children(b"/q") * 1_000), (getter, Frames().get_data(b"/") * 50_000))
-    for _ in range(100):
-        lister.output(), getter.output()
+def test_heavy_clients_get_equal_shares_of_time_whatever_their_requests_take(world: World) -> None:
+    slow, quick = world.client(), world.client()
+    world.replica.turns.clock = lambda: 20_000 * slow.connection.received + 2_000 * quick.connection.received
+    turn(world, *((client, Frames().get_data(b"/") * 5_000) for client in (slow, quick)))
+    for _ in range(50):
         turn(world)
-    assert getter.is_blocked
-    assert 0.7 < lister.connection.work_ns / getter.connection.work_ns < 1.4
+    assert slow.connection.work_ns == pytest.approx(quick.connection.work_ns, rel=0.1)
+    assert len(quick.replies()) == pytest.approx(10 * len(slow.replies()), rel=0.1)
+
+
+def test_the_time_of_a_commit_is_charged_to_its_writers(world: World) -> None:
+    one, three = clients = world.client(), world.client()
+    world.replica.turns.clock = lambda: SLICE_NS * world.tree.zxid
+    turn(world, (one, Frames().set_data(b"/")), (three, Frames().set_data(b"/") * 3))
+    assert [client.connection.work_ns // SLICE_NS for client in clients] == [1, 3]
 
 
 def test_a_client_with_a_little_work_overtakes_those_with_much(world: World) -> None:
     *heavy, modest = [world.client() for _ in range(21)]
+    world.clock.step_ns = TURN_NS
     large = Frames().multi_read(*[Ops.get_data(b"/")] * 2_000)
     turn(world, *((client, large) for client in heavy))
     turn(world, (modest, Frames().multi_read(*[Ops.get_data(b"/")] * 200)))
@@ -220,6 +227,7 @@ def test_a_large_count_runs_in_slices_and_is_exact_for_the_moment_of_its_request
     plant(world, [b"/t/closed"], (Acl(CREATE, "world", "anyone"),))
     plant(world, [b"/t/closed/a", b"/t/closed/a/b"])
     counter, other = world.client(), world.client()
+    world.clock.step_ns = TURN_NS
     turn(world, (counter, Frames().get_all_children_number(b"/t")))
     turn(world, (other, Frames().delete(b"/t/4999/x")))
     assert (len(other.replies()), counter.replies()) == (1, [])
@@ -235,7 +243,7 @@ def test_counting_in_slices_gives_what_walking_gives(znodes: list[tuple[int, boo
     client, path = world.client(), paths[top % len(paths)] or b"/"
     walked = client.get_all_children_number(path)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(descendants, "SLICE_NS", 500)
+        patch.setattr(descendants, "SLICE_ITEMS", 1)
         assert client.get_all_children_number(path)[2:] == walked[2:]
 
 
@@ -261,10 +269,11 @@ def test_jobs_take_turns_slice_by_slice() -> None:
     replica, done = World(turn_ns=SLICE_NS).replica, []
     turns = replica.turns
 
-    def job(name: str) -> Iterator[int]:
+    def job(name: str) -> Iterator[None]:
         for _ in range(3):
             done.append(name)
-            yield SLICE_NS
+            replica.turns.clock.now_ns += SLICE_NS
+            yield
 
     turns.start(job("a"))
     turns.start(job("b"))
@@ -279,10 +288,11 @@ def test_a_long_step_does_not_begin_late_in_a_turn() -> None:
     replica, done = World().replica, []
     turns = replica.turns
 
-    def job(step_ns: int, count: int) -> Iterator[int]:
+    def job(step_ns: int, count: int) -> Iterator[None]:
         for _ in range(count):
             done[-1].append(step_ns // SLICE_NS)
-            yield step_ns
+            replica.turns.clock.now_ns += step_ns
+            yield
 
     turns.start(job(SLICE_NS, 4))
     turns.start(job(5 * SLICE_NS, 1), first_ns=5 * SLICE_NS)
@@ -336,6 +346,7 @@ def test_the_copies_that_sliced_reads_work_on_count_towards_the_memory_limit(
     parents = [b"/t/%d" % number for number in range(5_000)]
     plant(world, [b"/t", *parents, *(parent + b"/x" for parent in parents)])
     clients = [world.client() for _ in range(40)]
+    world.clock.step_ns = SLICE_NS // 4
     world.replica.memory.set_limit(limits.CONNECTIONS_PARTS_MIN * (2 << 20), room_bytes=1 << 30)
     for client in clients:
         world.replica.turns.begin()

@@ -193,6 +193,7 @@ def take_turns(world: World, client: Client) -> tuple[Reply, int]:
 def test_a_long_list_takes_several_turns_and_shows_the_moment_of_its_request() -> None:
     filled = with_many_children(World(), 13_000).world
     world = World(filled.tree, is_stepped=True, turn_ns=200_000)
+    world.clock.step_ns = 400_000
     reader, writer = world.client(), world.client()
     reader.request(*list_with(b"/p"))
     assert call(writer, multi(set_data(b"/p/12999", b"late"), remove(b"/p/12998"))).codes == [0, 0]
@@ -210,6 +211,7 @@ def test_a_list_that_begins_within_a_segment_shows_the_earlier_writes_but_not_th
     world.replica.serve_queue()
     reader.request(*list_with(b"/p"))
     writer.request(*set_data(b"/p/4999", b"late"))
+    world.clock.step_ns = 400_000
     world.seal()
     world.finish()
     assert (len(reader.replies()), len(writer.replies())) == (1, 1)
@@ -220,6 +222,7 @@ def test_a_list_that_begins_within_a_segment_shows_the_earlier_writes_but_not_th
 def test_a_multi_read_with_many_new_names_takes_several_turns_and_its_events_follow_it() -> None:
     filled = with_many_children(World(), 13_000).world
     world = World(filled.tree, is_stepped=True, turn_ns=200_000)
+    world.clock.step_ns = 400_000
     reader, writer = world.client(), world.client()
     read_flags(reader)
     reader.request(*multi_read(read(4, b"/p/0", watch=True), filtered_list(b"/p", ALL, watch=True)))
@@ -253,7 +256,7 @@ def test_only_a_reply_that_is_built_in_one_step_has_the_usual_limit(monkeypatch:
 
 
 def test_only_a_multi_read_that_is_served_in_one_step_has_a_limit_of_work(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MULTI_READ_NS_MAX", 1_000_000)
+    monkeypatch.setattr(limits, "ONE_STEP_ZNODES_MAX", 5_000)
     client = with_many_children(World(turn_ns=1 << 30, window_ns=1 << 30, deferred_bytes_max=1 << 30), 1_000)
     read_flags(client)
     request = multi_read(*[filtered_list(b"/p", EPHEMERAL)] * 20)

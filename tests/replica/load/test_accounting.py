@@ -174,6 +174,7 @@ def test_many_connections_are_read_in_slices() -> None:
         world.raw_client()
     world.replica.now_ms += PERIOD_MS
     world.replica.load.tick(0, 0.0)
+    world.clock.step_ns = SLICE_NS
     turns, works_ns = world.replica.turns, []
     while turns.is_busy:
         before_ns = turns.work_ns

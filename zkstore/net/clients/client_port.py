@@ -72,7 +72,6 @@ EVENTS_MIN: Final = 64  # With fewer, the fixed cost of a turn lowers the throug
 _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
 _LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
-_SEND_NS: Final = 8_000  # the work of a short send
 _SENDS_AT_ONCE: Final = 500
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
@@ -271,10 +270,10 @@ class ClientPort:
         self._turns.start(self._flush_in_slices(others))
         return replied
 
-    def _flush_in_slices(self, connections: list[ClientConnection]) -> Iterator[int]:
+    def _flush_in_slices(self, connections: list[ClientConnection]) -> Iterator[None]:
         for at in range(0, len(connections), _BATCH_MAX):
-            self._flush_all(part := connections[at : at + _BATCH_MAX])
-            yield _SEND_NS * len(part)
+            self._flush_all(connections[at : at + _BATCH_MAX])
+            yield
 
     # --- receiving ------------------------------------------------------------------------------
 
@@ -389,6 +388,7 @@ class ClientPort:
         """Send as much as the socket and the turn allow, and return whether everything was sent."""
         connection, turns = client.connection, self._turns
         has_progress = False
+        turns.charge(None)
         try:
             while connection.out and not client.has_postponed_output:
                 if connection.out_bytes > _LONG_OUTPUT_BYTES and turns.work_ns >= turns.end_ns:
@@ -396,7 +396,7 @@ class ClientPort:
                     turns.start(self._send_later(client), connection, min(connection.out_bytes // 2, SLICE_NS))
                     break
                 sent, is_full = client.send_some()
-                turns.charge(connection, sent // 2 if client.channel is None else 2 * sent)
+                turns.charge(connection)
                 has_progress = has_progress or sent > 0
                 if is_full:
                     break
@@ -411,7 +411,7 @@ class ClientPort:
             connection.out_bytes = 0
         return not connection.out
 
-    def _send_later(self, client: ClientSocket) -> Iterator[int]:
+    def _send_later(self, client: ClientSocket) -> Iterator[None]:
         client.has_postponed_output = False
         if client.socket.fileno() >= 0:
             self._flush(client)
@@ -550,7 +550,7 @@ class ClientPort:
         self._acceptor.tick(now_ms)
         self._admission.tick(now_ms)
         sweep = self._timeouts.sweep(list(self.clients.values()))
-        if next(sweep, None) is not None:
+        if not next(sweep, True):
             self._turns.start(sweep)
 
     def listen_on(self, listeners: Sequence[Listener]) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final
 
 from zkstore.net import tcp_state
 from zkstore.net.clients.client_socket import ClientSocket
@@ -12,8 +11,6 @@ from zkstore.net.clients.traffic import Traffic
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.replica import Replica
-
-_STEP_NS: Final = 700_000  # the work of one of a handshake's two steps
 
 
 class HandshakeQueue:
@@ -40,8 +37,9 @@ class HandshakeQueue:
         """Return whether the turn has room for a step. Otherwise queue it; the caller should then stop reading."""
         turns = self._replica.turns
         if client.postponed_input is None:
+            turns.charge(None)
             if turns.work_ns < turns.end_ns:
-                self._count_step(client)
+                client.has_begun_handshake = True
                 return True
             # A handshake that has begun goes first. Otherwise no client of a crowd would finish before the last begins.
             first_ns = 0 if client.has_begun_handshake else SLICE_NS
@@ -50,7 +48,7 @@ class HandshakeQueue:
         client.postponed_input = (client.postponed_input or b"") + data
         return False
 
-    def _step_later(self, client: ClientSocket, queued_ms: int) -> Iterator[int]:
+    def _step_later(self, client: ClientSocket, queued_ms: int) -> Iterator[None]:
         data, client.postponed_input = client.postponed_input, None
         client.accepted_ms += self._replica.now_ms - queued_ms
         self._traffic.queued_handshakes -= 1
@@ -59,10 +57,6 @@ class HandshakeQueue:
         if not client.has_begun_handshake and data[0] == TLS_FIRST_BYTE and not tcp_state.is_open(client.socket):
             self._lose(client)  # It has given up, and signing for it would only delay the others.
             return
-        self._count_step(client)
+        client.has_begun_handshake = True
         self._resume(client, client.channel, data)
         yield from ()
-
-    def _count_step(self, client: ClientSocket) -> None:
-        client.has_begun_handshake = True
-        self._replica.turns.work_ns += _STEP_NS

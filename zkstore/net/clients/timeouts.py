@@ -11,16 +11,12 @@ from zkstore.net import tcp_state
 from zkstore.net.clients.client_socket import ClientSocket, with_timeouts
 from zkstore.net.clients.traffic import Traffic
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 DRAIN_MS: Final = 2_000
 """How long a client may take to read the last replies of an ended connection."""
 
-_SKIP_NS: Final = 200  # the work of seeing that a client has no timeout
-_CHECK_NS: Final = 1_000
-_CLOSE_NS: Final = 20_000
 
 # Looking up an enum member is slow, and a sweep needs these for each client.
 _HANDSHAKE: Final = ConnectionState.HANDSHAKE
@@ -44,21 +40,16 @@ class Timeouts:
         self._drop = drop
         self._log_end = log_end
 
-    def sweep(self, clients: list[ClientSocket]) -> Iterator[int]:
+    def sweep(self, clients: list[ClientSocket]) -> Iterator[None]:
         """Check the timeouts of these clients in slices. Thousands may be due at once, as after a network's failure."""
-        work_ns = 0
-        for step_ns in self._steps(clients):
-            if (work_ns := work_ns + step_ns) >= SLICE_NS:
-                yield work_ns
-                work_ns = 0
-
-    def _steps(self, clients: list[ClientSocket]) -> Iterator[int]:
-        for batch in batches(clients):
-            yield _SKIP_NS * len(batch)
+        for number, batch in enumerate(batches(clients)):
+            if number:
+                yield
             for client in with_timeouts(batch):
                 if client.socket.fileno() >= 0:
                     self._check(client)
-                    yield _CHECK_NS if client.socket.fileno() >= 0 else _CLOSE_NS
+                    if client.socket.fileno() < 0:
+                        yield
 
     def log_if_full_for_long(self, client: ClientSocket) -> None:
         """Tell the slow log of a full socket. The client may never read, so do that whenever the wait has doubled."""

@@ -56,6 +56,7 @@ class BlockingRead:
         self.connection.has_long_read = False
         self.connection.deferred_bytes -= len(self.body)
         began_ms, work_ns = self._began
+        self.replica.turns.charge(self.connection if self.replica.turns.is_serving_queue else None)
         self.replica.load.on_long_read(self.connection, self._started_ms, began_ms, self.connection.work_ns - work_ns)
 
     def reply(self, code: int, body: bytes) -> None:
@@ -78,8 +79,8 @@ def enqueue(
 
 
 def start_now(
-    replica: ReplicaState, connection: ClientConnection, job: Generator[int, None, T], held_bytes: Callable[[], int]
-) -> T | Generator[int, None, T]:
+    replica: ReplicaState, connection: ClientConnection, job: Generator[None, None, T], held_bytes: Callable[[], int]
+) -> T | Generator[None, None, T]:
     """Run the first slice of a read's job, and return its result if that was all, or else the rest of the job.
 
     What the job holds between its slices counts as the connection's memory.
@@ -92,12 +93,12 @@ def start_now(
             connection.deferred_bytes += size - counted
             counted = size
 
-    def run() -> Generator[int, None, T]:
+    def run() -> Generator[None, None, T]:
         try:
             while True:
-                slice_ns = next(job)
+                next(job)
                 count(held_bytes())
-                yield slice_ns
+                yield
         except StopIteration as end:
             return cast("T", end.value)
         finally:
@@ -105,7 +106,7 @@ def start_now(
 
     rest = run()
     try:
-        replica.turns.work_ns += next(rest)
+        next(rest)
     except StopIteration as end:
         return cast("T", end.value)
     return rest

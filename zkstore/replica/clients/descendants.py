@@ -10,7 +10,7 @@ from collections.abc import Generator, Iterator
 from functools import cache, partial
 from typing import Final
 
-from zkstore.common.slicing import batches
+from zkstore.common.slicing import SLICE_ITEMS, batches
 from zkstore.errors import SystemFailureError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
@@ -21,16 +21,12 @@ from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.tree import Tree
 from zkstore.replica.clients.blocking_reads import start_now
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
 
-_VISIT_NS: Final = 1_000  # to visit one parent
-_LIST_NS: Final = 5_000  # to list one parent, not counting its children
-_CHILD_NS: Final = 300  # to check one child
-_LOOKUP_NS: Final = 40  # to find out whether a child is a parent, or to copy a reference to it
+_LOOKUPS_PER_VISIT: Final = 25  # Visiting a parent takes as long as finding out which of so many znodes are parents.
 _COPIED_BYTES: Final = 24  # up to three references for each copied path
 
-_Job = Generator[int, None, bytes]
+_Job = Generator[None, None, bytes]
 
 
 def reader_of(replica: ReplicaState, identities: tuple[Identity, ...]) -> MayRead:
@@ -46,9 +42,7 @@ def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> b
     tree, may_read = replica.tree, reader_of(replica, connection.identities)
     if path == ROOT and _is_plainly_open(tree, may_read):
         return pack_int32(len(tree.records) - 1)
-    copy_ns = _LOOKUP_NS * len(tree.children)
-    found, walk_ns = _walk(tree, path, may_read, max(SLICE_NS, copy_ns // 2))
-    replica.turns.work_ns += walk_ns
+    found = _walk(tree, path, may_read, max(SLICE_ITEMS, len(tree.children) // _LOOKUPS_PER_VISIT // 2))
     if found is not None:
         return pack_int32(found)
     size = _COPIED_BYTES * len(tree.children)
@@ -61,46 +55,44 @@ def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> b
 
 def _is_plainly_open(tree: Tree, may_read: MayRead) -> bool:
     """Return whether a quick look shows that the client may list every parent."""
-    if min(len(tree.special), len(tree.children)) * _VISIT_NS > SLICE_NS:
+    if min(len(tree.special), len(tree.children)) > SLICE_ITEMS:
         return False
     return all(may_read(tree.special[parent].acl) for parent in common_paths(tree.special, tree.children))
 
 
-def _walk(tree: Tree, path: bytes, may_read: MayRead, work_ns_max: int) -> tuple[int | None, int]:
-    """Return the count, or None if it takes more than `work_ns_max`, and the work that was done."""
+def _walk(tree: Tree, path: bytes, may_read: MayRead, visits: int) -> int | None:
+    """Return the count, or None if it takes longer than so many visits."""
     children, special = tree.children, tree.special
-    found = work_ns = 0
+    found = 0
     parents = [path] if path in children else []
     while parents:
         parent = parents.pop()
-        step_ns = _VISIT_NS + _LOOKUP_NS * min(len(children[parent]), len(children))
-        if work_ns + step_ns > work_ns_max:
-            return None, work_ns
-        work_ns += step_ns
+        visits -= 1 + min(len(children[parent]), len(children)) // _LOOKUPS_PER_VISIT
+        if visits < 0:
+            return None
         if parent not in special or may_read(special[parent].acl):
             found += len(children[parent])
             parents += common_paths(children[parent], children)
-    return found, work_ns
+    return found
 
 
 def _count_all_parents(frozen: FrozenTree, parents: list[bytes], top: bytes, may_read: MayRead) -> _Job:
     """Count from a list of all the tree's parents. Unlike a walk, this never looks at the leaves."""
     with frozen:
-        yield from frozen.pause(_LOOKUP_NS * len(parents))
-        step = max(1, SLICE_NS // _VISIT_NS)
+        yield from frozen.pause()
         opened: list[list[bytes]] = []
         closed: set[bytes] = set()
         while parents:
-            below = list(filter(frozen.covers, parents[-step:]))
-            del parents[-step:]
+            below = list(filter(frozen.covers, parents[-SLICE_ITEMS:]))
+            del parents[-SLICE_ITEMS:]
             opened.append(frozen.readable(below, may_read))
             closed |= set(below).difference(opened[-1])
-            yield from frozen.pause(_VISIT_NS // 8 * step + _VISIT_NS * len(below))
+            yield from frozen.pause()
         found = 0
         while opened:
             if below := opened.pop():
                 found += sum([frozen.child_count(each) for each in below if not (closed and _is_below(each, closed))])
-                yield from frozen.pause(_VISIT_NS * len(below))
+                yield from frozen.pause()
         return pack_int32(found)
 
 
@@ -115,16 +107,16 @@ def _is_below(path: bytes, tops: set[bytes]) -> bool:
 
 
 def collect(frozen: FrozenTree, top: bytes, count_max: int, may_read: MayRead, found: list[bytes]) -> Iterator[int]:
-    """Add up to `count_max` paths below a readable znode to `found`, breadth first. Yield the work of each step."""
+    """Add up to `count_max` paths below a readable znode to `found`, breadth first. Yield how many it looks at."""
     parents = deque([top])
     while parents and len(found) < count_max:
         children, below = frozen.children(parents.popleft()), []
-        yield _LIST_NS + _LOOKUP_NS * len(children)
+        yield 1
         for batch in batches(children):
             wanted = frozen.readable(batch, may_read)[: count_max - len(found)]
             below += frozen.parents(wanted)
             found += wanted
-            yield _CHILD_NS * len(batch)
+            yield len(batch)
             if len(found) == count_max:
                 break
         parents += sorted(below)

@@ -38,7 +38,7 @@ from zkstore.protocol.records import (
 from zkstore.replica.clients import descendants, events, restored_watches
 from zkstore.replica.clients.reads import requested_path, reserve_memory, reserve_watch
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.costs import READ_NS, is_plain_listing
+from zkstore.replica.flow.costs import is_plain_listing
 from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 
@@ -48,10 +48,6 @@ NO_DETAILS: Final = 2 * pack_int32(0)
 """The empty vectors of Stats and of data that end a listWithStatAndData."""
 
 _PIECE_ITEMS: Final[i64] = 256
-_LIST_NS: Final = 10_000  # to begin a list
-_COPY_NS: Final = 30  # to copy a reference to a child's path
-_CHILD_NS: Final = 200  # to find a child, and to check its ACL and kind
-_FIELD_NS: Final = 80  # to encode its name, its Stat or its data
 _COPIED_BYTES: Final = 24  # up to three references for each child
 _STAT: Final[i64] = -1
 _DATA: Final[i64] = -2
@@ -62,7 +58,7 @@ _GET_DATA: Final = int(Opcode.GET_DATA)
 _LISTS: Final = KEEPER_READS | {Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2}
 
 Pieces = Iterator[bytes | int]
-"""The pieces of a response, and between them the work that they took. The job may pause after each."""
+"""The pieces of a response, and between them how many znodes it has looked at. The job may pause after each."""
 _ListRequest = PathWatchRequest | FilteredListRequest | ListWithDataRequest | SubtreeRequest
 
 
@@ -96,7 +92,7 @@ class FrozenRead(ABC):
 
     def _list(self, opcode: int, request: _ListRequest) -> Generator[int, None, Pieces]:
         """Find what a list shows, and return the pieces of its response. Raises NoNodeError or NoAuthError."""
-        yield _LIST_NS
+        yield 1
         path = requested_path(request.path)
         record = self.frozen.record(path)
         if record is None:
@@ -115,7 +111,7 @@ class FrozenRead(ABC):
             for batch in batches((yield from self._children(path))):
                 found = self.frozen.records(batch)
                 select_children(self._replica, self._identities, request.kind, batch, found, paths, records)
-                yield _CHILD_NS * len(batch)
+                yield len(batch)
             parts = [_vector(paths, name_at)]
         if opcode != Opcode.GET_CHILDREN:
             parts.append((stat_bytes_of(record),))
@@ -130,13 +126,13 @@ class FrozenRead(ABC):
         if self.is_first_pass:  # A reply that has begun can no longer be refused.
             reserve_memory(self._connection, _COPIED_BYTES * self.frozen.child_count(parent), is_lasting=False)
         self._paths = self.frozen.children(parent)
-        yield _COPY_NS * len(self._paths)
+        yield 0
         return self._paths
 
     def _all_names(self, parent: bytes, name_at: int) -> Generator[int, None, Iterable[bytes | int]]:
         listings, demand = self._replica.children_cache, partial(reserve_memory, self._connection, is_lasting=False)
         if listings.is_far_behind(parent):
-            yield from listings.prepare(parent, demand)
+            yield from (0 for _ in listings.prepare(parent, demand))
         if parent in self.frozen.saved or listings.is_far_behind(parent):
             return _vector((yield from self._children(parent)), name_at)
         return listings.get(parent, demand)
@@ -200,7 +196,7 @@ class FrozenMultiRead(FrozenRead):
                 )
                 if present or missing:
                     self._watch(present, missing, [])
-                yield READ_NS * (len(results) + len(present) + len(missing))
+                yield len(results)
                 yield b"".join(results)
             else:
                 yield from self._list_result(opcode, body)
@@ -295,7 +291,6 @@ def _vector(items: list[bytes], field: int) -> Pieces:
     while at < len(items):
         fields = encode_fields(items, at, field)
         at += len(fields)
-        yield _FIELD_NS * len(fields)
         yield b"".join(fields)
 
 

@@ -17,7 +17,6 @@ from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.clients.authentication import authenticate, is_authenticated, negotiate_sasl
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
@@ -68,14 +67,14 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     pending_connections.connect(replica, connection, request)
 
 
-def _report(connection: ClientConnection, pieces: Iterator[bytes]) -> Iterator[int]:
+def _report(connection: ClientConnection, pieces: Iterator[bytes]) -> Iterator[None]:
     """Send the reply to a four-letter word, one piece in each slice, and end the connection."""
     try:
         while connection.state is ConnectionState.REPORTING and (piece := next(pieces, None)) is not None:
             if piece:
                 connection.send_frame(piece)
                 connection.sent = 1  # The stats count the whole reply as one packet.
-            yield SLICE_NS
+            yield
     except ProtocolError as error:
         connection.end(str(error))
     connection.end(None)

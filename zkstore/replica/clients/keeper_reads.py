@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.errors import MarshallingError, NoNodeError, RequestError
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
@@ -19,8 +20,7 @@ from zkstore.replica.clients import reads
 from zkstore.replica.clients.frozen_reads import NO_DETAILS, PIECE_BYTES, FrozenList, FrozenMultiRead, FrozenRead
 from zkstore.replica.clients.reads import Response, requested_path
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.costs import READ_NS, is_plain_listing
-from zkstore.replica.flow.turns import SLICE_NS
+from zkstore.replica.flow.costs import is_plain_listing
 from zkstore.replica.state import ReplicaState
 
 _EXISTS: Final = int(Opcode.EXISTS)
@@ -60,16 +60,14 @@ def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader
         return reads.multi_read(replica, connection, body)
     results: list[bytes] = []
     size: i64 = 0
-    end_ns: i64 = replica.turns.work_ns + SLICE_NS
     while True:
         start: i64 = body.offset
         opcode, is_done, _ = body.int32(), body.boolean(), body.int32()
         if is_done:
             results.append(TERMINATOR)
             return b"".join(results)
-        if opcode not in (_EXISTS, _GET_DATA) or size > PIECE_BYTES or replica.turns.work_ns > end_ns:
+        if opcode not in (_EXISTS, _GET_DATA) or size > PIECE_BYTES or len(results) >= SLICE_ITEMS:
             return FrozenMultiRead(replica, connection, b"".join(results), Reader(body.data, start, body.end))
-        replica.turns.work_ns += READ_NS
         result = _result(replica, connection, opcode, body)
         size += len(result)
         results.append(result)

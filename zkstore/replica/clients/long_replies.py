@@ -24,7 +24,7 @@ from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
-_Slices = Generator[int, None, None]
+_Slices = Generator[None, None, None]
 _FRAME_BYTES: Final = 48  # Python's overhead for each postponed frame.
 
 
@@ -49,8 +49,8 @@ class LongReply:
         self._blocking: BlockingRead | None = None
         self._buffer = bytearray()
         self._events: list[bytes] = []
-        self._size = self._work_ns = self._counted_bytes = self._counted_events = self._events_bytes = 0
-        self._began_ns = replica.turns.work_ns
+        self._size = self._znode_count = self._counted_bytes = self._counted_events = self._events_bytes = 0
+        self._began_ns = replica.turns.clock()
 
     def start(self) -> None:
         """Run the first slice, and block the connection if there are more."""
@@ -60,16 +60,15 @@ class LongReply:
             self._blocking = blocking
             self._replica.turns.start(self._run(slices), self._connection)
 
-        if (first_ns := next(slices, None)) is not None:
-            self._replica.turns.work_ns += first_ns
+        if not next(slices, True):
             if self._connection.state is ConnectionState.ENDED:
                 slices.close()
             else:
                 blocking_reads.enqueue(self._replica, self._connection, self._xid, b"", begin)
 
-    def _run(self, slices: _Slices) -> Iterator[int]:
-        while self._connection.state is not ConnectionState.ENDED and (work_ns := next(slices, None)) is not None:
-            yield work_ns
+    def _run(self, slices: _Slices) -> Iterator[None]:
+        while self._connection.state is not ConnectionState.ENDED and not next(slices, True):
+            yield
             if self._is_client_behind():
                 self._replica.gate.start_when_sent(self._connection, self._run(slices))
                 return
@@ -96,7 +95,6 @@ class LongReply:
         finally:
             connection.postponed_events = None
             blocking, self._blocking = self._blocking, None  # This cycle would keep the request in memory.
-        self._replica.turns.work_ns += self._work_ns
         self._count(0)
         if blocking is not None and blocking.is_wanted:
             blocking.unblock()
@@ -111,7 +109,7 @@ class LongReply:
             self._size += len(piece)
             if self._is_one_step:
                 reserve_reply(self._replica, self._connection, ROOT, self._size)
-                if self._spent_ns() > limits.MULTI_READ_NS_MAX:
+                if self._znode_count > limits.ONE_STEP_ZNODES_MAX:
                     raise SystemFailureError
                 self._buffer += piece
                 continue
@@ -134,7 +132,9 @@ class LongReply:
             self._buffer += piece
             if len(self._buffer) >= PIECE_BYTES:
                 self._send_buffer()
-            while self._spent_ns() >= SLICE_NS or self._is_client_behind():
+            if self._spent_ns() >= SLICE_NS:
+                yield from self._pause()
+            while self._is_client_behind():
                 yield from self._pause()
         assert not left, "a frozen read must have the same length in both passes"
         self._send_buffer()
@@ -146,12 +146,12 @@ class LongReply:
         self._buffer.clear()
 
     def _take(self, step: bytes | int) -> bytes:
-        """Count the work of a step, and return its bytes."""
-        self._work_ns += step if isinstance(step, int) else len(step) // 4
+        """Count the znodes of a step, and return its bytes."""
+        self._znode_count += step if isinstance(step, int) else 0
         return b"" if isinstance(step, int) else step
 
     def _spent_ns(self) -> int:
-        return self._work_ns + self._replica.turns.work_ns - self._began_ns
+        return self._replica.turns.clock() - self._began_ns
 
     def _pause(self) -> _Slices:
         """End a slice. What the job holds counts as the connection's memory."""
@@ -164,8 +164,8 @@ class LongReply:
         if postponed_bytes > self._replica.memory.unsent_bytes_max:
             connection.abort(f"{postponed_bytes} bytes of events wait behind a long reply")
         self._count(self._read.held_bytes + len(self._buffer) + postponed_bytes)
-        yield from self._read.frozen.pause(self._work_ns)
-        self._work_ns, self._began_ns = 0, self._replica.turns.work_ns
+        yield from self._read.frozen.pause()
+        self._began_ns = self._replica.turns.clock()
 
     def _count(self, size: int) -> None:
         if self._connection.state is not ConnectionState.ENDED:

@@ -50,7 +50,6 @@ from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
 from zkstore.replica.clients import descendants, events, restored_watches
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.costs import ENTRY_NS, EPHEMERAL_NS, READ_NS
 from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 
@@ -60,7 +59,7 @@ _SHORT_REPLY_BYTES: Final = 4 << 10  # A reply up to this size is built without 
 
 Body = bytes | tuple[bytes, ...] | None
 """A response's body, in one piece or in parts, or None if the znode does not exist."""
-SlicedRead = Generator[int, None, Body]
+SlicedRead = Generator[None, None, Body]
 """A job (`flow.turns`) that returns the response's body. `costs` must estimate its request as long."""
 Response = Body | SlicedRead
 
@@ -174,7 +173,7 @@ def after_caching(
             if cache.is_far_behind(parent) and readable_record(replica, connection, parent) is not None:
                 yield from cache.prepare(parent, partial(reserve_reply, replica, connection, parent))
         except RequestError:
-            yield READ_NS  # `serve` meets this error again, and knows how to report it.
+            yield  # `serve` meets this error again, and knows how to report it.
     return serve()
 
 
@@ -201,7 +200,6 @@ def get_acl(replica: ReplicaState, connection: ClientConnection, body: Reader) -
         raise NoAuthError(path)
     if not replica.allows(acl, acls.ADMIN, connection.identities):
         acl = acls.redact(acl)
-    replica.turns.work_ns += ENTRY_NS * len(acl)
     reply = jute.acl(acl) + stat_bytes_of(record)
     check_reply_size(replica, path, len(reply))
     return reply
@@ -226,14 +224,12 @@ def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Re
     """Serve getEphemerals: list this session's ephemeral znodes that match a plain string prefix."""
     prefix = PathRequest.decode(body).path or b""
     owned = replica.tree.ephemerals.get(connection.session_id, {})
-    replica.turns.work_ns += EPHEMERAL_NS * len(owned)
     found = owned if prefix.strip() in (b"", b"/") else {path: None for path in owned if path.startswith(prefix)}
     return children_cache.encode(found, 0, partial(reserve_reply, replica, connection, prefix))
 
 
 def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
     """Serve whoAmI: list the identities of this connection."""
-    replica.turns.work_ns += ENTRY_NS * len(connection.identities)
     infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in connection.identities]
     return WhoAmIResponse(tuple(infos)).encode()
 
@@ -281,7 +277,6 @@ def multi_read_now(replica: ReplicaState, connection: ClientConnection, ops: lis
 def _add_result(
     replica: ReplicaState, connection: ClientConnection, results: MultiResults, opcode: i64, path: bytes
 ) -> None:
-    replica.turns.work_ns += READ_NS
     record: bytes | None = replica.tree.records.get(path)
     if record is None or not _may_read(replica, connection, path):
         results.add(path, encode_error(NoNodeError.code if record is None else NoAuthError.code), False)

@@ -140,7 +140,7 @@ def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: Pen
         serve_deferred(replica, connection)
         return
     connection.deferred_bytes -= len(sync.body)
-    replica.window.free(connection, 0, costs.SYNC_NS)
+    replica.window.free(connection, 0, costs.WRITE_NS)
     if replica.now_ms - sync.started_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_sync(connection, sync.body, sync.started_ms, replica.now_ms)
     serve_read(replica, connection, sync.xid, Opcode.SYNC, Reader(sync.body))
@@ -170,17 +170,17 @@ def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode:
     size += len(body)
     connection.deferred_bytes += size
     connection.waiting.append(Deferred(xid, opcode, body, connection.identities, size, cost_ns))
-    replica.turns.add_in_flight(connection, 0, cost_ns)
+    replica.window.add(connection, 0, cost_ns)
 
 
 def _defer_long_read(
     replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: Reader, cost_ns: int
 ) -> None:
-    def serve(read: BlockingRead) -> Iterator[int]:
+    def serve(read: BlockingRead) -> Iterator[None]:
         if read.is_wanted:
             read.unblock()
             serve_read(replica, connection, xid, opcode, body)
-            yield costs.READ_NS + connection.out_bytes // 4
+        yield from ()
 
     blocking_reads.enqueue(
         replica, connection, xid, body.data, lambda read: replica.turns.start(serve(read), connection, cost_ns)
@@ -190,7 +190,7 @@ def _defer_long_read(
 def _continue_in_slices(
     replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, job: SlicedRead
 ) -> None:
-    def serve(read: BlockingRead | None) -> Iterator[int]:
+    def serve(read: BlockingRead | None) -> Iterator[None]:
         try:
             while read is None or read.is_wanted:
                 yield next(job)
@@ -203,7 +203,8 @@ def _continue_in_slices(
                 _reply_with_error(replica, connection, xid, opcode, end)
 
     if connection.waiting:  # Later requests were read already, so this one cannot block them.
-        replica.turns.charge(connection, sum(serve(None)))
+        for _ in serve(None):
+            pass
     else:
         blocking_reads.enqueue(replica, connection, xid, b"", lambda read: replica.turns.start(serve(read), connection))
 

@@ -27,7 +27,6 @@ from zkstore.replica.clients.handshake import LOGIN_OPCODES
 from zkstore.replica.clients.replies import THROTTLED, defer, serve_read
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow import admission, costs
-from zkstore.replica.flow.costs import HANDSHAKE_NS, READ_NS
 from zkstore.replica.flow.turns import LIGHT_NS
 from zkstore.replica.long_requests import TOO_LARGE
 from zkstore.replica.proposal import Proposal
@@ -56,9 +55,14 @@ _NOT_PLAIN_READS: Final = frozenset({*LOGIN_OPCODES, Opcode.SYNC, HISTORY, MIRRO
 @compiled
 def receive_all(replica: ReplicaState, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
     """Process the bytes that have arrived from several clients."""
+    turns = replica.turns
+    turns.charge(None)
     for connection, data in arrivals:
-        replica.turns.light_end_ns = replica.turns.work_ns + LIGHT_NS
+        began_ns = turns.work_ns
+        turns.light_end_ns = began_ns + LIGHT_NS
         _receive(replica, connection, data)
+        if turns.work_ns == began_ns:  # No request was executed, and so nothing is charged yet.
+            turns.charge(connection)
 
 
 @compiled
@@ -73,7 +77,6 @@ def _receive(replica: ReplicaState, connection: ClientConnection, data: bytes) -
         while connection.state is not _SERVING:
             before = connection.state
             if before is _HANDSHAKE:
-                replica.turns.charge(connection, HANDSHAKE_NS)
                 handshake.receive_handshake(replica, connection, data)
             elif before is _AUTHENTICATING:
                 handshake.receive_login(replica, connection, data)
@@ -98,7 +101,6 @@ def _assemble(replica: ReplicaState, connection: ClientConnection, data: bytes) 
     assert request is not None, "no long request is arriving"
     replica.role.touch(connection.session_id)
     is_complete = request.feed(data)
-    replica.turns.charge(connection, costs.PIECE_NS)
     if not is_complete:
         connection.account_memory()
         return b""
@@ -149,6 +151,7 @@ def _keep(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
         if len(data) - offset >= 4 and int32_at(data, offset) > _JOINED_BYTES_MAX:
             request_sizes.begin_long_request(replica, connection, connection.inbox)
         connection.account_memory()
+    replica.turns.charge(connection)
 
 
 @compiled
@@ -223,7 +226,7 @@ def _serve_request(
     connection.last_opcode = opcode
     if xid >= 0:
         connection.last_xid = xid
-    start, began_ns, out_bytes = body.offset, turns.work_ns, connection.out_bytes
+    start, began_ns, out_bytes, in_flight_ns = body.offset, turns.work_ns, connection.out_bytes, connection.in_flight_ns
     length: i64 = connection.xid_bytes + 4 + body.end - start
     if length > replica.frame_bytes_max and request_sizes.refuses(replica, connection, opcode, length):
         _read(replica, connection, xid, TOO_LARGE, Reader(b""))
@@ -231,12 +234,13 @@ def _serve_request(
         _read(replica, connection, xid, THROTTLED, Reader(b""))
     else:
         _execute(replica, connection, xid, opcode, body)
-    sent: i64 = connection.out_bytes - out_bytes if connection.out_bytes > out_bytes else 0
-    turns.work_ns += READ_NS + sent // 4
-    connection.work_ns += turns.work_ns - began_ns
-    turns.check_time()
+    turns.charge(connection)
+    if connection.in_flight_ns > in_flight_ns:
+        turns.work_ns = max(turns.work_ns, began_ns + connection.in_flight_ns - in_flight_ns)
     if turns.work_ns >= replica.load.requests.due:
+        sent = max(0, connection.out_bytes - out_bytes)
         replica.load.sample_request(connection, opcode, Reader(body.data, start, body.end), began_ns, sent)
+        turns.charge(None)
 
 
 @compiled
@@ -276,7 +280,7 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
     proposal.xid, proposal.queued_ms = xid, connection.queued_ms
     proposal.work_ns = costs.write_ns(connection, proposal, operation_ns)
     connection.waiting.append(proposal)
-    replica.turns.add_in_flight(connection, 1, proposal.work_ns)
+    replica.window.add(connection, 1, proposal.work_ns)
 
 
 @compiled
@@ -288,7 +292,6 @@ def _read(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode:
 
 
 def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> None:
-    replica.turns.work_ns += LIGHT_NS // 4 + body.remaining
     if opcode == Opcode.AUTH:
         authenticate(replica, connection, xid, body)
     elif opcode == Opcode.SASL:
@@ -297,7 +300,7 @@ def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int
         sync.started_ms = replica.now_ms
         connection.waiting.append(sync)
         connection.deferred_bytes += len(sync.body)
-        replica.turns.add_in_flight(connection, 0, costs.SYNC_NS)
+        replica.window.add(connection, 0, costs.WRITE_NS)
     elif opcode == HISTORY and replica.read_history is not None:
         blocking_reads.enqueue(replica, connection, xid, body.rest(), replica.read_history)
     else:

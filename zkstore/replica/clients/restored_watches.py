@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from typing import Final
 
+from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.errors import SystemFailureError
 from zkstore.model.paths import ROOT
 from zkstore.model.record import image_end
@@ -20,25 +21,21 @@ from zkstore.protocol.records import SetWatches2
 from zkstore.replica.clients import events
 from zkstore.replica.clients.blocking_reads import start_now
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.costs import READ_NS
-from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
-_SLICE_PATHS: Final = SLICE_NS // READ_NS
 _HELD_PATH_BYTES: Final = 48  # The memory of a decoded path, beyond its own bytes.
 _LISTS: Final = ("persistent", "persistent_recursive", "data", "exist", "child")  # In the order of their restoration.
 
-_Job = Generator[int, None, bytes]
+_Job = Generator[None, None, bytes]
 
 
 @compiled
 def restore(replica: ReplicaState, connection: ClientConnection, request: SetWatches2, size: i64) -> bytes | _Job:
     """Serve a request of `size` bytes. Return its empty response, or a job that returns it."""
     count: i64 = sum(map(len, request[1:]))
-    if count <= _SLICE_PATHS:
-        work_ns = _restore(replica, connection, request)
-        replica.turns.work_ns += work_ns
+    if count <= SLICE_ITEMS:
+        _restore(replica, connection, request)
         return b""
     return _start_job(replica, connection, request, size + _HELD_PATH_BYTES * count)
 
@@ -52,9 +49,9 @@ def _start_job(
         for part in _slices(request):
             if connection.state is ConnectionState.ENDED:
                 break
-            work_ns = _restore(replica, connection, part)
+            _restore(replica, connection, part)
             connection.postponed_events = postponed
-            yield work_ns
+            yield
             connection.postponed_events = None
         if postponed:
             connection.sent += len(postponed) - 1
@@ -68,13 +65,13 @@ def _slices(request: SetWatches2) -> Iterator[SetWatches2]:
     empty = SetWatches2(request.relative_zxid, (), (), (), (), ())
     for name in _LISTS:
         paths = getattr(request, name)
-        for at in range(0, len(paths), _SLICE_PATHS):
-            yield empty._replace(**{name: paths[at : at + _SLICE_PATHS]})
+        for at in range(0, len(paths), SLICE_ITEMS):
+            yield empty._replace(**{name: paths[at : at + SLICE_ITEMS]})
 
 
 @compiled
-def _restore(replica: ReplicaState, connection: ClientConnection, request: SetWatches2) -> i64:
-    """Restore all of a request's watches at once, and return the work."""
+def _restore(replica: ReplicaState, connection: ClientConnection, request: SetWatches2) -> None:
+    """Restore all of a request's watches at once."""
     # Persistent watches count twice: a plain one is in two tables, a recursive one in a table and an index.
     lists = (*request[1:], request.persistent, request.persistent_recursive)
     count: i64 = sum(map(len, lists))
@@ -87,7 +84,6 @@ def _restore(replica: ReplicaState, connection: ClientConnection, request: SetWa
     # Send events last: too many of them close the connection, which must not register watches afterwards.
     for event_type, path in missed:
         events.send_missed(replica, connection, event_type, path)
-    return READ_NS * (count + len(missed))
 
 
 def _reserve(connection: ClientConnection, size: int) -> None:

@@ -1,6 +1,7 @@
-"""Estimates what a request costs, for fair turns (`flow.turns`), and how long its reply is, for memory.
+"""Forecasts the work of the requests that a commit will serve, and the length of their replies.
 
-The figures are nanoseconds of the compiled build on an ordinary core. Being within a factor of two is enough.
+Other work is measured (`turns`). But a commit cannot pause, so the window has to know beforehand what it takes on. The
+forecast also says which held request is the lightest. Its figures are rough nanoseconds of the compiled build.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from typing import Final
 
 from zkstore import limits
 from zkstore.errors import RequestError, TruncatedRecordError
-from zkstore.model.acl import build_index
+from zkstore.model.acl import OPEN_ACL, build_index
 from zkstore.model.paths import parent_of
 from zkstore.model.record import image_end
 from zkstore.native import compiled, i64, use_compiled
@@ -29,32 +30,15 @@ from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 
-READ_NS: Final[i64] = 1_200
-"""A short read, or one part of a multiRead or setWatches."""
-HANDSHAKE_NS: Final[i64] = 60_000
-"""Accepting a connection, and opening its session."""
-PIECE_NS: Final[i64] = 100_000
-"""Receiving one piece of a long request into new memory."""
-SYNC_NS: Final[i64] = 6_000
-"""Confirming and completing a sync that has to wait."""
-APPLY_NS: Final[i64] = 1_500
-"""Applying one change for which no client of this server waits."""
-NOTIFY_NS: Final[i64] = 3_000
-"""Finding the watchers of a change, and encoding their event."""
-EVENT_NS: Final[i64] = 500
-"""Queuing an event for one watcher."""
-CROWD_EVENT_NS: Final[i64] = 25
-"""The same for a watcher in a crowd. Nearly all of it is the later copy into its socket."""
-ENTRY_NS: Final[i64] = 600
-"""Encoding one entry of an ACL, or one identity."""
-EPHEMERAL_NS: Final[i64] = 120
-"""Looking at one znode for getEphemerals."""
+WRITE_NS: Final[i64] = 4_000
+"""A short write, one part of a multi, or a sync, from its request to its reply."""
+ITEM_NS: Final[i64] = 500
+"""Encoding or queuing one item: an event for a watcher, an entry of an ACL, or an identity."""
 AVERAGED_WRITES: Final[i64] = 4
 """The length of the moving average in `ClientConnection.events_ns`."""
-_WRITE_NS: Final[i64] = 4_000  # A short write, or one part of a multi, from its request to its reply.
+_READ_NS: Final[i64] = 1_200
+_LOOK_UP_NS: Final[i64] = 150  # Looking at one ancestor, ephemeral, entry of an ACL or identity.
 _WRITTEN_BYTE_NS: Final[i64] = 5  # This includes the disk's time, because later writes wait for that too.
-_NEW_ENTRY_NS: Final[i64] = 2_000  # Validating and storing one entry of an ACL.
-_ANCESTOR_NS: Final[i64] = 200  # Quotas and recursive watches are looked for at each ancestor.
 
 _OPERATION_HEAD_BYTES: Final = 9
 _SHALLOW_PATH_BYTES: Final[i64] = 128
@@ -94,7 +78,7 @@ def write_ns(connection: ClientConnection, proposal: Proposal, each_ns: i64) -> 
     walks: bool = _REMOVE_RECURSIVE in proposal.operations if count else proposal.opcode == _REMOVE_RECURSIVE
     walk_ns: i64 = SLICE_NS if walks else 0
     size: i64 = proposal.size + connection.identities_bytes  # A learner forwards them with each write.
-    return _WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * size + walk_ns + each_ns * (count or 1)
+    return WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * size + walk_ns + each_ns * (count or 1)
 
 
 @compiled
@@ -116,15 +100,15 @@ def operation_ns(replica: ReplicaState, connection: ClientConnection, opcode: i6
     cost_ns: i64 = connection.events_ns
     if length > _SHALLOW_PATH_BYTES or replica.tree.special or replica.watches.has_many():
         path: bytes = data[at + 4 : at + 4 + length]
-        cost_ns = max(cost_ns, EVENT_NS * replica.watches.count_listed(path))
+        cost_ns = max(cost_ns, ITEM_NS * replica.watches.count_listed(path))
         cost_ns += _check_ns(replica, connection, path if opcode in _CHECKING_OWN_ACL else parent_of(path))
         if length > _SHALLOW_PATH_BYTES:
-            cost_ns += _ANCESTOR_NS * path.count(b"/")
+            cost_ns += _LOOK_UP_NS * path.count(b"/")
     if opcode in _WITH_ACL:
         at += 4 + length
         if opcode != _SET_ACL:
             at += 4 + _number_at(data, at, end)
-        cost_ns += _NEW_ENTRY_NS * max(0, min(_number_at(data, at, end), _ACL_ENTRIES_MAX) - 1)
+        cost_ns += WRITE_NS // 2 * max(0, min(_number_at(data, at, end), _ACL_ENTRIES_MAX) - 1)
     return cost_ns
 
 
@@ -144,7 +128,7 @@ def _check_ns(replica: ReplicaState, connection: ClientConnection, path: bytes) 
         return 0
     acl = replica.tree.acl(path)
     build_index(acl)
-    return replica.check_ns(acl, connection.identities)
+    return 0 if acl is OPEN_ACL else _LOOK_UP_NS * (len(acl) + len(connection.identities))
 
 
 @compiled
@@ -154,22 +138,22 @@ def read_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, bo
         return SLICE_NS
     cost_ns: i64 = _sized_ns(opcode, len(body)) + reply_size // 2
     if opcode == _WHO_AM_I:
-        return cost_ns + ENTRY_NS * len(connection.identities)
+        return cost_ns + ITEM_NS * len(connection.identities)
     if opcode == _GET_EPHEMERALS:
-        return cost_ns + EPHEMERAL_NS * len(replica.tree.ephemerals.get(connection.session_id, ()))
+        return cost_ns + _LOOK_UP_NS * len(replica.tree.ephemerals.get(connection.session_id, ()))
     if not replica.tree.special:
         return cost_ns
     at: i64 = _OPERATION_HEAD_BYTES if opcode == _MULTI_READ else 0
     path: bytes = body[at + 4 : at + 4 + _number_at(body, at, len(body))]
     if opcode == _GET_ACL:
-        cost_ns += ENTRY_NS * len(replica.tree.acl(path))
+        cost_ns += ITEM_NS * len(replica.tree.acl(path))
     return cost_ns + _check_ns(replica, connection, path) * (len(body) // (at + 4 + len(path)))
 
 
 @compiled
 def _sized_ns(opcode: int, size: i64) -> i64:
     byte_ns: i64 = _BYTE_NS.get(opcode, 1)
-    return READ_NS + byte_ns * size
+    return _READ_NS + byte_ns * size
 
 
 @compiled
@@ -188,7 +172,7 @@ def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int,
         return SLICE_NS
     if opcode in WRITES:
         byte_ns: i64 = _BYTE_NS.get(opcode, _WRITTEN_BYTE_NS)
-        return _WRITE_NS + byte_ns * size
+        return WRITE_NS + byte_ns * size
     cost_ns = _sized_ns(opcode, size)
     if cost_ns > LIGHT_NS:
         return cost_ns  # Looking at all its parts would be heavy work too.

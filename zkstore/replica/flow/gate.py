@@ -80,7 +80,7 @@ class Gate:
         self._output_bytes_max: i64 = settings.output_bytes_max
         self._deferred_bytes_max: i64 = settings.deferred_bytes_max
         self.held: dict[ClientConnection, HeldConnection] = {}
-        self._jobs: dict[ClientConnection, list[Iterator[int]]] = {}
+        self._jobs: dict[ClientConnection, list[Iterator[None]]] = {}
 
     @compiled
     def own_reason(self, connection: ClientConnection) -> Hold | None:
@@ -139,7 +139,7 @@ class Gate:
 
     # --- the socket -------------------------------------------------------------------------------
 
-    def start_when_sent(self, connection: ClientConnection, job: Iterator[int]) -> None:
+    def start_when_sent(self, connection: ClientConnection, job: Iterator[None]) -> None:
         """Start a job once the client has taken its output. The next tick starts it anyway, so it has to check."""
         self._jobs.setdefault(connection, []).append(job)
 

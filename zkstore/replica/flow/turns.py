@@ -7,7 +7,8 @@ One thread serves everybody, in turns. A turn has two parts:
     the queue    Connections with more to do, and jobs that run in slices, share `turn_ns` by weighted fair queuing: the
                  one that would finish its next step first, if all ran at equal speed, goes first.
 
-Work is counted as `costs` estimates it. An estimate can be too low, so the clock may end each part earlier.
+Work is measured: the clock is read after each request and each slice, and the time is charged to its connection. A
+request that stays in flight counts in its turn as no less than its forecast, so that the window is shared fairly too.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.window import WriteWindow
 
 SLICE_NS: Final[i64] = 1_000_000
-"""The work that a connection may do when the queue comes to it, and that a job should do between two yields."""
+"""The work that a connection may do when the queue comes to it, and the most for a job between two yields."""
 LIGHT_NS: Final[i64] = 50_000
 """The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
 
@@ -33,7 +34,7 @@ class _Job:
 
     __slots__ = ("finish_ns", "owner", "slices")
 
-    def __init__(self, slices: Iterator[int], owner: ClientConnection | None) -> None:
+    def __init__(self, slices: Iterator[None], owner: ClientConnection | None) -> None:
         self.slices = slices
         self.owner = owner
         self.finish_ns = 0
@@ -49,7 +50,7 @@ class Turns:
 
     Attributes:
         clock: returns nanoseconds.
-        work_ns: all work so far. Code that does work adds to it.
+        work_ns: all work so far, as of the last `charge`.
         end_ns: the value of `work_ns` at which the new input, or the current slice, has used up its time.
         light_end_ns: the value of `work_ns` up to which the connection that is being served counts as light.
         is_serving_queue: whether the turn is in its second part.
@@ -57,9 +58,8 @@ class Turns:
     """
 
     __slots__ = (
-        "_check_at_ns",
+        "_charged_ns",
         "_count",
-        "_deadline_ns",
         "_entering",
         "_queue",
         "_virtual_ns",
@@ -83,8 +83,7 @@ class Turns:
         self.light_end_ns: i64 = 0
         self.is_serving_queue: bool = False
         self.writer_count: i64 = 0
-        self._check_at_ns: i64 = 0
-        self._deadline_ns: i64 = clock() + turn_ns
+        self._charged_ns: i64 = clock()
         self._virtual_ns = self._count = 0
         # An entry gets its place only when the work that it has just done is known.
         self._entering: list[tuple[_Queue, int, ClientConnection | _Job]] = []
@@ -97,7 +96,7 @@ class Turns:
         """Whether `advance` has something to do, so that the server must not sleep."""
         return bool(self._entering or self._queue or (self._writers and not self._window.is_full()))
 
-    def start(self, job: Iterator[int], owner: ClientConnection | None = None, first_ns: int = SLICE_NS) -> None:
+    def start(self, job: Iterator[None], owner: ClientConnection | None = None, first_ns: int = SLICE_NS) -> None:
         """Run a job in slices, of which the first takes about `first_ns`. Its work counts as that of `owner`."""
         self._entering.append((self._queue, first_ns, _Job(job, owner)))
 
@@ -108,35 +107,25 @@ class Turns:
         self._entering.append((self._writers if needs_window else self._queue, next_ns, connection))
 
     @compiled
-    def add_in_flight(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
-        """Add a request to the window. Its work counts in this turn, so that the window is shared fairly too."""
-        self.work_ns += work_ns
-        self._window.add(connection, count, work_ns)
-
-    @compiled
-    def charge(self, connection: ClientConnection, work_ns: i64) -> None:
-        """Count work that a connection has caused outside its turn."""
-        self.work_ns += work_ns
-        connection.work_ns += work_ns
-
-    @compiled
-    def check_time(self) -> None:
-        """Use up the current part of the turn if its real time is over."""
-        if self.work_ns >= self._check_at_ns:
-            self._check_at_ns = self.work_ns + LIGHT_NS
-            if self.work_ns < self.end_ns and self.clock() >= self._deadline_ns:
-                self.end_ns = self.work_ns
+    def charge(self, connection: ClientConnection | None) -> None:
+        """Count the time since the last call as work, which this connection has caused."""
+        now_ns: i64 = self.clock()
+        spent_ns: i64 = now_ns - self._charged_ns or 1  # A coarse clock may not have moved.
+        self._charged_ns = now_ns
+        self.work_ns += spent_ns
+        if connection is not None:
+            connection.work_ns += spent_ns
 
     @compiled
     def begin(self) -> None:
         """Begin a turn, before its input is processed."""
-        self._deadline_ns = self.clock() + self.turn_ns
+        self._charged_ns = self.clock()
         self.end_ns = self.work_ns if self.is_busy else self.work_ns + self.turn_ns
 
     @compiled
     def advance(self, resume: Callable[[ClientConnection], None]) -> None:
         """Finish a turn: serve the queue. `resume` executes a connection's held requests."""
-        self._deadline_ns = self.clock() + self.turn_ns
+        self._charged_ns = self.clock()
         first_ns, end_ns = self.work_ns, self.work_ns + self.turn_ns
         self.is_serving_queue = True
         while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
@@ -153,11 +142,9 @@ class Turns:
                 self._run(entry)
             else:
                 resume(entry)
-            self.work_ns = max(self.work_ns, began_ns + LIGHT_NS // 10)  # Switching is not free either.
+                self.charge(entry)
             entry.finish_ns += self.work_ns - began_ns
             self._virtual_ns += (self.work_ns - began_ns) // sharing
-            if self.clock() >= self._deadline_ns:
-                break
         self.end_ns, self.is_serving_queue = end_ns, False
 
     @compiled
@@ -176,11 +163,11 @@ class Turns:
 
     @compiled
     def _run(self, job: _Job) -> None:
-        if (slice_ns := next(job.slices, None)) is not None:
-            self.work_ns += slice_ns
-            if job.owner is not None:
-                job.owner.work_ns += slice_ns
-            self._entering.append((self._queue, slice_ns, job))
+        began_ns = self.work_ns
+        is_done = next(job.slices, True)
+        self.charge(job.owner)
+        if not is_done:
+            self._entering.append((self._queue, self.work_ns - began_ns, job))
 
 
 use_compiled(__name__)

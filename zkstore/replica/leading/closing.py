@@ -35,7 +35,6 @@ from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.state import ReplicaState
 
 _DELETE: Final = int(Opcode.DELETE)
-_WEIGHT_NS: Final = 3_000  # The work of proposing a weight of 1.
 _PATH_BYTES_PER_WEIGHT: Final = 1_024
 _WATCHERS_PER_WEIGHT: Final = 16
 _RETRY_MS: Final = 2_000  # The pause after the disk was full.
@@ -100,7 +99,6 @@ class SessionCloser:
             self._propose_close(session_id, proposal.xid, proposal)
             # Requests for light closes are not limited, so they must not take the room of the others.
             self._note_proposed(weight if weight > self._light_weight_max or proposal.connection is None else 0)
-            replica.turns.work_ns += _WEIGHT_NS * weight
         else:
             self._enqueue(session_id, proposal, 0)
             self._wake()
@@ -186,9 +184,13 @@ class SessionCloser:
             self._is_running = True
             self._queue.start_job(self._run())
 
-    def _run(self) -> Iterator[int]:
+    def _run(self) -> Iterator[None]:
         while self._can_proceed():
-            yield _WEIGHT_NS * (self._expire() if self._is_expiry_due() else self._continue_next())
+            if self._is_expiry_due():
+                self._expire()
+            else:
+                self._continue_next()
+            yield
         self._is_running = False
 
     def _can_proceed(self) -> bool:
@@ -221,16 +223,15 @@ class SessionCloser:
             self._in_flight.append((self._queue.proposed_zxid, weight))
             self._in_flight_weight += weight
 
-    def _expire(self) -> int:
-        """Look for one expired session, close it, and return the weight of that without its ephemerals."""
+    def _expire(self) -> None:
+        """Look for one expired session, and close it."""
         for session_id in self._replica.tracker.expired(self._tick_ms, 1):
             self._replica.stats.sessions_expired += 1
             self.close(session_id)
             self._note_proposed(self._session_weight)
-        return self._session_weight
 
-    def _continue_next(self) -> int:
-        """Give the first waiting session its turn, and return the weight of what was done."""
+    def _continue_next(self) -> None:
+        """Give the first waiting session its turn."""
         session_id, closing = self._closings.popitem(last=False)
         weight = self._delete_some(session_id, closing) if closing.tombstone_id else self._weight_of(session_id)
         if closing.paths:
@@ -242,7 +243,6 @@ class SessionCloser:
             for action in closing.afterwards:
                 action()
         self._note_proposed(weight)
-        return weight
 
     # --- txns -------------------------------------------------------------------------------------
 

@@ -170,12 +170,12 @@ class LeaderRole:
 
     # --- maintenance ------------------------------------------------------------------------------
 
-    def _start_job(self, job: Iterator[int]) -> None:
+    def _start_job(self, job: Iterator[None]) -> None:
         """Run a job in slices, for as long as this role lasts."""
 
-        def while_leading() -> Iterator[int]:
-            while self._replica.role is self and (slice_ns := next(job, None)) is not None:
-                yield slice_ns
+        def while_leading() -> Iterator[None]:
+            while self._replica.role is self and not next(job, True):
+                yield
 
         self._replica.turns.start(while_leading())
 

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final, TypeAlias, final
 
 from zkstore import limits
+from zkstore.common.slicing import SLICE_ITEMS, batches
 from zkstore.consensus.membership import Membership
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Identity
@@ -23,7 +24,6 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import segment, versions
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.segment import Segment
-from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import TxnPreparer
@@ -31,8 +31,6 @@ from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, RemoteRequester, Requester
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState
-
-_ORIGIN_NS: Final = 5_000  # The work of logging one origin.
 
 Claims: TypeAlias = "dict[int, tuple[Claim, ...]]"
 _NO_CLAIMS: Final[Claims] = {}
@@ -67,7 +65,7 @@ class ProposalQueue:
         epoch: int,
         reconfiguration: Reconfiguration,
         memory_limit: MemoryLimit,
-        start_job: Callable[[Iterator[int]], None],
+        start_job: Callable[[Iterator[None]], None],
     ) -> None:
         tree, settings = replica.tree, replica.settings
         self._base_zxid = max(tree.zxid, zxids.make(epoch, 0))
@@ -223,14 +221,12 @@ class ProposalQueue:
         """Log the identities and the port of a session's client, which apply from the next proposal on."""
         self.origins.record(self.proposed_zxid + 1, session_id, identities, port)
 
-    def _log_all_origins(self) -> Iterator[int]:
-        by_session, count = self._replica.by_session, SLICE_NS // _ORIGIN_NS
-        session_ids = list(by_session)
-        for at in range(0, len(session_ids), count):
-            part = [session_id for session_id in session_ids[at : at + count] if session_id in by_session]
-            for session_id in part:
+    def _log_all_origins(self) -> Iterator[None]:
+        by_session = self._replica.by_session
+        for session_ids in batches(list(by_session), SLICE_ITEMS // 2):
+            for session_id in filter(by_session.__contains__, session_ids):
                 self.log_origin(session_id, by_session[session_id].identities, by_session[session_id].peer[1])
-            yield _ORIGIN_NS * len(part)
+            yield
 
 
 @compiled

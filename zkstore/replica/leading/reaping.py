@@ -6,14 +6,13 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.model.large_table import parts_of
 from zkstore.model.record import CONTAINER_OWNER, ttl_ms_of
-from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.state import ReplicaState
 
 _MINUTE_MS: Final = 60_000
 _CHECKS_PER_TICK: Final = 5_000  # Bounds the deletions in flight, behind which other writes wait.
-_CHECK_NS: Final = 5_000  # The work of checking one znode, and of proposing its deletion.
 
 
 class Reaper:
@@ -25,7 +24,7 @@ class Reaper:
     __slots__ = ("_is_running", "_left", "_next_sweep_ms", "_paths", "_reap", "_replica", "_start_job", "_unswept")
 
     def __init__(
-        self, replica: ReplicaState, reap: Callable[[bytes], bool], start_job: Callable[[Iterator[int]], None]
+        self, replica: ReplicaState, reap: Callable[[bytes], bool], start_job: Callable[[Iterator[None]], None]
     ) -> None:
         self._replica = replica
         self._reap = reap
@@ -50,9 +49,9 @@ class Reaper:
             self._is_running = True
             self._start_job(self._check_batch())
 
-    def _check_batch(self) -> Iterator[int]:
+    def _check_batch(self) -> Iterator[None]:
         left = _CHECKS_PER_TICK
-        while count := min(left, len(self._paths), SLICE_NS // _CHECK_NS):
+        while count := min(left, len(self._paths), SLICE_ITEMS // 2):
             left -= count
             for path in [self._paths.popleft() for _ in range(count)]:
                 if self._left:
@@ -60,7 +59,7 @@ class Reaper:
             if not self._left:
                 self._paths.clear()
                 self._unswept.clear()
-            yield _CHECK_NS * count
+            yield
         self._is_running = False
 
     def _check(self, path: bytes) -> None:

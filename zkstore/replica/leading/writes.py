@@ -36,7 +36,6 @@ from zkstore.protocol.records import (
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.costs import READ_NS
 from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, stored_acl_bytes
 from zkstore.replica.leading.proposal_queue import ProposalQueue
 from zkstore.replica.leading.sessions import LeaderSessions
@@ -90,7 +89,6 @@ class LeaderWrites:
             proposal.txn = self._prepare(requester, proposal, context, body)
         except (MultiFailedError, RequestError, TruncatedRecordError) as error:
             self._fail(proposal, context, error)
-        replica.turns.work_ns += READ_NS * context.removed_count
         proposal.size += OPERATION_BYTES * len(proposal.operations)
         self._queue.propose(proposal)
         return proposal

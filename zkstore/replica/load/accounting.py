@@ -16,7 +16,7 @@ from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.turns import SLICE_NS, Turns
+from zkstore.replica.flow.turns import Turns
 from zkstore.replica.load.namespaces import Namespaces
 from zkstore.replica.load.patterns import Patterns, shortened
 from zkstore.replica.load.sampling import Part, Sampler, parts_of
@@ -32,8 +32,6 @@ MINUTES: Final = 60
 
 _CONNECTIONS_PER_MS: Final = 3  # With very many connections, periods are longer, so that reading them costs little.
 _CONNECTIONS_PER_SLICE: Final = 128
-_CONNECTION_NS: Final = SLICE_NS // _CONNECTIONS_PER_SLICE
-_ROW_NS: Final = 2_000
 _SAMPLE_DISTANCE_NS_MAX: Final = 20_000_000
 _SAMPLE_DISTANCE_EVENTS_MAX: Final = 80_000
 _WATCH_SAMPLES: Final = 100
@@ -190,17 +188,16 @@ class Load:
         """Return a connection's usage per second in the last period. Any thread may call this."""
         return per_second(connection.usage or NO_USAGE, self.recent[-1].duration_ms if self.recent else 0)
 
-    def _sample_watches(self, connection: ClientConnection, distance: int, seconds: float) -> tuple[int, int]:
-        """Sample one in `distance` of all connections' watches. Return this one's number of watches, and of samples."""
-        count = samples = 0
+    def _sample_watches(self, connection: ClientConnection, distance: int, seconds: float) -> int:
+        """Sample one in `distance` of all connections' watches. Return this one's number of watches."""
+        count = 0
         for held, some in self._replica.watches.held_by(connection):
             count += held
             wanted, self._watch_credit = divmod(self._watch_credit + held, distance)
             for path in (paths := _spread(some, min(wanted, _WATCH_SAMPLES))):
                 usage = (0, 0, 0, 0, wanted * distance * seconds / len(paths))
                 self._add(Client.of(connection), Part("watch", shortened(path)), usage)
-            samples += len(paths)
-        return count, samples
+        return count
 
     # --- periods ----------------------------------------------------------------------------------
 
@@ -215,24 +212,21 @@ class Load:
         period_ms = max(PERIOD_MS, len(replica.connections) // _CONNECTIONS_PER_MS)
         if replica.now_ms - self._opened_ms >= period_ms and not self._is_closing:
             self._is_closing = True
-            replica.turns.start(self._close_period(), first_ns=_CONNECTION_NS)
+            replica.turns.start(self._close_period(), first_ns=0)
         return slow
 
-    def _close_period(self) -> Iterator[int]:
+    def _close_period(self) -> Iterator[None]:
         replica = self._replica
         duration_ms, self._opened_ms = replica.now_ms - self._opened_ms, replica.now_ms
         seconds, distance = duration_ms / 1000, 1 + replica.watches.watch_count // _WATCH_SAMPLES
-        work_ns = 0
-        for connection in list(replica.connections):
+        for number, connection in enumerate(list(replica.connections), 1):
             if connection in replica.connections:
-                watches, samples = self._sample_watches(connection, distance, seconds)
+                watches = self._sample_watches(connection, distance, seconds)
                 connection.usage = self._read(connection, watches * seconds)
                 if not connection.out and not connection.waiting:
                     connection.last_request = b""
-                work_ns += _CONNECTION_NS * (1 + 4 * samples)
-            if work_ns >= SLICE_NS:
-                yield work_ns
-                work_ns = 0
+            if not number % _CONNECTIONS_PER_SLICE:
+                yield
         self._add_short()
         period, self._open = self._open, Period(replica.time_ms)
         period.duration_ms, period.znodes = duration_ms, len(replica.tree.records)
@@ -243,26 +237,25 @@ class Load:
         self._figures = figures
         self.adapt(seconds)
         self.recent = (*self.recent, period)[-max(1, round(RECENT_MS / duration_ms)) :]
-        yield work_ns
+        yield
         yield from self._add_to_minute(period)
         self._is_closing = False
 
-    def _add_to_minute(self, period: Period) -> Iterator[int]:
+    def _add_to_minute(self, period: Period) -> Iterator[None]:
         minutes = self.minutes
         middle_ms = self._replica.time_ms - period.duration_ms // 2
         start_ms = middle_ms - middle_ms % MINUTE_MS
         if not minutes or minutes[-1].period.time_ms != start_ms:
             for table in minutes[-1].period.tables if minutes else ():
-                work_ns = _ROW_NS * len(table.rows)
                 table.shrink(_LEADERS_OF_MINUTE)
-                yield work_ns
+                yield
             # The wall clock may have been set, in either direction.
             kept = [each for each in minutes if 0 < start_ms - each.period.time_ms <= MINUTES * MINUTE_MS]
             self.minutes = (*kept, Minute(Period(start_ms), []))
         minute = self.minutes[-1]
         minute.slowest[:], self._slowest = _slowest([*minute.slowest, *self._slowest]), []
-        for rows in minute.period.merge(period):
-            yield _ROW_NS * rows
+        for _ in minute.period.merge(period):
+            yield
 
 
 def per_second(usage: Usage, duration_ms: int) -> dict[str, float]:

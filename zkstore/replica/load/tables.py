@@ -165,11 +165,11 @@ class Period:
         """The three tables."""
         return self.clients, self.paths, self.senders
 
-    def merge(self, other: Period) -> Iterator[int]:
-        """Add another period, and yield the number of rows after each table."""
+    def merge(self, other: Period) -> Iterator[None]:
+        """Add another period, and yield after each table."""
         for table, more in zip(self.tables, other.tables, strict=True):
             table.merge(more)
-            yield len(more.rows)
+            yield
         self.duration_ms += other.duration_ms
         self.writes += other.writes
         self.write_latency_ms += other.write_latency_ms
