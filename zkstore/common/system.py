@@ -258,9 +258,9 @@ def _c_function(name: str) -> Callable[..., int] | None:
 
 def drop_cache(descriptor: int) -> None:
     """Ask the system to forget a file's cached pages, if it can, so that the next reads reach the disk."""
-    if (advise := getattr(os, "posix_fadvise", None)) is not None:
+    if sys.platform == "linux":
         with suppress(OSError):
-            advise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def open_direct(path: Path, mode: int = os.O_WRONLY) -> int | None:
