@@ -214,7 +214,7 @@ class Service:
                 await self._stopping.wait()
                 self.checkpoints.begin_shutdown()
                 self.port.stop_accepting()
-                await finish_closing_sessions(self.replica, self._dispatch_and_seal)
+                await finish_closing_sessions(self.replica, self._dispatch)
                 await self.cluster.peers.resign()
                 nursery.cancel_scope.cancel()
             await self._finish()

@@ -161,7 +161,7 @@ class SessionCloser:
         size = sum(map(len, paths))
         return len(paths) <= count_max and (
             size <= limits.SEGMENT_BYTES_MAX
-            or size <= min(limits.CLOSE_SESSION_BYTES_MAX, replica.outstanding_bytes_max)
+            or size <= min(limits.CLOSE_SESSION_BYTES_MAX, replica.window.bytes_max)
         )
 
     def _may_close_now(self, weight: int) -> bool:
