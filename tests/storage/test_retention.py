@@ -40,6 +40,16 @@ def test_the_newest_snapshot_and_the_log_after_it_stay_whatever_the_budget() -> 
     assert drop([(50, 5)], start=50, log_bytes=90, budget=0) is None
 
 
+def test_the_log_that_a_learner_needs_stays_beyond_the_budget_while_the_disk_has_room() -> None:
+    def drop_for(needed_zxid: int, free_bytes: int) -> object:
+        history = RetainedHistory([(50, 5), (80, 5)], log_start_zxid=10, log_bytes=90, checkpoint_zxid=100)
+        limits = {"history_bytes_max": 60, "snapshots_kept": 3}
+        return next_drop(history, **limits, needed_zxid=needed_zxid, free_bytes=free_bytes)
+
+    assert [drop_for(zxid, 51) for zxid in (0, 10, 30, 70)] == [None, None, DropLog(30), DropLog(50)]
+    assert drop_for(10, 50) == DropLog(50)
+
+
 def test_without_a_snapshot_the_whole_log_stays() -> None:
     assert drop([], start=0, log_bytes=90, budget=0) is None
 

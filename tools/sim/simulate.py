@@ -5,6 +5,7 @@
     python tools/simulate.py --recipes --seeds 300
     python tools/simulate.py --disks --seeds 300
     python tools/simulate.py --slips --seeds 300
+    python tools/simulate.py --lasting --seeds 300
     python tools/simulate.py --seed 4711 --trace
     python tools/simulate.py --replay failure.json --trace
 
@@ -32,6 +33,7 @@ from typing import Any, Final, TextIO
 
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
+from tools.harness.plans.lasting import lasting_fault
 from tools.harness.plans.slips import erring_operator
 from tools.sim import simulation, workers
 from tools.sim.recipes import world as programs
@@ -54,9 +56,12 @@ class SeedRun:
     has_recipes: bool = False
     has_disk_faults: bool = False
     has_slips: bool = False
+    has_lasting_faults: bool = False
 
     def case(self, seed: int) -> Case:
         """Return the case for a seed."""
+        if self.has_lasting_faults:
+            return lasting_fault(planning.make(seed), Random(f"lasting fault of case {seed}"))
         if self.has_slips:
             return erring_operator(planning.make(seed), Random(f"slip of case {seed}"))
         case = programs.make(seed) if self.has_recipes else planning.make(seed, self.servers, is_bare=self.is_bare)
@@ -89,8 +94,8 @@ def main(arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     if options.recipes and (options.bare or options.servers not in (None, 3)):
         parser.error("--recipes runs three whole servers; leave out --bare and --servers")
-    if options.slips and (options.bare or options.recipes or options.disks or options.servers):
-        parser.error("--slips has plans of its own; leave out --bare, --recipes, --disks and --servers")
+    if (options.slips or options.lasting) and (options.bare or options.recipes or options.disks or options.servers):
+        parser.error("--slips and --lasting have their own plans; leave out --bare, --recipes, --disks and --servers")
     if options.replay is not None or options.seed is not None:
         return _replay(options)
     results = _run_seeds(options)
@@ -129,7 +134,7 @@ def _run_seeds(options: argparse.Namespace) -> Results:
 
 
 def _seed_run(options: argparse.Namespace) -> SeedRun:
-    return SeedRun(options.servers, options.bare, options.recipes, options.disks, has_slips=options.slips)
+    return SeedRun(options.servers, options.bare, options.recipes, options.disks, options.slips, options.lasting)
 
 
 def _cpu_s() -> float:
@@ -182,7 +187,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--bare", action="store_true", help="run consensus only, without clients or a tree")
     parser.add_argument("--recipes", action="store_true", help="run real clients with locks, elections and mirrors")
     parser.add_argument("--disks", action="store_true", help="add many slow, hanging and full disks, and handovers")
-    parser.add_argument("--slips", action="store_true", help="let an operator make a mistake with one server")
+    plans = parser.add_mutually_exclusive_group()
+    plans.add_argument("--lasting", action="store_true", help="let one server half fail, and check while that lasts")
+    plans.add_argument("--slips", action="store_true", help="let an operator make a mistake with one server")
     parser.add_argument("--trace", action="store_true", help="print the whole trace")
     parser.add_argument("--json", action="store_true", help="report as JSON")
     parser.add_argument("--failures", type=int, default=1, metavar="N", help="stop after N failures (default 1)")

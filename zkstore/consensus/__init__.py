@@ -8,4 +8,5 @@ out. The owner, which is the server or the simulator, provides the clock, the ne
 Start with `effects`. Then read `peer`, which moves a server between roles, `core`, the state that outlives roles, and
 `election`. The two sides of an epoch are in `leading` and `learning`. Members and their votes are in `membership`,
 `quorums`, `reconfiguration` and `enrolment`. `lineage` and `forks` keep out histories that went on elsewhere.
+`progress` keeps out servers that are alive, but of no use.
 """

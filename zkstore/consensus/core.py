@@ -42,6 +42,7 @@ from zkstore.consensus.effects import (
 from zkstore.consensus.forks import ForkedPeers
 from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.consensus.membership import Membership, PeerAddress
+from zkstore.consensus.progress import StallKind
 from zkstore.consensus.settings import LATE_DISK_MS, DurableState, PeerSettings
 from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
 from zkstore.model.zxid import counter_of, epoch_of
@@ -81,6 +82,9 @@ class Core:
         epoch_starts: The lineage of the log, including the disk queue.
         forked: The servers whose history has forked from this one.
         highest_promise: The highest epoch for which this server has stepped down. Its next one has to be higher.
+        failed_leader: The last leader that stalled or fell silent, perhaps this server. Others are preferred to it.
+        last_stall: Why this server has lost its role, and when that stall began. None once it has a role again.
+        grace_until_ms: Until then no peer times out, because this process has not read its sockets since a pause.
     """
 
     def __init__(
@@ -118,6 +122,9 @@ class Core:
         self.epoch_starts = state.epoch_starts
         self.forked = ForkedPeers()
         self.highest_promise = 0
+        self.failed_leader: int | None = None
+        self.last_stall: tuple[StallKind, int] | None = None
+        self.grace_until_ms = now_ms - settings.sync_ms
         self._incoming_starts: lineage.EpochStarts = ()
         self._untimed_segment = state.last_segment  # Its time is decoded only when a lineage needs it.
         self._written_ms = 0
@@ -165,6 +172,11 @@ class Core:
     def disk_latency_ms(self) -> int:
         """The duration of the disk's last write, or of the current one if that is longer already."""
         return max(self.disk_wait_ms, self._last_write_ms)
+
+    @property
+    def is_disk_hung(self) -> bool:
+        """Whether the disk has finished nothing for `sync_ms`. Installing a snapshot may rightly take longer."""
+        return self.disk_wait_ms >= self.settings.sync_ms and not self.is_replacing_log
 
     @property
     def is_backlog_full(self) -> bool:
@@ -228,9 +240,11 @@ class Core:
         """Start installing a snapshot from the leader."""
         self._enqueue(InstallBegin(zxid, crc, digest))
 
-    def install_rows(self, rows: tuple[tuple[bytes, bytes], ...]) -> None:
-        """Write a part of a snapshot to the disk."""
-        self._enqueue(InstallRows(rows), size=sum(map(len, chain.from_iterable(rows))))
+    def install_rows(self, rows: tuple[tuple[bytes, bytes], ...]) -> int:
+        """Write a part of a snapshot to the disk, and return its size."""
+        size_bytes = sum(map(len, chain.from_iterable(rows)))
+        self._enqueue(InstallRows(rows), size=size_bytes)
+        return size_bytes
 
     def install_all(self, slices: RowSlices) -> None:
         """Write a whole snapshot that is already in memory, and therefore adds nothing to the backlog."""
@@ -370,10 +384,14 @@ class Core:
             served_ms=self.forked.served_ms,
         )
 
+    def takes_lineages(self, server_id: int) -> bool:
+        """Return whether both this server and that one know the messages' optional fields."""
+        ability = self.abilities.get(server_id)
+        return ability is not None and ability.takes_lineages and self.settings.ability.takes_lineages
+
     def lineage_for(self, server_id: int) -> Lineage | None:
         """Return the lineage for a message on a link, or None if that server's release does not know the field."""
-        ability = self.abilities.get(server_id)
-        return self.lineage if ability and ability.takes_lineages and self.settings.ability.takes_lineages else None
+        return self.lineage if self.takes_lineages(server_id) else None
 
     def is_forked_from(self, server_id: int, other: Lineage | None, *, leads: bool = False) -> bool:
         """Take the lineage in a server's message, and return whether the message has to be refused."""

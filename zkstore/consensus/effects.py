@@ -53,11 +53,13 @@ class SendSnapshot(NamedTuple):
     The owner sends SnapshotBegin, SnapshotRows and SnapshotEnd, then calls `Peer.on_snapshot_sent` with the
     checkpoint's zxid and CRC. If the checkpoint is older than `after_zxid`, the owner must write a new one first. It
     should also do so if the checkpoint is older than `recent_zxid`, but may send the old one if it cannot.
+    `with_size` means that the learner understands `SnapshotBegin.size_bytes`.
     """
 
     link: int
     after_zxid: int = 0
     recent_zxid: int = 0
+    with_size: bool = False
 
 
 # --- the disk -------------------------------------------------------------------------------------

@@ -226,9 +226,10 @@ class FastLeaderElection:
         """Send the current vote to these servers."""
         self._send_vote(server_ids)
 
-    def abstain(self, server_id: int) -> None:
-        """Send a server a vote that changes no election."""
-        self.gossip.append(Gossip(server_id, Vote(VOTE, self.server_id, LOOKING, 0, 0, -1, 0, self._config_version)))
+    def abstain(self, server_id: int, in_round: int = 0) -> None:
+        """Send a server a vote for nobody. In round 0 it changes nothing; in a new round it withdraws the last vote."""
+        vote = Vote(VOTE, self.server_id, LOOKING, in_round, 0, -1, 0, self._config_version)
+        self.gossip.append(Gossip(server_id, vote))
 
     def failure_reason(self) -> str | None:
         """Return why the elected leader can no longer establish itself, or None. Call this after `receive_vote`.

@@ -4,7 +4,7 @@
     leading     `leading.leader.Leader`, on the elected server
     following   `learning.learner.Learner`, on all other servers, including observers
 
-While a slow disk keeps a server from voting, it follows any leader that the others establish.
+While a slow disk keeps a server from voting, or it abstains, it follows any leader that the others establish.
 
 A role ends as soon as anything puts it in doubt, and the server starts looking again. Only what a role wrote to disk
 outlives it. Events are method calls, and the owner takes the `effects` after each one.
@@ -28,6 +28,7 @@ from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.local_config import Addresses
 from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Member, Membership, PeerAddress
+from zkstore.consensus.progress import Abstention, CatchUp, Stall, StallKind
 from zkstore.consensus.settings import SLOW_DISK_MS, DurableState, PeerSettings
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import (
@@ -53,6 +54,7 @@ class LearnerStatus(NamedTuple):
 
     A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `local_members_crc`
     comes from its Join, `acks_ms` holds its acknowledgement latencies, and `latency_ms` is the current one.
+    `ping_wait_ms` is the age of the oldest Ping that it has not echoed.
     """
 
     server_id: int
@@ -65,6 +67,7 @@ class LearnerStatus(NamedTuple):
     local_members_crc: int = 0
     acks_ms: Summary | None = None
     latency_ms: int = 0
+    ping_wait_ms: int = 0
 
 
 class Peer:
@@ -104,7 +107,9 @@ class Peer:
         self._new_leader: Vote | None = None  # the announcement of a leader that this server does not follow yet
         self.time_ms = 0
         self.possible_peers: Set[int] = frozenset()
-        self._started_ms = self._announced_ms = now_ms
+        self._started_ms = now_ms
+        self._announced_ms: dict[int, int] = {}  # when each member that is not in sync last got the leader's vote
+        self._abstention = Abstention(settings)
         self._replied_ms: dict[int, int] = {}  # when each forked server last got a reply
 
     # --- state ------------------------------------------------------------------------------------
@@ -298,6 +303,22 @@ class Peer:
         """How long the disk has been busy without finishing anything."""
         return self._core.disk_wait_ms
 
+    def stall(self) -> Stall | None:
+        """Return the lack of progress that keeps this server from doing its part, if any."""
+        core = self._core
+        if core.is_disk_hung:
+            return Stall(StallKind.DISK, core.disk_wait_ms)
+        return None if core.last_stall is None else Stall(core.last_stall[0], core.now_ms - core.last_stall[1])
+
+    def catch_up(self) -> CatchUp | None:
+        """Return how far this server has got, if it is catching up with a leader."""
+        return None if self._learner is None else self._learner.catch_up()
+
+    @property
+    def needed_zxid(self) -> int | None:
+        """The zxid after which a learner needs this server's log, or None. The owner should not purge that part."""
+        return None if self._leader is None else self._leader.needed_zxid
+
     @property
     def slow_disk_handovers(self) -> int:
         """How often this server has handed over its leadership because its disk was slow."""
@@ -321,14 +342,14 @@ class Peer:
     @property
     def expects_leader(self) -> bool:
         """Whether this server could follow a new leader at once."""
-        return self.takes_part and not self._core.is_backlog_full
+        return self.takes_part and not self._core.is_backlog_full and not self._core.is_disk_hung
 
     @property
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called, or None if no timer is running."""
         dues = [self._election.next_due_ms if self._is_electing else None]
         retries = self._is_looking and not self._is_electing and not self._core.forked.must_wait
-        dues.append(self._retry_at_ms if retries else None)
+        dues.append(self._retry_at_ms if retries and not self._is_out else None)
         dues.append(self._leader.next_due_ms if self._leader is not None else None)
         dues.append(self._learner.next_due_ms if self._learner is not None else None)
         return min((due for due in dues if due is not None), default=None)
@@ -349,6 +370,7 @@ class Peer:
                 handle.join.local_members_crc if handle.join is not None else 0,
                 handle.acks_ms,
                 handle.latency_ms(self.now_ms),
+                self.now_ms - handle.pings_ms[0][1] if handle.pings_ms else 0,
             )
             for handle in self._leader.handlers()
         ]
@@ -356,6 +378,11 @@ class Peer:
     @property
     def _is_looking(self) -> bool:
         return self._leader is None and self._learner is None
+
+    @property
+    def _is_out(self) -> bool:
+        """Whether this server will certainly not lead soon."""
+        return self._core.is_disk_hung or self._abstention.lasts(self.now_ms)
 
     # --- network, disk and clock events -----------------------------------------------------------
 
@@ -380,26 +407,32 @@ class Peer:
             return
         if self._is_established:
             core.forked.served_ms = self.time_ms
-            self._announce_leadership()
         else:
             self._force_local_members()
         core.forked.expire(core.now_ms)
         core.report_committed()  # The disk may have become late.
         if self._leader is not None:
             self._leader.tick()
+            self._announce_leadership(self._leader)
         elif self._learner is not None:
             self._learner.tick()
         elif self._is_electing:
             self._election.tick(core.now_ms, self._awaited_voters())
         for link, (since_ms, _) in list(self._waiting.items()):
-            if core.now_ms - since_ms >= self.settings.init_ms:
+            if core.now_ms - since_ms >= self.settings.init_ms or self._is_out:
                 del self._waiting[link]
                 core.close_link(link, f"server {self.settings.server_id} has no leader yet")
         self._advance()
 
-    def on_resumed(self) -> None:
-        """Report that the whole process was paused. That time is not held against the disk."""
-        self._core.disk_requested_ms = self._core.now_ms
+    def on_resumed(self, paused_ms: int) -> None:
+        """Report that the whole process was paused. That time is held neither against the disk nor against peers.
+
+        Peers get their moment of grace only now and then, so that a machine that is always busy still times them out.
+        """
+        core = self._core
+        core.disk_requested_ms = min(core.now_ms, core.disk_requested_ms + paused_ms)
+        if core.now_ms - core.grace_until_ms >= self.settings.sync_ms // 2:
+            core.grace_until_ms = core.now_ms + self.settings.ping_ms
 
     def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
         """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
@@ -420,9 +453,12 @@ class Peer:
         if self._is_of_fork(vote, leads=is_established):
             self._advance()
             return
+        if self._learner is not None:
+            self._learner.on_vote(vote, leads=is_established)
         vote = vote._replace(lineage=None)
         if is_established and vote.adopted_epoch > self.epoch and core.is_voter(vote.sender):
             self._new_leader = vote
+            self._abstention.end()
         if self._is_looking and not self._is_electing:
             self._advance()
             return  # Between two roles the server does not reply, because its last vote is out of date.
@@ -474,6 +510,11 @@ class Peer:
                 del self._waiting[link]
                 core.close_link(link, f"a learner sent {message!r:.60} before a leader was elected")
         self._advance()
+
+    def on_partial_message(self, link: int) -> None:
+        """Report bytes that complete no message. On a slow link, a single one may take longer than any timeout."""
+        if (role := self._leader or self._learner) is not None:
+            role.on_partial_message(link)
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Supply, from memory, all rows of the snapshot that has begun on the link."""
@@ -630,12 +671,15 @@ class Peer:
                 self._leader.outlive(vote.lineage, is_rival=is_rival)
         return is_forked or (vote.adopted_epoch >= 0 and vote.leader in core.forked.by_id)
 
-    def _announce_leadership(self) -> None:
-        """Repeat the vote to the members that have not joined. One that has forced other members never asks for it."""
-        core = self._core
-        if self._leader is not None and core.now_ms - self._announced_ms >= self.settings.tick_ms:
-            self._announced_ms = core.now_ms
-            self._election.repeat_vote(core.config.by_id.keys() - {each.server_id for each in self._leader.handlers()})
+    def _announce_leadership(self, leader: Leader) -> None:
+        """Repeat the vote to the members that are not in sync. One that lags, or has forced members, never asks."""
+        core, announced_ms = self._core, self._announced_ms
+        if self._is_established and core.leaving is None:
+            absent = core.config.by_id.keys() - {each.server_id for each in leader.handlers() if each.is_up_to_date}
+            since_ms = core.now_ms - self.settings.tick_ms
+            due = {each for each in absent if announced_ms.get(each, since_ms) <= since_ms}
+            announced_ms.update(dict.fromkeys(due, core.now_ms))
+            self._election.repeat_vote(due)
 
     def _awaited_voters(self) -> Set[int]:
         """Return the voters to wait for in the first tick. One of them may have gone on without this server."""
@@ -663,6 +707,11 @@ class Peer:
                 self._end_role(core.leaving)
             elif must_wait:
                 break
+            elif self._is_looking and self._abstention.lasts(core.now_ms):
+                if self._abstention.should_announce(core.now_ms):
+                    for member in sorted((core.config.by_id.keys() | core.voters) - {core.server_id}):
+                        self._election.abstain(member, self._election.round + 1)
+                break
             elif self._is_looking and not self._is_electing:
                 is_ready = self._is_disk_ok and core.is_disk_idle and not self._is_retired
                 if is_ready and core.now_ms >= self._retry_at_ms:
@@ -683,7 +732,10 @@ class Peer:
             role = self._leader or self._learner
             if role is not None and role.is_established:
                 self._is_established = True
-                self._failures = 0
+                self._failures, core.last_stall = 0, None
+                if core.failed_leader == self.leader_id:
+                    core.failed_leader = None
+                self._abstention.end()
                 self._election.establish(role.epoch)
         self._flush_gossip()
 
@@ -734,10 +786,11 @@ class Peer:
             core.adopt(epoch)
         else:
             self._is_electing = True
-            # A slow server understates its log, so that it loses against an equal one. If a shorter log wins that way,
-            # discovery fails, and the next election has the true zxid.
-            is_slow = core.disk_latency_ms >= SLOW_DISK_MS and self._first_choice is None and not self._failures
-            zxid = max(0, core.durable[0] - 1) if is_slow else core.durable[0]
+            # A slow server or a failed leader understates its log, so that it loses against an equal one. If a shorter
+            # log wins that way, discovery fails, and the next election has the true zxid.
+            is_weak = core.disk_latency_ms >= SLOW_DISK_MS or core.failed_leader == core.server_id
+            understates = is_weak and self._first_choice is None and not self._failures
+            zxid = max(0, core.durable[0] - 1) if understates else core.durable[0]
             self._election.start(
                 core.now_ms, core.adopted_epoch, zxid, first_choice=self._first_choice, gone=self._gone
             )
@@ -767,7 +820,7 @@ class Peer:
         else:
             core.log(f"server {leader} was elected leader: {reason}")
             # One tick is usually enough to connect. Overloaded machines need longer, so double it on each failure.
-            dial_ms = min(self.settings.tick_ms << min(self._failures, 10), self.settings.init_ms)
+            dial_ms = min(self.settings.tick_ms << min(self._failures, 10), self.settings.dial_ms_max)
             self._learner = Learner(core, leader, self._next_link, dial_ms)
             self._learner.begin()
             for link in waiting:
@@ -782,6 +835,7 @@ class Peer:
     def _end_role(self, reason: str) -> None:
         core = self._core
         core.leaving = None
+        has_failed = self._leader is not None and self._leader.has_failed
         if self._is_established:
             self._leaderless_since_ms = core.now_ms
         self._first_choice, core.first_choice = core.first_choice, None
@@ -798,5 +852,8 @@ class Peer:
             self._failures = 0 if self._is_established else self._failures + 1
             pause_ms = _RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
             self._retry_at_ms = core.now_ms + min(pause_ms, self.settings.tick_ms)
+        if has_failed:
+            self._abstention.begin(core.now_ms)
+            self._failures, core.failed_leader = 0, core.server_id
         self._leader = self._learner = None
         self._is_established = self._is_electing = False

@@ -38,7 +38,7 @@ class PeerSettings(NamedTuple):
         leaves_ensemble: Whether a standalone server has a member's data. It takes the fresh id before its first write.
         tick_ms: The unit of the two limits.
         init_limit: The ticks that discovery may take.
-        sync_limit: The ticks after which a silent server counts as gone.
+        sync_limit: The ticks after which a server that is silent, or makes no progress, counts as gone.
         window_bytes: The most unacknowledged bytes sent to one learner. It covers a fast network's bandwidth-delay
             product. A slower learner is served from the log.
         founding_ticks: How long a quorum of new servers waits for the others before it founds an ensemble.
@@ -83,8 +83,23 @@ class PeerSettings(NamedTuple):
 
     @property
     def sync_ms(self) -> int:
-        """How long a server may be silent."""
+        """The longest outage that changes nothing."""
         return self.sync_limit * self.tick_ms
+
+    @property
+    def dial_ms_max(self) -> int:
+        """How long a learner may take to connect to its leader."""
+        return min(self.init_ms, self.sync_ms)
+
+    @property
+    def ping_ms(self) -> int:
+        """The interval of heartbeats."""
+        return self.tick_ms // 2
+
+    @property
+    def silence_ms(self) -> int:
+        """How long to wait for another server. An outage may begin just before the next heartbeat is due."""
+        return self.sync_ms + self.ping_ms
 
 
 class DurableState(NamedTuple):

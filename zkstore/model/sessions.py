@@ -12,7 +12,7 @@ come from any monotonic clock, as long as all calls use the same one.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple, final
@@ -160,8 +160,8 @@ class SessionTracker:
         if session is not None:
             del self._buckets[session.bucket_ms][session_id]
 
-    def expired(self, now_ms: int, at_most: int) -> list[int]:
-        """Remove up to `at_most` expired sessions, and return their ids.
+    def expired(self, now_ms: int, at_most: int, grace_ms: Callable[[int], int] | None = None) -> list[int]:
+        """Remove up to `at_most` expired sessions, and return their ids. `grace_ms` gives a session that much longer.
 
         Each call examines a bounded number of sessions, so it may return nothing although more are due. Call it again
         in each turn until `next_due_ms` is after `now_ms`.
@@ -174,11 +174,11 @@ class SessionTracker:
             while bucket and checks and len(expired) < at_most:
                 checks -= 1
                 session_id, session = bucket.popitem()
-                if self._deadline_ms(session) <= clock_ms:
+                if self._deadline_ms(session) + (grace_ms(session_id) if grace_ms else 0) <= clock_ms:
                     del self._sessions[session_id]
                     expired.append(session_id)
                 else:
-                    self._put(session_id, session)
+                    self._put(session_id, session, (clock_ms // self._tick_ms + 1) * self._tick_ms)
             if bucket:
                 break
             del self._buckets[heapq.heappop(self._bucket_times)]
@@ -210,8 +210,8 @@ class SessionTracker:
         return ((session.touched_ms + session.timeout_ms) // self._tick_ms + 1) * self._tick_ms
 
     @compiled
-    def _put(self, session_id: int, session: TrackedSession) -> None:
-        session.bucket_ms = deadline_ms = self._deadline_ms(session)
+    def _put(self, session_id: int, session: TrackedSession, earliest_ms: int = 0) -> None:
+        session.bucket_ms = deadline_ms = max(self._deadline_ms(session), earliest_ms)
         bucket = self._buckets.get(deadline_ms)
         if bucket is None:
             bucket = self._buckets[deadline_ms] = {}

@@ -33,3 +33,8 @@ def lag_text(logged_zxid: int, committed_zxid: int) -> str:
 def text(zxid: int) -> str:
     """Format a zxid as ZooKeeper does, in lower-case hex with 0x."""
     return f"{zxid:#x}"
+
+
+def txns_between(zxid: int, later_zxid: int) -> int:
+    """Return a lower bound on the txns between two zxids. The lengths of earlier epochs are not known here."""
+    return later_zxid - zxid if epoch_of(zxid) == epoch_of(later_zxid) else counter_of(later_zxid)

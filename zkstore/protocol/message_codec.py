@@ -162,7 +162,6 @@ _IDENTITIES: Final = _rows(_is_text, _is_text)
 _PORT: Final = _integer(0, _PORT_MAX)
 _STARTS: Final = _rows(_EPOCH, _ZXID, _LONG, _is_flag)
 _LINEAGES: Final = _rows(_STARTS, _ZXID, _ZXID, _EPOCH, _EPOCH, _COUNT, _is_flag, _is_flag, _LONG, _LONG)
-_WITH_LINEAGE: Final = frozenset({messages.VOTE, messages.JOIN, messages.NEW_EPOCH})
 
 _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.VOTE: (messages.Vote, (_SERVER, _STATE, _COUNT, _SERVER, _EPOCH_OR_NONE, _ZXID, _COUNT)),
@@ -196,13 +195,13 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.QUERY: (messages.Query, (_COUNT, _BYTES)),
     messages.QUERY_REPLY: (messages.QueryReply, (_COUNT, _is_text, _BYTES)),
 }
-"""For each kind of message, its class and the checks for the fields between `kind` and any `lineage`."""
+"""For each kind of message, its class and the checks for the fields between `kind` and any optional last one."""
 
 _make_forward: Final = partial(tuple.__new__, Forward)
 
 
 def encode(message: Message) -> bytes:
-    """Encode a message, without a length prefix. A `lineage` of None is left out, as older releases expect."""
+    """Encode a message, without a length prefix. An optional field of None is left out, as older releases expect."""
     data: bytes = msgpack.packb(message[:-1] if message[-1] is None else message)
     return data
 
@@ -223,8 +222,9 @@ def decode(data: bytes) -> Message:
     if type(fields) is not tuple or not fields or type(fields[0]) is not int or fields[0] not in _RECORDS:
         raise PeerMessageError(f"a message of {len(data)} bytes has an unknown kind")
     record, checks = _RECORDS[fields[0]]
-    if fields[0] in _WITH_LINEAGE and len(fields) - len(checks) in (1, 2):
-        fields = (*fields, None) if len(fields) == len(checks) + 1 else (*fields[:-1], _lineage(record, fields[-1]))
+    if fields[0] in _OPTIONAL and len(fields) - len(checks) in (1, 2):
+        is_given = len(fields) == len(checks) + 2
+        fields = (*fields[:-1], _OPTIONAL[fields[0]](record, fields[-1])) if is_given else (*fields, None)
     elif len(fields) != len(checks) + 1:
         raise PeerMessageError(f"a {record.__name__} with {len(fields)} fields; it has {len(checks) + 1}")
     if record is Forward and _are_forwards((fields,)):  # On failure, the loop below names the invalid field.
@@ -244,3 +244,18 @@ def _lineage(record: type, fields: Any) -> Lineage:
     if not _LINEAGES((known,)) or len(known[0]) > limits.EPOCH_STARTS_MAX:
         raise PeerMessageError(f"{record.__name__}.lineage is {fields!r:.60}")
     return Lineage(tuple(map(EpochStart._make, known[0])), *known[1:])
+
+
+def _size(record: type, value: Any) -> Any:
+    if not _COUNT(value):
+        raise PeerMessageError(f"{record.__name__}.size_bytes is {value!r:.60}")
+    return value
+
+
+_OPTIONAL: Final[dict[int, Callable[[type, Any], Any]]] = {
+    messages.VOTE: _lineage,
+    messages.JOIN: _lineage,
+    messages.NEW_EPOCH: _lineage,
+    messages.SNAPSHOT_BEGIN: _size,
+}
+"""The decoders of the optional last fields."""

@@ -165,12 +165,16 @@ class Position(NamedTuple):
 
 
 class SnapshotBegin(NamedTuple):
-    """Starts a snapshot that replaces the learner's state. It holds the tree at the log position (`zxid`, `crc`)."""
+    """Starts a snapshot that replaces the learner's state. It holds the tree at the log position (`zxid`, `crc`).
+
+    `size_bytes` estimates its rows. Only servers that advertise `takes_lineages` get it.
+    """
 
     kind: int
     zxid: int
     crc: int
     digest: int
+    size_bytes: int | None = None
 
 
 class SnapshotRows(NamedTuple):

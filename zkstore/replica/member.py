@@ -167,7 +167,7 @@ class StateMachine:
         if gap_ms > max(_STALL_MS, replica.settings.tick_ms // _STALLS_PER_TICK):
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
             replica.extend_sessions(gap_ms)
-            self.peer.on_resumed()
+            self.peer.on_resumed(gap_ms)
         self.peer.znode_count = len(replica.tree.records)
         self.peer.is_memory_tight = replica.is_memory_tight
         self.peer.time_ms = replica.time_ms
@@ -322,6 +322,12 @@ class StateMachine:
         """Return the ids of the learners that are in sync and enrolled, so that their acks count if they are voters."""
         learners = self.peer.learners()
         return {learner.server_id for learner in learners if learner.is_up_to_date and learner.is_enrolled}
+
+    def report_delays_ms(self) -> dict[int, int]:
+        """Return by how much each learner's report of its active sessions is overdue, if it is."""
+        usual_ms = self.peer.settings.ping_ms // 2
+        serving = [learner for learner in self.peer.learners() if learner.is_up_to_date]
+        return {each.server_id: each.ping_wait_ms - usual_ms for each in serving if each.ping_wait_ms > usual_ms}
 
     def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""

@@ -49,6 +49,9 @@ class OtherServers(Protocol):
     def synced_learners(self) -> set[int]:
         """Return the ids of the learners that are in sync with this leader, so that their acks count if they vote."""
 
+    def report_delays_ms(self) -> dict[int, int]:
+        """Return by how much each learner's report of its active sessions is overdue, if it is."""
+
     def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
 
@@ -74,6 +77,10 @@ class NoPeers:
     def relay(self, link: int, message: LinkMessage) -> None:
         """Raise AssertionError: a standalone server has no links."""
         raise AssertionError(f"{message!r} on link {link}, but there is no other server")
+
+    def report_delays_ms(self) -> dict[int, int]:
+        """Return no delays: there are no learners."""
+        return {}
 
     def confirm_leadership(self) -> int:
         """Return 0: no other server could be the leader."""

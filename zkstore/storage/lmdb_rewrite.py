@@ -180,7 +180,5 @@ def _put_znodes(target: Environment, znodes: list[tuple[bytes, bytes | None]]) -
 
 def _copy_meta(source: Environment, target: Environment, mark: ImageMark) -> None:
     sessions = tree_image.sessions(source)
-    with source.view() as view:
-        counts = view.get(b"counts", db=source.databases[b"meta"])
-    known = tree_image.decode_counts(counts, mark)
+    known = tree_image.read_counts(source, mark)
     target.write(lambda batch: tree_image.write_mark(target, batch, mark, sessions, known))

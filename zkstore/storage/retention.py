@@ -8,6 +8,9 @@ earlier tree. The oldest history is purged first.
 History can be read from the oldest snapshot that the log continues, or from zxid 0 while the log is complete. So if
 only the number of snapshots is too high, the oldest one is kept and one in the middle is purged. That spreads the
 snapshots over the log, and little history is lost when the budget later forces out the oldest.
+
+The log that a learner still needs is kept beyond the budget, or its catch-up might never end. One whose link is slower
+than the writes would fill the disk that way, so the excess may take only half of the free space.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.model.zxid import txns_between
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,12 +53,17 @@ class DropLog:
 
 
 def next_drop(
-    history: RetainedHistory, *, history_bytes_max: int, snapshots_kept: int
+    history: RetainedHistory,
+    *,
+    history_bytes_max: int,
+    snapshots_kept: int,
+    needed_zxid: int | None = None,
+    free_bytes: int = 0,
 ) -> DropSnapshot | DropLog | None:
     """Return what to purge next, or None if the limits are met or nothing more may be purged.
 
     `snapshots_kept` is a maximum, and at least one snapshot is always kept. Call this again after every step, because
-    the space that a step frees cannot be predicted.
+    the space that a step frees cannot be predicted. A learner needs the log after `needed_zxid`.
     """
     snapshots = history.snapshots
     if len(snapshots) > max(snapshots_kept, 1):
@@ -64,6 +72,10 @@ def next_drop(
     if used_bytes <= history_bytes_max or not snapshots:
         return None
     oldest_zxid = min(snapshots[0][0], history.checkpoint_zxid)
+    # The next checkpoint and its snapshot need room too.
+    has_room = used_bytes - history_bytes_max + 2 * snapshots[-1][1] < free_bytes
+    if needed_zxid is not None and needed_zxid < oldest_zxid and has_room:
+        return DropLog(needed_zxid) if history.log_start_zxid < needed_zxid else None
     if history.log_start_zxid < oldest_zxid:
         return DropLog(oldest_zxid)
     if len(snapshots) > 1:
@@ -78,14 +90,9 @@ def _least_useful_snapshot(history: RetainedHistory, history_bytes_max: int) -> 
     gaps = len(begins) - 2  # after one has been removed
     if zxids[0] < start_zxid or not gaps:
         return zxids[0]
-    distances = [_txns_between(begins[at], begins[at + 1]) for at in range(len(begins) - 1)]
+    distances = [txns_between(begins[at], begins[at + 1]) for at in range(len(begins) - 1)]
     log_budget_bytes = history_bytes_max - sum(size for _, size in history.snapshots)
     for zxid, txns in zip(begins[1:-1], distances, strict=False):
         if txns * history.log_bytes * gaps < log_budget_bytes * sum(distances):
             return zxid
     return zxids[0]
-
-
-def _txns_between(zxid: int, later_zxid: int) -> int:
-    """Return a lower bound on the txns between two zxids. The lengths of earlier epochs are not known here."""
-    return later_zxid - zxid if epoch_of(zxid) == epoch_of(later_zxid) else counter_of(later_zxid)

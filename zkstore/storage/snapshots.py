@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from zkstore.common import failpoints
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, StorageError
+from zkstore.model.record import IMAGE_OVERHEAD
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import directory_moves, image_check, tree_image
 from zkstore.storage.checkpoint import Checkpoint
@@ -224,12 +225,15 @@ class OutgoingSnapshot:
     Attributes:
         mark: the snapshot's zxid, digest and log CRC.
         sessions: the sessions that were alive at that zxid.
+        size_bytes: about the size of all rows, without ACLs. It is None if an older release wrote the image.
     """
 
     def __init__(self, shared: _SharedSnapshot, mark: ImageMark) -> None:
         self._shared = shared
         self.mark = mark
         self.sessions: dict[int, SessionRecord] = tree_image.sessions(shared.env)
+        counts = tree_image.read_counts(shared.env, mark)
+        self.size_bytes = None if counts is None else counts.data_bytes + counts.znodes * IMAGE_OVERHEAD
 
     def rows(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield all znodes as (path, record). Raises DamageError."""

@@ -91,6 +91,7 @@ class Store:
         damage: what has been found damaged since then; see `report_damage`.
         checkpoint_mark, version_state, format_content, myid_content: what those files held when they were intact.
         format_lock: held while the format file is written or compared.
+        needed_zxid: a learner needs the log after it, so `purge` keeps that if there is room. The server sets it.
     """
 
     def __init__(
@@ -112,6 +113,7 @@ class Store:
         self.snapshots = Snapshots(directory.snapshots)
         self.is_new = is_new
         self.damage = KnownDamage()
+        self.needed_zxid: int | None = None
         self.checkpoint_mark: ImageMark | None = None
         self.version_state = directory_.read_version_state(directory)
         self.format_lock = threading.Lock()
@@ -441,7 +443,11 @@ class Store:
                 history, snapshots=[each for each in history.snapshots if each[0] not in self._unremovable]
             )
             drop = retention.next_drop(
-                history, history_bytes_max=self.history_bytes_max, snapshots_kept=self._snapshots_kept
+                history,
+                history_bytes_max=self.history_bytes_max,
+                snapshots_kept=self._snapshots_kept,
+                needed_zxid=self.needed_zxid,
+                free_bytes=self._free_bytes(),
             )
             if drop is None:
                 break
@@ -457,6 +463,12 @@ class Store:
             return True
         self._unremovable.clear()
         return False
+
+    def _free_bytes(self) -> int:
+        try:
+            return shutil.disk_usage(self.directory.log).free
+        except OSError:
+            return 0
 
     def _drop_snapshot(self, zxid: int) -> None:
         """Remove a snapshot. A failure harms no data, so it is only logged, and the next purge retries."""

@@ -154,6 +154,12 @@ def format_of(content: bytes) -> int:
     return version
 
 
+def read_counts(env: Environment, mark: ImageMark) -> TreeCounts | None:
+    """Return the size of the image that has this mark, or None if it is not stored."""
+    with env.view() as view:
+        return decode_counts(view.get(b"counts", db=env.databases[b"meta"]), mark)
+
+
 def decode_counts(content: bytes | None, mark: ImageMark) -> TreeCounts | None:
     """Decode the row "counts". Return None if it is missing, or stale because an older zkstore wrote the mark."""
     try:

@@ -99,12 +99,12 @@ def test_an_epoch_ack_of_another_epoch_or_out_of_turn_is_refused() -> None:
     assert "is unexpected at stage" in (script.hung_up(20) or "")
 
 
-def test_discovery_without_a_quorum_ends_after_its_limit() -> None:
+def test_discovery_ends_after_the_sync_limit_if_no_quorum_even_joins() -> None:
     script = LeaderScript().begin()
-    script.pass_ms(19_999)
+    script.pass_ms(9_999)
     assert script.core.leaving is None
     script.pass_ms(1)
-    assert script.core.leaving == "no quorum took part in discovery within 20000 ms"
+    assert script.core.leaving == "no quorum took part in discovery within 10000 ms"
 
 
 @pytest.mark.parametrize(

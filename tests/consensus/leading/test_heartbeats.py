@@ -22,8 +22,8 @@ def test_a_leader_without_a_quorum_of_living_voters_steps_down() -> None:
     for probe in range(1, 12):
         script.pass_ms(1_000)
         script.receive(3, m.Pong(m.PONG, probe, 0, ()))
-    assert script.hung_up(20) == "server 2 was silent for 10000 ms" and script.core.leaving is None
-    for _ in range(10):
+    assert script.hung_up(20) == "server 2 was silent for 11000 ms" and script.core.leaving is None
+    for _ in range(11):
         script.pass_ms(1_000)
     assert "no quorum" in (script.core.leaving or "")
 

@@ -175,4 +175,4 @@ def test_a_leader_that_is_slow_to_answer_gets_more_time_after_each_failure() -> 
     world.run(60_000, 500)
     reasons = [effect.reason for effect in world[1].story if isinstance(effect, fx.Look)]
     limits_ms = [int(reason.split()[-2]) for reason in reasons if "could not be reached within" in reason]
-    assert limits_ms == sorted(limits_ms) and (limits_ms[0], limits_ms[-1]) == (2_000, 20_000)
+    assert limits_ms == sorted(limits_ms) and (limits_ms[0], limits_ms[-1]) == (2_000, 10_000)

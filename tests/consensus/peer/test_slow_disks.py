@@ -147,7 +147,7 @@ def test_a_leader_whose_every_write_is_slow_hands_over_and_its_successor_is_more
     assert world.leader() is world[2]
 
 
-@pytest.mark.parametrize("takes_ms", [300, 25_000])
+@pytest.mark.parametrize("takes_ms", [300, 9_500])
 @pytest.mark.parametrize("slow_ids", [(1, 2, 3), (2, 3)])
 def test_the_leader_stays_if_no_quorum_is_faster(slow_ids: tuple[int, ...], takes_ms: int) -> None:
     world = ensemble()

@@ -57,6 +57,9 @@ class Others:
     def synced_learners(self) -> set[int]:
         return set()
 
+    def report_delays_ms(self) -> dict[int, int]:
+        return {}
+
     def is_moving(self) -> bool:
         return False
 

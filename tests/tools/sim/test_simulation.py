@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.harness.checkers.invariants import FORKS, INVARIANTS, VERSIONS
+from tools.harness.checkers.invariants import FORKS, INVARIANTS, PROGRESS, VERSIONS
 from tools.harness.checkers.verdict import RULES
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan as planning
@@ -85,7 +85,8 @@ def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
     only_agreement = run_all(range(max(12, runs // 3)), run_bare)
     assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []
     # "code" has no check to count, and runs of consensus only have neither releases nor clients that wait.
-    assert [name for name in INVARIANTS if not only_agreement.checks[name]] == [*VERSIONS, *FORKS, "D1", "code"]
+    unchecked = [name for name in INVARIANTS if not only_agreement.checks[name]]
+    assert unchecked == [*VERSIONS, *FORKS, *PROGRESS, "D1", "code"]
     assert tally.operations > 200 * tally.runs
 
 

@@ -43,10 +43,14 @@ VERSIONS: Final = {
 FORKS: Final = {name: invariants.INVARIANTS[name] for name in ("F1", "F2", "F3")}
 """The invariants about forks. `sim.world.slips` makes forks, and checks the last two."""
 
+PROGRESS: Final = {name: invariants.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}
+"""The invariants that hold while a fault lasts. `sim.world.lasting` checks them."""
+
 INVARIANTS: Final = {
     **{name: invariants.INVARIANTS[name] for name in _SEEN.split()},
     **VERSIONS,
     **FORKS,
+    **PROGRESS,
     "D1": "while one of three disks is slow or stands still, no write waits for more than a second",
     "code": "no server crashes, stops itself or exceeds its bounds",
 }
@@ -261,7 +265,8 @@ class InvariantChecker:
         adopted = {other for other, disk in self.disks.items() if disk.adopted_epoch >= epoch} | self._wiped
         text = f"epoch {epoch} is adopted by {sorted(adopted)} only"
         self._check("I1", self.config.has_quorum(adopted), server_id, 0, text)
-        zxid, crc = self.committed[-1]
+        # A leader that was paused may learn of its quorum when a later epoch has long begun.
+        zxid, crc = next(point for point in reversed(self.committed) if epoch_of(point[0]) <= epoch)
         at = self.disks[server_id].log.end_at_or_before(zxid)
         holds = at == (zxid, crc) or self.disks[server_id].log.start[0] > zxid
         self._check("I4", holds, server_id, zxid, f"the leader of epoch {epoch} does not have what was committed")

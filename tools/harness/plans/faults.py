@@ -298,6 +298,14 @@ class Slip(NamedTuple):
     kind: str
 
 
+class Lasting(NamedTuple):
+    """A server half fails until all faults end. `kind` is one of `lasting.KINDS`."""
+
+    at_ms: int
+    server: int
+    kind: str
+
+
 Fault: TypeAlias = (
     Crash
     | CrashAt
@@ -324,6 +332,7 @@ Fault: TypeAlias = (
     | Roll
     | Move
     | Slip
+    | Lasting
     | Resign
     | Offer
     | TakeCheckpoint

@@ -64,6 +64,10 @@ class _ModelCore(Core):
     def disk_latency_ms(self) -> int:
         return SLOW_DISK_MS if self.is_disk_slow else 0
 
+    @property
+    def is_disk_hung(self) -> bool:
+        return False  # It would only end a role, which a timeout can do at any point.
+
 
 class ServerEvent(NamedTuple):
     """An input to one server. `kind` names a method of `ModelServer`."""
@@ -261,6 +265,7 @@ class ModelServer:
 
     def _begin_to_look(self) -> None:
         self._peer.now_ms += _PAUSE_MS
+        self._peer._abstention.end()
         self._peer.tick()
         self._take()
 

@@ -29,6 +29,12 @@ _IGNORED: Final = frozenset(
         "_took_part",
         "_untimed_segment",
         "_leader_lineage",
+        "_watchdog",
+        "_abstention",
+        "_meter",
+        "_lacking",
+        "failed_leader",
+        "last_stall",
         "out",
     }
 )

@@ -8,6 +8,7 @@ from typing import Any
 from tools.sim.known_bugs import biased_plans
 from tools.sim.known_bugs.fork_bugs import FORK_MUTANTS
 from tools.sim.known_bugs.mutant import Patches, mutant
+from tools.sim.known_bugs.progress_bugs import PROGRESS_MUTANTS
 from tools.sim.known_bugs.storage_bugs import unchecked_snapshot
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
 from tools.sim.world.peer_host import BareState, PeerHost, folded
@@ -469,6 +470,7 @@ SERVER_MUTANTS = (
     index_ahead_of_the_state,
     empty_disk_votes,
     *FORK_MUTANTS,
+    *PROGRESS_MUTANTS,
     half_commits,
     two_of_five_commit,
     proposal_counts_as_ack,

@@ -165,6 +165,7 @@ def _inject_disk_fault(
     if isinstance(fault, fx.BitRot):
         return node.disk.log.rot(fault.place_permille / 1000, fault.bit)
     if isinstance(fault, fx.TakeCheckpoint):
+        node.disk.files.needed_zxid = None  # as if the disk had no room for a learner's log
         return node.take_checkpoint(fault.kept)
     if isinstance(fault, fx.DiskSlow):
         condition.factor = fault.factor

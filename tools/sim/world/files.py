@@ -34,11 +34,13 @@ class SimulatedFiles:
     Attributes:
         rotten: the files with a flipped bit. `LOG` stands for the log's metadata; its segments tell by themselves.
         damage: what the running server knows of that.
+        needed_zxid: a purge keeps the log after it, as in `Store`.
     """
 
     def __init__(self, log: RottingLog) -> None:
         self.rotten: set[Place] = set()
         self.damage = KnownDamage()
+        self.needed_zxid: int | None = None
         self._log = log
 
     @property
@@ -85,7 +87,7 @@ class SimulatedFiles:
                     self._log.rebuild(start)
                     self._replace(LOG)
                 case Step.PURGE:
-                    self._log.drop_before(zxid, kept)
+                    self._log.drop_before(zxid if self.needed_zxid is None else min(zxid, self.needed_zxid), kept)
 
     def check_new_snapshot(self) -> bool:
         """Return whether a copy of the checkpoint has the tree's digest."""

@@ -19,6 +19,7 @@ _DIAL_TIMEOUT_US: Final = 1_000_000
 _RETRY_US: Final = 100_000
 _RESUME_US_MAX: Final = 200_000
 _HELD_US: Final = 5_000
+_BYTE_NS: Final = 10
 
 
 class Endpoint(Protocol):
@@ -61,10 +62,12 @@ class Route:
 
     latency_us: int
     jitter_us: int
-    byte_ns: int = 10
+    byte_ns: int = _BYTE_NS
     blocked: int = 0
     slow: int = 1
     lossy: float = 0.0
+    bytes_max: int | None = None  # A longer message never arrives, and holds up all behind it.
+    drops_dials: bool = False
 
 
 class HalfLink:
@@ -164,7 +167,7 @@ class Network:
         there, back = self._pair(wire)
         if not wire.is_open[0] or dialler.life != wire.lives[0]:
             return
-        if there.blocked or back.blocked or not acceptor.has_power:
+        if there.blocked or there.drops_dials or back.blocked or not acceptor.has_power:
             if self._scheduler.now_us - since_us >= _DIAL_TIMEOUT_US:
                 self._lose(wire, 0)
             else:
@@ -253,6 +256,7 @@ class Network:
         """Remove all faults from all routes."""
         for route in self.routes.values():
             route.blocked, route.slow, route.lossy = 0, 1, 0.0
+            route.byte_ns, route.bytes_max, route.drops_dials = _BYTE_NS, None, False
 
     # --- internals ------------------------------------------------------------------------------------
 
@@ -287,7 +291,8 @@ class Network:
         half.is_pumping = False
         if not half.data:
             return
-        if route.blocked or not receiver.has_power:
+        is_too_long = route.bytes_max is not None and len(half.data[0][1] or b"") > route.bytes_max
+        if route.blocked or is_too_long or not receiver.has_power:
             self._wait(half, now_us)
             return
         half.unanswered_us = -1

@@ -228,6 +228,7 @@ class Node:
             self.world.scheduler.call_in(self.world.case.tick_ms * 100, self._tick, life)
             if not self.is_paused:
                 self._step(host.tick, ())
+                self.disk.files.needed_zxid = host.peer.needed_zxid
                 if host.peer.role != LOOKING and not self.disk.condition.is_full:
                     self.disk.epoch_starts = host.peer.committed_starts
 

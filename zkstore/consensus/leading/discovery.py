@@ -48,7 +48,7 @@ class Discovery:
         self._ensemble_id = b""
         self._needed: set[int] = set()
         self._acks: set[int] = set()
-        self._took_part: dict[int, int] = {}  # only for diagnostics
+        self._took_part: dict[int, int] = {}
 
     def gather(self) -> None:
         """Choose the epoch if a quorum has joined. Call this whenever a learner joins."""
@@ -86,12 +86,16 @@ class Discovery:
         core.promise(self.epoch)
 
     def tick(self) -> None:
-        """Check whether a founding quorum has waited long enough, and give up after `init_ms`."""
-        core = self._core
-        if core.now_ms - self._since_ms < core.settings.init_ms:
+        """Check whether a founding quorum has waited long enough, and give up after `init_ms`.
+
+        If the voters do not even join, they may be unable to dial this server, and another one should try sooner.
+        """
+        core, settings = self._core, self._core.settings
+        limit_ms = settings.init_ms if self.had_participants else settings.dial_ms_max
+        if core.now_ms - self._since_ms < limit_ms:
             self.gather()
             return
-        reason = f"no quorum took part in discovery within {core.settings.init_ms} ms"
+        reason = f"no quorum took part in discovery within {limit_ms} ms"
         core.leave("; ".join(filter(None, [reason, self._obstacle()])))
 
     def _kind(self) -> str | None:
@@ -144,6 +148,11 @@ class Discovery:
                 " data was restored, or is damaged (see `zkstore manual recovery`)"
             )
         return None
+
+    @property
+    def had_participants(self) -> bool:
+        """Whether enough voters for a quorum have joined, with or without a vote."""
+        return self.phase != GATHERING or self._core.has_quorum(set(self._took_part))
 
     def needs(self, server_id: int) -> bool:
         """Return whether the epoch was chosen with this server, which may vote only for that reason."""

@@ -82,13 +82,14 @@ class Handover:
             core.leave("this server has stopped leading")
 
     def _candidates(self) -> Set[int]:
-        """Return the followers that may take over. Slow ones qualify only if there are no others."""
+        """Return the followers that may take over. A slow one, or a failed leader, qualifies only as the last."""
         core = self._core
         followers = follower_latencies_ms(core, self._handles)
         electable = {each for each in followers if core.config.weight(each) > 0}
         if self._offered_to is not None:
             return electable & self._offered_to
-        return {each for each in electable if followers[each] < SLOW_DISK_MS} or electable
+        fast = {each for each in electable if followers[each] < SLOW_DISK_MS} or electable
+        return fast - {core.failed_leader} or fast
 
 
 class DiskMonitor:

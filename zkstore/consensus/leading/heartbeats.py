@@ -38,13 +38,13 @@ class Heartbeats:
     def link_lost(self, server_id: int) -> None:
         """Record that the server's link broke. It counts as alive for one more tick, because it may be reconnecting."""
         settings = self._core.settings
-        still_ms = self._core.now_ms - settings.sync_ms + settings.tick_ms
+        still_ms = self._core.now_ms - settings.silence_ms + settings.tick_ms
         self._heard_ms[server_id] = min(self._heard_ms.get(server_id, still_ms), still_ms)
 
     def alive(self) -> set[int]:
-        """Return this server and all servers heard from within `sync_ms`."""
+        """Return this server and all servers heard from within `silence_ms`."""
         core = self._core
-        since_ms = core.now_ms - core.settings.sync_ms
+        since_ms = core.now_ms - core.settings.silence_ms
         return {core.server_id} | {server_id for server_id, heard in self._heard_ms.items() if heard > since_ms}
 
     # --- pings ------------------------------------------------------------------------------------
@@ -52,7 +52,7 @@ class Heartbeats:
     def ping(self) -> None:
         """Send a Ping with the commit point to every learner that has joined."""
         core = self._core
-        self.due_ms = core.now_ms + core.settings.tick_ms // 2
+        self.due_ms = core.now_ms + core.settings.ping_ms
         self._probe += 1
         settled_ticket = self._probes[-1][1] if self._probes else self._ticket
         if self._asked_ticket > settled_ticket:
@@ -61,6 +61,7 @@ class Heartbeats:
             if handle.stage != WAITING:
                 committed = min(core.known_committed, handle.committed_limit)
                 handle.sent_committed = max(handle.sent_committed, committed)
+                handle.pings_ms.append((self._probe, core.now_ms))
                 core.send(handle.link, Ping(PING, self._probe, committed))
 
     def was_sent(self, probe: int) -> bool:

@@ -23,7 +23,9 @@ from zkstore.consensus.leading.handover import DiskMonitor, Handover, follower_l
 from zkstore.consensus.leading.heartbeats import Heartbeats
 from zkstore.consensus.leading.learner_handler import PLACED, Claims, LearnerHandler
 from zkstore.consensus.leading.synchronisation import Synchronisation
+from zkstore.consensus.leading.watchdog import Watchdog
 from zkstore.consensus.membership import Membership
+from zkstore.consensus.progress import StallKind
 from zkstore.consensus.settings import LATE_DISK_MS, STALLED_DISK_MS
 from zkstore.protocol.messages import (
     ENROL,
@@ -78,6 +80,7 @@ class Leader:
         self._disk_monitor = DiskMonitor(core, self.broadcast, self._handles, self._handover, is_successor=is_successor)
         self._is_first_try = is_first_try
         self._heartbeats = Heartbeats(core, self._handles)
+        self._watchdog = Watchdog(core)
 
     # --- beginning --------------------------------------------------------------------------------
 
@@ -110,6 +113,7 @@ class Leader:
             core.adopt(self.epoch, enrols=True)
         self.broadcast.begin(self.epoch)
         core.commit_to(core.end[0])
+        self._watchdog.tick()
         core.effects.append(Lead(self.epoch))
 
     @property
@@ -162,12 +166,23 @@ class Leader:
         handle = self._handles.get(link)
         if handle is None:
             return  # The learner sent this before it saw the link close.
-        handle.heard_ms = self.core.now_ms
-        if handle.has_vote:
-            self._heartbeats.mark_alive(handle.server_id)
+        self._heard(handle)
         problem = self._dispatch(handle, message) if handle.expects(message) else self._unexpected(handle, message)
         if problem is not None and link in self._handles:
             self._drop(handle, problem)
+
+    def on_partial_message(self, link: int) -> None:
+        """Record that more of a long message has arrived."""
+        if (handle := self._handles.get(link)) is not None and handle.is_up_to_date:
+            self._heard(handle)
+
+    def _heard(self, handle: LearnerHandler) -> None:
+        handle.heard_ms = self.core.now_ms
+        if handle.has_vote:
+            self._heartbeats.mark_alive(handle.server_id)
+            # A learner replies only to what has reached it, so here even a Pong shows that the history is flowing.
+            if self.phase == SYNCING and handle.stage >= PLACED and not handle.has_adopted:
+                self._watchdog.note_progress()
 
     def _dispatch(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
         """Dispatch an expected message. Return the reason to close the link, or None."""
@@ -208,6 +223,7 @@ class Leader:
         for former in [former for former in self._handles.values() if former.server_id == join.server_id]:
             self._drop(former, f"server {join.server_id} has connected again")
         handle.joined(join)
+        self._watchdog.note_joined(join.server_id)
         ability = core.abilities.get(join.server_id)
         handle.takes_leader_acks = ability is not None and ability.takes_leader_acks
         if handle.has_vote:
@@ -253,6 +269,7 @@ class Leader:
         """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
         core = self.core
         self.phase = SYNCING
+        self._watchdog.note_progress()
         self._sync = Synchronisation(core, self._handles, self.broadcast, self.epoch)
         if self._discovery.has_own_vote:
             self._sync.adopted.add(core.server_id)
@@ -305,10 +322,13 @@ class Leader:
     def _send_up_to_date(self, handle: LearnerHandler) -> None:
         """Send UpToDate once the learner has been sent everything that was committed when it adopted the epoch.
 
-        Otherwise clients could read a tree that is hours old from a server that is still catching up.
+        Otherwise clients could read a tree that is hours old from a server that is still catching up. Its lag has to be
+        well within the limit, or it would take clients only to lose them again.
         """
         is_here = handle.has_adopted and handle.committed_limit >= handle.serve_from_zxid
         if self.phase != ACTIVE or handle.is_up_to_date or not is_here:
+            return
+        if self._watchdog.lag_ms(handle) > self.core.settings.sync_ms // 2:
             return
         handle.is_up_to_date = True
         committed = min(self.core.known_committed, handle.committed_limit)
@@ -458,7 +478,11 @@ class Leader:
             return
         if core.now_ms >= self._heartbeats.due_ms:
             self._heartbeats.ping()
-        self._drop_silent()
+        if self.phase == ACTIVE:
+            self._watchdog.tick()
+        if core.now_ms < core.grace_until_ms:
+            return
+        self._drop_useless()
         if self.phase == DISCOVERING:
             if self._is_disk_in_the_way():
                 core.leave(f"the disk has not stored the new epoch within {core.disk_wait_ms} ms")
@@ -474,11 +498,34 @@ class Leader:
             core.leave(f"the disk has made no progress for {core.settings.sync_ms} ms")
         elif self.phase == SYNCING and self._sync is not None and not self._sync.makes_progress:
             core.leave(f"no quorum adopted epoch {self.epoch}; no progress for {core.settings.init_ms} ms")
+        elif (stall := self._stall()) is not None:
+            core.log(f"this server steps down, so that another one can lead: {stall}", is_warning=True)
+            core.last_stall = StallKind.NO_COMMITS, core.now_ms - self._watchdog.waited_ms
+            core.leave(stall)
         elif self._handover.is_in_progress:
             self._handover.tick()
         else:
             self._check_counter()
             self._disk_monitor.tick()
+
+    def _stall(self) -> str | None:
+        """Return how this leader fails, although a quorum is alive, or None."""
+        core, waited_ms = self.core, self._watchdog.waited_ms
+        if waited_ms >= core.settings.silence_ms and not core.has_quorum({core.server_id}):
+            return f"nothing was committed for {waited_ms} ms, although a quorum of voters is connected"
+        if (stuck := self._watchdog.stuck_links()) and core.has_quorum(stuck):
+            return f"the links from servers {', '.join(map(str, sorted(stuck)))} got stuck, although they were alive"
+        return None
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether this leader has got nowhere for long, and another one might do better. Ask it when the role ends."""
+        core, waited_ms = self.core, self._watchdog.waited_ms
+        if self.is_standalone or not core.has_quorum(set(core.voters) - {core.server_id}):
+            return False
+        if self.phase == DISCOVERING:  # Its votes got through, so the others may be unable to dial it.
+            return waited_ms >= core.settings.ping_ms and not self._discovery.had_participants
+        return core.first_choice is None and (waited_ms >= core.settings.sync_ms // 2 or self._stall() is not None)
 
     def _resume_learners(self) -> None:
         """Go on with the learners that wait for this server's log to be read, or for a Commit."""
@@ -493,8 +540,10 @@ class Leader:
     def _is_disk_in_the_way(self) -> bool:
         """Return whether the disk stalls discovery, although the learners could do without this server.
 
-        Only the first try is given up. If all disks are slow, every leader would otherwise make way for the next.
+        Only the first try is given up early. If all disks are slow, every leader would otherwise make way for the next.
         """
+        if self.core.is_disk_hung and not self.core.has_quorum({self.core.server_id}):
+            return True
         if not self._is_first_try or self.core.disk_wait_ms < STALLED_DISK_MS:
             return False
         return self.core.has_quorum({handle.server_id for handle in self._handles.values() if handle.is_enrolled})
@@ -512,15 +561,24 @@ class Leader:
         if self.phase == ACTIVE and self.broadcast.is_epoch_full and is_at_rest:
             core.leave(f"the zxids of epoch {self.epoch} are exhausted; a new epoch must begin")
 
-    def _drop_silent(self) -> None:
-        core = self.core
+    def _drop_useless(self) -> None:
+        """Drop the learners that are silent, and those that serve although they lag. Those rejoin to catch up."""
+        core, limit_ms = self.core, self.core.settings.silence_ms
         for handle in list(self._handles.values()):
-            if core.now_ms - handle.heard_ms >= core.settings.sync_ms:
-                self._drop(handle, f"server {handle.server_id} was silent for {core.settings.sync_ms} ms")
+            if core.now_ms - handle.heard_ms >= limit_ms:
+                if core.is_voter(handle.server_id):
+                    self._watchdog.note_silent(handle.server_id)
+                self._drop(handle, f"server {handle.server_id} was silent for {limit_ms} ms")
+            elif handle.is_up_to_date and self._watchdog.lag_ms(handle) >= limit_ms:
+                reason = f"server {handle.server_id} is {limit_ms} ms behind: its disk or its link is too slow"
+                core.log(f"{reason}. It counts as missing until it has caught up", is_warning=True)
+                core.send(handle.link, Refusal(REFUSAL, reason))
+                self._drop(handle, reason)
 
     def _ponged(self, handle: LearnerHandler, pong: Pong) -> str | None:
         if not self._heartbeats.was_sent(pong.probe):
             return self._unexpected(handle, pong)
+        handle.echoed(pong.probe)
         if handle.has_adopted and handle.has_vote:
             self._heartbeats.record_pong(handle.server_id, pong.probe)
         if handle.is_up_to_date:
@@ -554,6 +612,12 @@ class Leader:
         """Send a message from the state machine, if the link is still open."""
         if link in self._handles:
             self.core.send(link, message)
+
+    @property
+    def needed_zxid(self) -> int | None:
+        """The zxid after which some learner still needs the log, or None."""
+        placed = [handle for handle in self._handles.values() if handle.stage >= PLACED]
+        return min((max(handle.point[0], handle.acked_zxid) for handle in placed), default=None)
 
     def handlers(self) -> list[LearnerHandler]:
         """Return the handlers of the learners that have joined."""

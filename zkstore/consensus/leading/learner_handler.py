@@ -75,6 +75,7 @@ class LearnerHandler:
         unacked: The (last zxid, size) of each unacknowledged segment, oldest first.
         unacked_since_ms: When each of those segments was sent.
         acks_ms: The acknowledgement latencies, for metrics.
+        pings_ms: The number of each Ping that it has not echoed, and when that was sent.
     """
 
     def __init__(self, link: int, now_ms: int) -> None:
@@ -103,6 +104,7 @@ class LearnerHandler:
         self.unacked_bytes = 0
         self.unacked_since_ms: deque[int] = deque()
         self.acks_ms = Summary()
+        self.pings_ms: deque[tuple[int, int]] = deque()
         self._last_ack_ms = 0
 
     def expects(self, message: LinkMessage) -> bool:
@@ -163,6 +165,11 @@ class LearnerHandler:
         """Return how long the last acknowledgement took, or the next one if that is longer already."""
         waits = self.unacked_since_ms
         return max(self._last_ack_ms, now_ms - waits[0]) if waits else self._last_ack_ms
+
+    def echoed(self, probe: int) -> None:
+        """Record that the learner has replied to all Pings up to this one."""
+        while self.pings_ms and self.pings_ms[0][0] <= probe:
+            self.pings_ms.popleft()
 
     @property
     def committed_limit(self) -> int:

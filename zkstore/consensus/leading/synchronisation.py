@@ -91,7 +91,7 @@ class Synchronisation:
             # The snapshot need not be the newest possible, as long as few txns follow it.
             handle.stage = SNAPSHOT
             recent_zxid = core.known_committed - limits.CATCH_UP_TXNS_MAX // 4
-            core.effects.append(SendSnapshot(handle.link, zxid + 1, recent_zxid))
+            core.effects.append(SendSnapshot(handle.link, zxid + 1, recent_zxid, core.takes_lineages(handle.server_id)))
         elif own_end == point:
             handle.stage = FEEDING
             handle.sent = point
@@ -233,4 +233,5 @@ class Synchronisation:
         log, so the snapshot is required to be later than `zxid`.
         """
         handle.stage = SNAPSHOT
-        self._core.effects.append(SendSnapshot(handle.link, max(zxid + 1, self._readable_from(handle))))
+        core, after_zxid = self._core, max(zxid + 1, self._readable_from(handle))
+        core.effects.append(SendSnapshot(handle.link, after_zxid, with_size=core.takes_lineages(handle.server_id)))

@@ -38,15 +38,18 @@ from zkstore.consensus.effects import (
     TruncateLog,
 )
 from zkstore.consensus.learning import validation
+from zkstore.consensus.learning.catch_up import CatchUpMeter
 from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.progress import CatchUp, StallKind
 from zkstore.consensus.settings import STALLED_DISK_MS
 from zkstore.errors import DamageError, FormatTooNewError
-from zkstore.model.zxid import epoch_of
+from zkstore.model.zxid import epoch_of, txns_between
 from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import (
     ACK,
     EPOCH_ACK,
     JOIN,
+    LEADING,
     LOST,
     NEW_LEADER_ACK,
     PONG,
@@ -75,6 +78,7 @@ from zkstore.protocol.messages import (
     Synced,
     Truncate,
     UpToDate,
+    Vote,
 )
 from zkstore.protocol.segment import Segment
 
@@ -90,6 +94,7 @@ ADOPTED: Final = 8
 SERVING: Final = 9
 _FEEDABLE: Final = frozenset({SYNCING, ADOPTING, ADOPTED, SERVING})
 _REDIAL_MS: Final = 50
+_REPORT_MS: Final = 10_000
 
 
 class Learner:
@@ -123,7 +128,11 @@ class Learner:
         self._leader_acked_zxid = 0
         self._joins_ahead = not core.is_disk_idle
         self._joined_zxid = core.end[0] if self._joins_ahead else 0
-        self._had_room_ms = core.now_ms
+        self._had_room_ms = self._ponged_ms = self._reported_ms = core.now_ms
+        self._probe = 0
+        self._meter = CatchUpMeter(is_snapshot=False)
+        self._deposed_ms: int | None = None  # when a vote has shown that the leader has stepped down
+        self._lacking: tuple[int, int] | None = None  # when a vote has named a commit that is not here, and its zxid
 
     # --- the link ---------------------------------------------------------------------------------
 
@@ -184,6 +193,10 @@ class Learner:
         """Whether this server is catching up with the leader."""
         return self.stage >= SYNCING and not self.is_established
 
+    def catch_up(self) -> CatchUp | None:
+        """Return how far this server has got, if it is catching up."""
+        return self._meter.read(self.core.now_ms) if self.is_catching_up else None
+
     @property
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called."""
@@ -192,31 +205,76 @@ class Learner:
             return self._dial_at_ms
         if self.stage == DIALLING:
             return self._began_ms + self._dial_ms
-        silent_ms = self._heard_ms + settings.sync_ms
+        silent_ms = self._heard_ms + settings.silence_ms
         return min(silent_ms, self._began_ms + settings.init_ms) if self.stage < SYNCING else silent_ms
 
     def tick(self) -> None:
         """Check the timeouts, and dial again if a retry is due."""
         core, settings = self.core, self.core.settings
+        if self.stage > DIALLING and core.now_ms < core.grace_until_ms:
+            return
         if self.stage == DIALLING and core.now_ms - self._began_ms >= self._dial_ms:
             self._disconnect(f"server {self.leader} could not be reached within {self._dial_ms} ms")
         elif self.stage < SYNCING and core.now_ms - self._began_ms >= settings.init_ms:
             self._disconnect(f"server {self.leader} sent no epoch within {settings.init_ms} ms")
-        elif self.stage > DIALLING and core.now_ms - self._heard_ms >= settings.sync_ms:
-            self._disconnect(f"the leader, server {self.leader}, was silent for {settings.sync_ms} ms")
+        elif self.stage > DIALLING and core.now_ms - self._heard_ms >= settings.silence_ms:
+            self._give_up_leader(f"was silent for {settings.silence_ms} ms")
+        elif self._deposed_ms is not None and core.now_ms - self._deposed_ms >= settings.ping_ms:
+            self._give_up_leader("has stepped down")
+        elif self._lacking is not None and core.now_ms - self._lacking[0] >= settings.ping_ms:
+            self._check_lag(self._lacking[1])
         elif self._joins_ahead and self.stage < SYNCING and core.is_disk_idle:
             self._disconnect("the disk has caught up, so this server can vote again")
         elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
             self._dial()
         else:
-            self._check_backlog()
+            self._check_disk()
+            self._report_progress()
 
-    def _check_backlog(self) -> None:
-        """Leave if the others go on while the disk stands still, and no more txns fit. The clients would hang here."""
+    def _give_up_leader(self, what: str) -> None:
+        self.core.failed_leader = self.leader
+        self._disconnect(f"the leader, server {self.leader}, {what}")
+
+    def on_vote(self, vote: Vote, *, leads: bool) -> None:
+        """Learn from a vote what a slow or stuck link cannot tell. The link then gets a moment to say it itself.
+
+        An established leader repeats its vote to the members that are not in sync with it.
+        """
+        core, lineage = self.core, vote.lineage
+        if vote.sender != self.leader or lineage is None or not 0 < self.epoch <= lineage.adopted_epoch:
+            return  # Only a vote from after the leader has adopted this epoch says anything about it.
+        if vote.state != LEADING or lineage.adopted_epoch > self.epoch:
+            if self._deposed_ms is None:
+                self._deposed_ms = core.now_ms if self.is_established else core.now_ms - core.settings.ping_ms
+        elif leads and self.is_established:
+            self._lacking = self._lacking or (core.now_ms, lineage.committed_zxid)
+        elif leads and self.stage in _FEEDABLE:
+            self._meter.set_left(txns_between(core.end[0], max(core.end[0], lineage.committed_zxid)), core.now_ms)
+
+    def _check_lag(self, committed_zxid: int) -> None:
+        core, self._lacking = self.core, None
+        if committed_zxid > core.end[0]:
+            reason = f"this server has fallen too far behind its leader, server {self.leader}"
+            core.log(f"{reason}; it serves no clients until it has caught up", is_warning=True)
+            core.last_stall = StallKind.LAG, core.now_ms - core.settings.silence_ms
+            self._disconnect(reason)
+
+    def _report_progress(self) -> None:
+        """Repeat the last Pong while Pings wait behind other data, and log how a long catch-up is going."""
+        core = self.core
+        is_due = self._heard_ms > self._ponged_ms and core.now_ms - self._ponged_ms >= core.settings.tick_ms
+        if is_due and self.stage >= SYNCING and core.takes_lineages(self.leader):
+            self._pong()
+        if self.is_catching_up and core.now_ms - self._reported_ms >= _REPORT_MS:
+            self._reported_ms = core.now_ms
+            core.log(f"this server is catching up: it has {self.catch_up()}")
+
+    def _check_disk(self) -> None:
+        """Leave if the disk hangs. Do so early if no more txns fit, because the clients would hang here too."""
         core = self.core
         if not (self.is_established and core.is_backlog_full):
             self._had_room_ms = core.now_ms
-        elif min(core.now_ms - self._had_room_ms, core.disk_wait_ms) >= STALLED_DISK_MS:
+        if core.is_disk_hung or min(core.now_ms - self._had_room_ms, core.disk_wait_ms) >= STALLED_DISK_MS:
             reason = (
                 f"the disk has made no progress for {core.disk_wait_ms} ms, and {core.backlog_bytes} bytes wait for it"
             )
@@ -234,6 +292,11 @@ class Learner:
         if problem is not None:
             self.core.log(problem)
             self._disconnect(problem)
+
+    def on_partial_message(self, link: int) -> None:
+        """Record that more of a long message has arrived."""
+        if link == self.link:
+            self._heard_ms = self.core.now_ms
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Install the rows of the incoming snapshot from memory, rather than from the link."""
@@ -340,9 +403,13 @@ class Learner:
                 return None
             self.stage = RECEIVING
             self._arriving = (message.zxid, message.crc)
+            self._meter = CatchUpMeter(is_snapshot=True)
+            if message.size_bytes is not None:
+                self._meter.set_left(message.size_bytes, core.now_ms)
             core.install_begin(message.zxid, message.crc, message.digest)
         elif isinstance(message, SnapshotRows) and self.stage == RECEIVING:
-            core.install_rows(message.rows)
+            size_bytes = core.install_rows(message.rows)
+            self._meter.add(size_bytes, size_bytes)
         elif isinstance(message, SnapshotEnd) and self.stage == RECEIVING:
             self.stage = INSTALLING
             core.install(self._arriving, message.sessions, self._leader_lineage)
@@ -366,6 +433,8 @@ class Learner:
         # `Learned` comes first, because it may cause a `SetEnsembleVersion` that must precede the append.
         core.effects.append(Learned(segment, message.claims))
         core.append(segment)
+        if not self.is_established:
+            self._meter.add(len(segment.data), segment.last_zxid - segment.first_zxid + 1)
         return self._committed(message.committed_zxid)
 
     def _check(self, segment: Segment) -> str | None:
@@ -442,8 +511,13 @@ class Learner:
     def _pinged(self, message: Ping) -> str | None:
         problem = self._committed(message.committed_zxid)
         if problem is None:
-            self._reply(Pong(PONG, message.probe, self.core.committed_zxid, ()))
+            self._probe = message.probe
+            self._pong()
         return problem
+
+    def _pong(self) -> None:
+        self._ponged_ms = self.core.now_ms
+        self._reply(Pong(PONG, self._probe, self.core.committed_zxid, ()))
 
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect. If this server has joined ahead, it may be an earlier role's."""
@@ -457,7 +531,7 @@ class Learner:
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
                 self._ack_epoch()
             case TruncateLog() | Install() if self.stage in (TRUNCATING, INSTALLING):
-                self.stage = SYNCING
+                self.stage, self._meter = SYNCING, CatchUpMeter(is_snapshot=False)
                 self._reply(Position(POSITION, *core.durable))
             case Adopt() if self.stage == ADOPTING:
                 self._ack_new_leader()

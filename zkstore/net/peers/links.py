@@ -23,7 +23,7 @@ import random
 import secrets
 import socket
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -105,6 +105,7 @@ class PeerLinks:
     Attributes:
         admission: decides which servers are admitted. The owner sets the ensemble id and the allowed non-members on it.
         queries: asks the other servers for reports. The owner sets the function that answers theirs.
+        on_partial_message: set by the owner. It gets the number of a link whose new bytes have completed no message.
     """
 
     def __init__(
@@ -119,6 +120,7 @@ class PeerLinks:
     ) -> None:
         self._settings = settings
         self._events = events
+        self.on_partial_message: Callable[[int], None] = lambda link: None
         self._log = PeerLog(logger)
         self._reactor = Reactor()
         self._connector = Connector(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
@@ -390,10 +392,13 @@ class PeerLinks:
 
     def _receive(self, connection: PeerConnection) -> None:
         try:
+            body = None
             for body in connection.receive():
                 self._handle_message(connection, body)
                 if connection.is_over:
                     return
+            if body is None and connection.link is not None:
+                self.on_partial_message(connection.link)
         except PeerGoneError as gone:
             self._drop(connection, None if self._log.log_if_routine(connection, str(gone)) else str(gone))
         except ProtocolError as error:

@@ -76,6 +76,7 @@ class SessionCloser:
         self._is_running = self._is_stopping = False
         # Sessions expire as of the last tick, because only a tick notices that the server itself has stood still.
         self._tick_ms = self._retry_ms = replica.now_ms
+        self._grace_ms: Callable[[int], int] | None = None
         self._find_tombstones()
 
     def __contains__(self, session_id: int) -> bool:
@@ -110,9 +111,9 @@ class SessionCloser:
             closing.afterwards.append(action)
         return closing is not None
 
-    def tick(self) -> None:
-        """Begin to close the sessions that have timed out."""
-        self._tick_ms = self._replica.now_ms
+    def tick(self, grace_ms: Callable[[int], int]) -> None:
+        """Begin to close the sessions that have timed out. For `grace_ms`, see `SessionTracker.expired`."""
+        self._tick_ms, self._grace_ms = self._replica.now_ms, grace_ms
         self._wake()
 
     def session_ids(self) -> set[int]:
@@ -225,7 +226,7 @@ class SessionCloser:
 
     def _expire(self) -> None:
         """Look for one expired session, and close it."""
-        for session_id in self._replica.tracker.expired(self._tick_ms, 1):
+        for session_id in self._replica.tracker.expired(self._tick_ms, 1, self._grace_ms):
             self._replica.stats.sessions_expired += 1
             self.close(session_id)
             self._note_proposed(self._session_weight)

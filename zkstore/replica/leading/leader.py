@@ -56,8 +56,8 @@ class LeaderRole:
     """The role of the leader of `epoch`. A standalone server needs no epochs, and uses 0."""
 
     __slots__ = (
-        "_downgrade", "_learners", "_reaper", "_reconfig_retry_ms", "_replica", "_syncs", "_writes", "queue",
-        "sessions",
+        "_downgrade", "_ensemble", "_learners", "_reaper", "_reconfig_retry_ms", "_replica", "_syncs", "_writes",
+        "queue", "sessions",
     )  # fmt: skip
 
     is_serving = True
@@ -69,6 +69,7 @@ class LeaderRole:
         """All segments that this server has received must already be committed."""
         self._replica = replica
         self.queue = ProposalQueue(replica, epoch, reconfiguration, MemoryLimit(replica, ensemble), self._start_job)
+        self._ensemble = ensemble
         self._syncs = LeaderSyncs(replica, ensemble, self.queue)
         self.sessions = LeaderSessions(replica, self.queue, self._syncs)
         self._writes = LeaderWrites(replica, self.queue, self.sessions)
@@ -201,7 +202,7 @@ class LeaderRole:
                 change.store_initial_members(*at) or change.adopt_configured_members(*at) or change.change_version(*at)
             )
         self._downgrade.tick()
-        self.sessions.closer.tick()
+        self.sessions.tick(self._ensemble.report_delays_ms())
         self._reaper.tick()
 
     def _propose_members(self, txn: ReconfigTxn | None) -> None:

@@ -102,6 +102,10 @@ class LeaderSessions:
             return SessionMovedError.code if session_id in self.closer else SessionExpiredError.code
         return 0 if self.owners.setdefault(session_id, server_id) == server_id else SessionMovedError.code
 
+    def tick(self, report_delays_ms: dict[int, int]) -> None:
+        """Expire sessions. One whose learner has not been able to report waits for that, as its client may be fine."""
+        self.closer.tick(lambda session_id: report_delays_ms.get(self.owners.get(session_id, -1), 0))
+
     # --- opening ----------------------------------------------------------------------------------
 
     def open(self, connection: ClientConnection, timeout_ms: int) -> None:

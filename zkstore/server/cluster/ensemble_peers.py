@@ -106,6 +106,7 @@ class EnsemblePeers:
             member.on_message,
             member.on_link_broken,
         )
+        self.links.on_partial_message = self._peer.on_partial_message
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             Gossip: self._gossip,
             Dial: self._dial,
@@ -303,10 +304,12 @@ class SnapshotSender:
         self._links = links
         self._opening = trio.Lock()  # Senders share the outgoing snapshot, so only one thread may open it at a time.
 
-    async def send(self, link: int, after_zxid: int = 0, recent_zxid: int = 0) -> tuple[int, int] | None:
+    async def send(
+        self, link: int, after_zxid: int = 0, recent_zxid: int = 0, with_size: bool = False
+    ) -> tuple[int, int] | None:
         """Send a snapshot at the link's pace. Return its zxid and CRC, or None if the link broke.
 
-        For the two zxids, see `SendSnapshot`. Raises StorageError if there is no intact snapshot; the link stays open
+        For the arguments, see `SendSnapshot`. Raises StorageError if there is no intact snapshot; the link stays open
         then.
         """
         try:
@@ -322,7 +325,9 @@ class SnapshotSender:
         mark, began_s = outgoing.mark, trio.current_time()
         sessions = [(number, one.timeout_ms, one.password) for number, one in outgoing.sessions.items()]
         failpoints.hit("sync.tree.begin")
-        begin = SnapshotBegin(SNAPSHOT_BEGIN, mark.zxid, mark.crc, mark.digest)
+        begin = SnapshotBegin(
+            SNAPSHOT_BEGIN, mark.zxid, mark.crc, mark.digest, outgoing.size_bytes if with_size else None
+        )
         try:
             is_sent = await send_snapshot(self._links, link, begin, outgoing.rows(), sessions)
         finally:

@@ -1,4 +1,4 @@
-"""The server's part in backups: it says what is committed, syncs for them, and keeps the time of the newest backup.
+"""The server's part in backups: it syncs for them, and keeps the time of the newest backup.
 
 A backup leaves its time in the data directory of one server (`storage.backup_markers`). In an ensemble, that server
 copies it to a znode, so that the others do not take themselves for unprotected.

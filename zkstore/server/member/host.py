@@ -112,6 +112,7 @@ class Host:
 
     def tick(self) -> None:
         """Run periodic work. The member's clocks are already up to date."""
+        self._store.needed_zxid = self._member.peer.needed_zxid
         if self._probe_at_ms is not None and self._replica.now_ms >= self._probe_at_ms:
             self._probe_at_ms = None
             self.disk.submit([Probe()])

@@ -1,0 +1,139 @@
+"""Progress counts as life, and heartbeats do not. `tests/tools/sim/world/test_lasting.py` has whole networks."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.consensus.harness import World
+from tests.consensus.peer.test_slow_disks import ensemble, recover, warnings, write
+from zkstore.consensus.learning.catch_up import CatchUpMeter
+from zkstore.consensus.progress import StallKind
+from zkstore.protocol import messages
+from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING
+
+SYNC_MS, TICK_MS = 10_000, 2_000
+
+
+def roles(world: World) -> list[int]:
+    return [node.peer.role for node in world.nodes.values()]
+
+
+def in_sync(world: World) -> set[int]:
+    return {learner.server_id for learner in world.leader().peer.learners() if learner.is_up_to_date}
+
+
+def stall_leader(world: World) -> None:
+    """Lose all Acks until the leader has stepped down."""
+    world.held = [messages.Ack]
+    world[3].propose()
+    world.run(SYNC_MS)
+    assert world[3].peer.role == LEADING
+    world.run(TICK_MS // 2 + 100)
+    world.held = []
+    assert "nothing was committed" in warnings(world[3])[0]
+
+
+def test_a_follower_whose_disk_hangs_counts_as_missing_until_it_has_caught_up() -> None:
+    world = ensemble()
+    world[1].is_slow = True
+    world[3].propose()
+    world.run(SYNC_MS - 100)
+    assert (in_sync(world), world[1].peer.stall()) == ({1, 2}, None)
+    world.run(2 * SYNC_MS)
+    assert (in_sync(world), world[1].peer.role) == ({2}, LOOKING)
+    assert world[1].peer.stall() == (StallKind.DISK, 3 * SYNC_MS - 100)
+    assert len(warnings(world[1])) == 1 and not world[1].peer.expects_leader
+    recover(world, world[1])
+    assert (in_sync(world), world[1].peer.stall()) == ({1, 2}, None)
+
+
+def test_a_follower_that_stores_too_slowly_is_dropped_and_the_leader_says_so() -> None:
+    world = ensemble()
+    world[1].is_slow = True
+    for _ in range(13):
+        write(world, 1_000)
+        world[1].step_disk()
+    assert (in_sync(world), world[1].peer.role) == ({2}, LOOKING)
+    assert "server 1 is 11000 ms behind" in warnings(world[3])[0]
+    recover(world, world[1])
+
+
+def test_a_leader_that_commits_nothing_steps_down_and_others_are_preferred_from_then_on() -> None:
+    world = ensemble()
+    stall_leader(world)
+    assert world[3].peer.stall().kind is StallKind.NO_COMMITS
+    world.run(500)
+    assert (roles(world), world[3].peer.stall()) == ([FOLLOWING, LEADING, FOLLOWING], None)
+    world.crash(2)
+    world.run(500)
+    assert world.leader() is world[1]
+
+
+def test_a_failed_leader_votes_again_if_the_others_cannot_do_without_it() -> None:
+    world = ensemble()
+    world.crash(1)
+    stall_leader(world)
+    world.run(2 * TICK_MS + 500)
+    world.check_agreement()
+
+
+@pytest.mark.parametrize("is_reported", [True, False])
+def test_a_pause_of_the_whole_machine_causes_no_election_if_the_servers_notice_it(is_reported: bool) -> None:
+    world = ensemble()
+    world.now_ms += 3 * SYNC_MS
+    for node in world.nodes.values() if is_reported else ():
+        node.call("on_resumed", 3 * SYNC_MS)
+    world.run(SYNC_MS)
+    assert (world.leader().peer.epoch == 1) is is_reported
+
+
+def test_a_machine_that_is_always_busy_still_gives_up_a_silent_leader() -> None:
+    world = ensemble()
+    world[3].is_up = False
+    for _ in range(22):
+        world[1].call("on_resumed", 600)
+        world.run(600, step_ms=600)
+    assert world[1].peer.leader_id != 3
+
+
+def test_a_message_that_takes_longer_than_the_timeout_ends_no_link() -> None:
+    world = ensemble()
+    world.held = [messages.Ping]
+    for _ in range(30):
+        for server_id, link in [end for end in world.ends if end[0] != 3]:
+            world[server_id].call("on_partial_message", link)
+        world.run(1_000)
+    assert (world.leader().peer.epoch, in_sync(world)) == (1, {1, 2})
+
+
+@pytest.mark.parametrize(("stuck", "leader"), [((1,), 3), ((1, 1), 3), ((1, 2), 2)])
+def test_a_leader_steps_down_if_the_links_from_both_followers_get_stuck(stuck: tuple[int, ...], leader: int) -> None:
+    world = ensemble()
+    send, lost = world.send, set()
+    world.send = lambda me, link, message: (me, link) in lost or send(me, link, message)
+    for server_id in stuck:
+        lost |= {end for end in world.ends if end[0] == server_id}
+        world.run(SYNC_MS + TICK_MS)
+    world.check_agreement()
+    assert world.leader() is world[leader]
+
+
+def test_a_snapshot_shows_its_progress_and_the_time_left() -> None:
+    meter = CatchUpMeter(is_snapshot=True)
+    meter.set_left(24_000_000, 1_000)
+    meter.add(6_000_000, 6_000_000)
+    assert str(meter.read(7_000)) == "6.0 of about 24.0 MB of the leader's snapshot; about 18 s are left"
+    meter.add(20_000_000, 20_000_000)
+    assert meter.read(27_000)[:3] == (26_000_000, 26_000_000, 0)
+
+
+def test_the_time_left_for_the_log_allows_for_the_writes_meanwhile() -> None:
+    meter = CatchUpMeter(is_snapshot=False)
+    meter.add(1_000_000, 100)
+    assert str(meter.read(0)) == "1.0 MB of the txns that it lacks"
+    meter.set_left(1_000, 0)
+    meter.add(2_000_000, 200)
+    meter.set_left(900, 1_000)
+    assert meter.read(1_000)[:3] == (3_000_000, 12_000_000, 9_000)
+    meter.set_left(1_100, 2_000)
+    assert meter.read(2_000).left_ms is None
