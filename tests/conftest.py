@@ -23,6 +23,8 @@ from hypothesis import HealthCheck, settings
 
 from tests.trials import trials
 from tools.harness import old_releases
+from zkstore.dialling.hosts import HostCache
+from zkstore.net.resolver import RESOLVER
 
 pytest_plugins = [f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process", "python_alone")]
 
@@ -71,13 +73,14 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.fixture(autouse=True)
 def _process_as_it_was() -> Iterator[None]:
-    """Restore the SIGTERM handler and the logging setup, which commands that run in this process change."""
+    """Restore the SIGTERM handler, the logging setup and the known hosts, which commands in this process change."""
     root = logging.getLogger()
     handlers, level, on_sigterm = list(root.handlers), root.level, signal.getsignal(signal.SIGTERM)
     yield
     signal.signal(signal.SIGTERM, on_sigterm)
     root.handlers[:] = handlers
     root.setLevel(level)
+    RESOLVER.hosts = HostCache()
 
 
 @pytest.fixture

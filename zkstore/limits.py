@@ -237,10 +237,7 @@ VERSION_SWITCH_DELAY_MS: Final = 60_000
 """How long all members must support a newer version before the ensemble switches. This leaves time to roll back."""
 
 PEER_SILENCE_TIMEOUT_MS: Final = 10_000
-"""How long a peer may leave data or keepalive probes unacknowledged before the kernel closes the connection.
-
-This is five ticks, the default timeout for heartbeats.
-"""
+"""How long a peer may be silent by default: a syncLimit of five ticks."""
 
 # --- consensus ------------------------------------------------------------------------------------
 

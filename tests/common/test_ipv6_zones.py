@@ -8,7 +8,7 @@ import pytest
 
 from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.net import listeners
-from zkstore.net.peers.dialler import socket_addresses
+from zkstore.net.resolver import socket_addresses
 
 ZONED = [f"{address}%{name}" for address in ("::1", "fe80::1", "ff02::1") for _, name in socket.if_nameindex()[:2]]
 

@@ -43,8 +43,11 @@ def test_an_unknown_host_cannot_be_listened_on(host: str) -> None:
 )
 def test_a_name_is_listened_on_at_its_first_ipv4_address_here(monkeypatch: pytest.MonkeyPatch, addresses: Any) -> None:
     found = [(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address) for family, address in addresses]
-    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
-    [listener] = listen("localhost", 0, None)
+    real = socket.getaddrinfo
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda host, port, **how: found if host == "zk1" else real(host, port, **how)
+    )
+    [listener] = listen("zk1", 0, None)
     assert listener.address[0] == "127.0.0.1"
     close(listener)
 

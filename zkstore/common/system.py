@@ -307,7 +307,7 @@ _ESTABLISHED: Final = 1  # linux/tcp_states.h
 _STATE_AND_SILENCE: Final = struct.Struct("=B51xI")
 """linux/tcp.h, struct tcp_info: tcpi_state, and tcpi_last_data_recv in milliseconds."""
 _SO_NWRITE: Final = 0x1024  # macOS, sys/socket.h
-_LINUX_OPTIONS: Final = {"TCP_NOTSENT_LOWAT": 25, "TCP_RTO_MAX_MS": 44}
+_LINUX_OPTIONS: Final = {"TCP_NOTSENT_LOWAT": 25, "TCP_THIN_LINEAR_TIMEOUTS": 16, "TCP_RTO_MAX_MS": 44}
 """From linux/tcp.h. conda-forge's Python lacks the first name. The second is new in Linux 6.15, and not in Python."""
 
 _stopped_listeners: Final[weakref.WeakKeyDictionary[socket.socket, Any]] = weakref.WeakKeyDictionary()
@@ -331,6 +331,11 @@ def limit_retransmission(connected: socket.socket, *, pause_ms: int, timeout_ms:
     """Retransmit after at most `pause_ms`, and drop the connection after `timeout_ms`. Linux only."""
     _set_tcp_option(connected, "TCP_RTO_MAX_MS", pause_ms)
     _set_tcp_option(connected, "TCP_USER_TIMEOUT", timeout_ms)
+
+
+def delay_backoff(connected: socket.socket) -> None:
+    """Retransmit six times before the pause begins to double. It helps Linux before 6.15, which cannot limit it."""
+    _set_tcp_option(connected, "TCP_THIN_LINEAR_TIMEOUTS", 1)
 
 
 def _set_tcp_option(connected: socket.socket, name: str, value: int) -> None:

@@ -18,9 +18,10 @@ from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.quorum_auth import QuorumAuth
 from zkstore.consensus.membership import Member
 from zkstore.errors import PeerMessageError, ProtocolError
-from zkstore.net.peers.dialler import Dialler, reason
+from zkstore.net.peers.dialler import Dialler
 from zkstore.net.peers.frames import MAGIC
 from zkstore.net.peers.tls import CertificateNames, PeerTls
+from zkstore.net.resolver import reason
 from zkstore.net.tls.channel import is_hang_up
 from zkstore.protocol import jute
 

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore.common import system
-from zkstore.common.ipv6_zones import with_numeric_zone
+from zkstore.net.resolver import RESOLVER
 
 ALL_INTERFACES: Final = "0.0.0.0"
 
@@ -49,13 +49,7 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
     `ALL_INTERFACES` includes IPv6 if the machine supports it, because a client of `localhost` may try ::1 first. As in
     Java, a name's IPv4 addresses are preferred: a client of 127.0.0.1 must reach a server on `localhost`.
     """
-    try:
-        resolved = socket.getaddrinfo(
-            with_numeric_zone(host) or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )
-    except UnicodeError as error:  # The name has an empty or overlong label.
-        raise OSError(str(error)) from None
-    places = sorted(((entry[0], entry[4]) for entry in resolved), key=lambda place: place[0] != socket.AF_INET)
+    places = sorted(RESOLVER.resolve(host or ALL_INTERFACES, port), key=lambda place: place[0] != socket.AF_INET)
     if host == ALL_INTERFACES and socket.has_dualstack_ipv6():
         places = [(socket.AF_INET6, ("::", port))]
     while True:

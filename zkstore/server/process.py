@@ -23,7 +23,7 @@ from typing import Final
 import trio
 
 from zkstore.server.config.config import Config
-from zkstore.server.runtime import pid1
+from zkstore.server.runtime import hosts_file, pid1
 from zkstore.server.runtime.systemd import ServiceManager
 from zkstore.server.service import Service, WordsFactory, open_service
 from zkstore.version import VERSION
@@ -58,6 +58,7 @@ async def serve(
     since that loses no data.
     """
     manager = ServiceManager(os.environ)
+    hosts_file.load(config.data_dir)
     terminals = [stream for stream in range(3) if os.isatty(stream)]
 
     def has_terminal() -> bool:
@@ -87,6 +88,7 @@ async def serve(
                 async with trio.open_nursery() as waiting:
                     waiting.start_soon(_announce, service, config, announce, manager)
                     waiting.start_soon(manager.ping_watchdog)
+                    waiting.start_soon(hosts_file.keep_current, config.data_dir)
                     if pid1.is_pid1():
                         waiting.start_soon(pid1.reap)
                     async for number in signals:

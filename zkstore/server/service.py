@@ -328,6 +328,7 @@ async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[
     started_s = time.perf_counter()
     descriptors.raise_limit()
     auth = authentication.load(config)
+    await boot.look_up_hosts(config)
     # Recover in a thread, so that health probes get responses meanwhile. Ctrl-C does not wait for the thread.
     store, recovered = await trio.to_thread.run_sync(boot.open_store, config, boot.await_quorum, abandon_on_cancel=True)
     service: Service | None = None

@@ -16,8 +16,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from zkstore.dialling.race import Address
 from zkstore.net.listeners import Encryption, listen
-from zkstore.net.peers.dialler import Address
 from zkstore.net.peers.frames import LINK, FrameReader, Hello, encode_hello, frames_of
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
 from zkstore.protocol import message_codec, messages
@@ -133,7 +133,8 @@ class Ensemble:
         """
         await self._settle_until(
             lambda: all(
-                self.servers.keys() - {one.server_id} <= one.port._gossip._in.keys() for one in self.servers.values()
+                self.servers.keys() - {one.server_id} <= one.port._gossip.state.accepted.keys()
+                for one in self.servers.values()
             )
         )
 

@@ -12,9 +12,11 @@ import trio
 from trio.testing import MockClock
 
 from tests.waiting import DEADLINE_S
+from zkstore.dialling.gossip import Backoff
 from zkstore.net.listeners import listen
 from zkstore.net.peers import dialler as dials
-from zkstore.net.peers.dialler import Backoff, Dialler, SocketAddress
+from zkstore.net.peers.dialler import Dialler
+from zkstore.net.resolver import SocketAddress
 
 pytestmark = [pytest.mark.trio, pytest.mark.localhost]
 
@@ -86,7 +88,7 @@ async def test_a_cancelled_dial_leaves_nothing_open(autojump_clock: MockClock) -
     assert network.opened == []
 
 
-async def test_a_name_is_resolved_anew_at_every_dial(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_name_is_resolved_anew_at_every_dial(monkeypatch: pytest.MonkeyPatch, mock_clock: MockClock) -> None:
     listener = listen("127.0.0.1", 0, None)[0].socket
     port = listener.getsockname()[1]
     asked: list[str] = []
@@ -140,7 +142,7 @@ async def test_name_servers_that_hang_hold_up_no_other_dial(monkeypatch: pytest.
     hanging = Dialler([("hangs.example.org", 1)], 0.05)
     with listener:
         for _ in range(3):
-            with pytest.raises(OSError, match=r"no answer within 0\.05 s"):
+            with pytest.raises(OSError, match=r"hangs\.example\.org: the name servers \(DNS\) have not answered yet"):
                 await hanging.dial()
         dialled = await Dialler([("works.example.org", listener.getsockname()[1])], 5).dial()
         dialled.socket.close()

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import socket
+from collections.abc import Callable
+
 import pytest
 from trio.testing import MockClock
 
@@ -120,7 +123,7 @@ async def test_the_number_of_remembered_non_members_is_limited() -> None:
     server = Server(1)
     gossip = server.port._gossip
     for server_id in range(2, 102):
-        gossip.add_non_member(server_id, [("127.0.0.1", 2888)], "127.0.0.1")
+        gossip.admitted(server_id, [("127.0.0.1", 2888)], "127.0.0.1")
     assert len(gossip._non_members) == 64 and gossip.dialler(101) is not None and gossip.dialler(2) is None
     gossip.set_members({101: [("127.0.0.2", 2888)]})
     dialler = gossip.dialler(101)
@@ -136,8 +139,8 @@ async def test_a_member_whose_line_has_no_address_is_dialled_once_it_has_connect
     gossip = server.port._gossip
     gossip.set_members({2: [], 3: [("zk3.example", 2888)]})
     assert gossip.is_member(2) and gossip.dialler(2) is None
-    gossip.add_non_member(2, [(says, 2888)], "192.0.2.7")
-    gossip.add_non_member(3, [(says, 2888)], "192.0.2.7")
+    gossip.admitted(2, [(says, 2888)], "192.0.2.7")
+    gossip.admitted(3, [(says, 2888)], "192.0.2.7")
     assert [each and each.addresses for each in map(gossip.dialler, (2, 3))] == [
         ((leads_to, 2888),),
         (("zk3.example", 2888),),
@@ -145,3 +148,37 @@ async def test_a_member_whose_line_has_no_address_is_dialled_once_it_has_connect
     gossip.set_members({2: []})
     assert gossip.dialler(2) is not None, "what it has said outlives a change of the members"
     server.port.close()
+
+
+async def test_a_connection_that_only_looks_open_is_found_out_and_replaced(mock_clock: MockClock) -> None:
+    async def beat_until(condition: Callable[[], object]) -> None:
+        for _ in range(50):
+            if condition():
+                return
+            mock_clock.jump(60)
+            await ensemble.settle()
+        raise AssertionError("the servers did not get there")
+
+    async with ensemble_of(Server(1), Server(2)) as ensemble:
+        port = ensemble[1].port
+        await beat_until(lambda: not port.problem_with(2))
+        two = ensemble.servers.pop(2)  # Without turns, its kernel acknowledges everything, as a proxy does.
+        ensemble.tell(1, 2, vote(1))
+        for text in ("its heartbeat is late", "no answer to a heartbeat within 300 s", "a proxy has accepted"):
+            await beat_until(lambda text=text: text in port.problem_with(2))
+        assert not port.reaches(2)
+        for connection in two.port._reactor:
+            connection.fail("the proxy has lost it")
+        ensemble.servers[2] = two
+        await beat_until(lambda: vote(1) in two.votes and not port.problem_with(2))
+
+
+async def test_an_address_that_accepts_and_hangs_does_not_hide_the_next_one(mock_clock: MockClock) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        async with ensemble_of(Server(1), Server(2)) as ensemble:
+            port = ensemble[1].port
+            port.set_members({2: [proxy.getsockname(), ensemble[2].address]})
+            port.dial(-1, 2)
+            await ensemble._settle_until(lambda: port._links[-1] is not None)
+            port.hang_up(-1, "it takes too long")
+            await ensemble.link(1, 2, -2)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import select
+import socket
 
 import pytest
 import trio
@@ -293,3 +294,11 @@ async def test_it_runs_by_itself_when_no_other_loop_drives_it() -> None:
     assert two.messages == [join(1)]
     for server in (one, two):
         server.port.close()
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="only Linux has this timeout")
+async def test_the_kernel_ends_no_connection_within_the_sync_limit(three: Ensemble) -> None:
+    await three.link(2, 1)
+    for port in (three[1].port, three[2].port):
+        timeouts_ms = [each.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) for each in port._reactor]
+        assert min(timeouts_ms) > port._settings.silence_timeout_ms

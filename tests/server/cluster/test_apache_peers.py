@@ -18,8 +18,8 @@ from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
 from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion
+from zkstore.dialling.gossip import Backoff
 from zkstore.errors import DiskFullError
-from zkstore.net.peers.dialler import Backoff
 from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import apache_peers
 from zkstore.server.service import Service

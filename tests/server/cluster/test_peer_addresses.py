@@ -14,12 +14,19 @@ from zkstore.consensus.peer import Peer
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks
+from zkstore.net.resolver import RESOLVER
 from zkstore.protocol.versions import FIRST
 from zkstore.server.cluster.peer_addresses import PeerAddresses
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import boot
 
 OLD = parse("server.1=h1:2888:3888;2181\nserver.2=h2:2888:3888;2181")
+
+
+@pytest.fixture(autouse=True)
+def _silent_name_servers(monkeypatch: pytest.MonkeyPatch) -> None:
+    RESOLVER.restore({"h1": ["10.0.0.1"]})
+    monkeypatch.setattr(RESOLVER, "look_up", lambda hosts: None)
 
 
 class FakeLinks:
@@ -81,6 +88,16 @@ def test_current_and_proposed_members_are_dialled() -> None:
     _, _, links = make(pending=pending)
     assert links.members == {1: [("h1", 2888)], 2: [("h2", 2888)], 3: [("h3", 2888)]}
     assert links.admission.addresses == (("h1", 2888),)
+
+
+def test_a_port_moves_to_a_new_name_only_once_that_is_looked_up() -> None:
+    peer_addresses, peer, links = make()
+    peer.config = parse("server.1=h1:2888:3888;new:2181\nserver.2=h2:2888:3888;2181")
+    peer_addresses.refresh()
+    assert links.clients == []
+    RESOLVER.hosts.resolved("new", ["10.0.0.9"])
+    peer_addresses.refresh()
+    assert links.clients == ["0.0.0.0:2181", "new:2181"]
 
 
 def test_a_server_learns_from_others_where_they_find_it() -> None:

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from zkstore.net.peers.dialler import SocketAddress
+from zkstore.net.resolver import SocketAddress
 from zkstore.server.runtime import network_interfaces
 
 pytestmark = pytest.mark.localhost
@@ -46,7 +46,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> None:
     def is_here(address: SocketAddress) -> bool:
         return address[1][0] in HERE
 
-    monkeypatch.setattr(network_interfaces, "socket_addresses", look_up)
+    monkeypatch.setattr(network_interfaces.RESOLVER, "resolve", look_up)
     monkeypatch.setattr(network_interfaces, "_is_here", is_here)
 
 

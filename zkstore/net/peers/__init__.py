@@ -6,7 +6,7 @@ connector         wraps dialled and accepted sockets, and verifies the callers' 
 handshake         a connection's first messages
 admission         decides which servers are admitted
 authentication    proves knowledge of the ensemble's secret
-dialler           resolves and dials other servers
+dialler           dials other servers
 gossip            the persistent connections that carry votes
 queries           asks another server for a report, on those connections
 snapshot_sender   sends the whole tree to a learner

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from zkstore.consensus.membership import PeerAddress
 from zkstore.consensus.wildcard_hosts import is_routable
+from zkstore.dialling.race import Address
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.authentication import EnsembleSecret
-from zkstore.net.peers.dialler import Address
 from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
 from zkstore.protocol.messages import Join, Message, Query, QueryReply, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport

@@ -19,6 +19,7 @@ import trio
 from zkstore import limits
 from zkstore.common import failpoints, system
 from zkstore.consensus.membership import ClientAddress
+from zkstore.dialling.race import Target
 from zkstore.errors import ProtocolError
 from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
@@ -112,6 +113,7 @@ class PeerConnection:
         handshake: the handshake in progress, or None once the connection is open.
         link: the number by which the owner knows this connection, if it is a link.
         where: the remote address, for the log.
+        target: what was dialled, or None on an accepted connection.
         deadline_s: when the connection is closed unless it makes progress, or None for no deadline.
         reason: why the connection has failed, or None.
         interest: the poller events that the socket is registered for.
@@ -141,6 +143,7 @@ class PeerConnection:
         "server_id",
         "socket",
         "stage",
+        "target",
         "where",
     )
 
@@ -151,6 +154,7 @@ class PeerConnection:
         self.host = where[0]
         self.where = str(ClientAddress(where[0], where[1]))
         self.is_dialled = is_dialled
+        self.target: Target | None = None
         self.may_be_plain = False
         self.stage = ConnectionStage.HANDSHAKE
         self.purpose = ""
@@ -325,5 +329,6 @@ def tune(connected: socket.socket, silence_timeout_ms: int) -> None:
     # Retransmit within a second after the network recovers. Otherwise the retransmission timeout keeps doubling, and an
     # election is delayed for as long again as the outage lasted.
     system.limit_retransmission(connected, pause_ms=_RTO_MS_MAX, timeout_ms=silence_timeout_ms)
+    system.delay_backoff(connected)
     idle_s = silence_timeout_ms // 2000
     system.keep_alive(connected, idle_s=max(1, idle_s), interval_s=max(1, idle_s // _PROBES), probes=_PROBES)

@@ -9,12 +9,11 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
-import trio
-
+from zkstore.dialling.race import Address
 from zkstore.net.listeners import Encryption
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.connection import PeerConnection
-from zkstore.net.peers.dialler import Address, Dialled, Dialler, DialResults
+from zkstore.net.peers.dialler import Dialled, Dialler, DialResults
 from zkstore.net.peers.frames import GOSSIP, LINK, Hello
 from zkstore.net.peers.gossip import Gossiper
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
@@ -38,7 +37,6 @@ class Connector:
         arrivals: the results of finished dials.
         reach: logs which servers are unreachable.
         shunned: servers that must not be dialled.
-        nursery: runs background DNS lookups. The owner sets it.
     """
 
     def __init__(
@@ -52,9 +50,8 @@ class Connector:
         self.arrivals = DialResults()
         self.reach = ReachabilityLog(log, logger)
         self.shunned: Collection[int] = frozenset()
-        self.nursery: trio.Nursery | None = None
         self._gossip = gossip
-        self._verifier = HostnameVerifier(lambda server_id: gossip().member_dialler(server_id), self._look_up)
+        self._verifier = HostnameVerifier(lambda server_id: gossip().member_dialler(server_id))
         self._log = log
         self._certificates = certificates
         self._dials_tls = dials_tls
@@ -83,10 +80,11 @@ class Connector:
         tls = None
         if self._dials_tls:
             assert self._certificates is not None and self._certificates.dialling_context is not None, "no certificates"
-            wanted = dict.fromkeys((dialled.host, dialled.where[0])) if self._certificates.checks_names else ()
+            hosts = (dialled.host,) if dialled.target.is_guess else (dialled.host, dialled.where[0])
+            wanted = dict.fromkeys(hosts) if self._certificates.checks_names else ()
             tls = PeerTls(self._certificates.dialling_context, dialled.host, tuple(wanted))
         connection = PeerConnection(dialled.socket, dialled.where, is_dialled=True, tls=tls)
-        connection.server_id, connection.link = server_id, link
+        connection.server_id, connection.link, connection.target = server_id, link, dialled.target
         connection.purpose = GOSSIP if link is None else LINK
         connection.handshake = handshake = OutgoingHandshake(admission, connection.purpose, server_id)
         connection.outbox.put(handshake.hello_bytes)
@@ -107,16 +105,27 @@ class Connector:
         )
         return connection
 
+    def opened(self, connection: PeerConnection) -> None:
+        """Record that a connection has finished its handshake."""
+        if connection.target is not None:
+            self.reach.failures.pop(connection.server_id, None)
+            if (dialler := self._gossip().dialler(connection.server_id)) is not None:
+                dialler.destination.prefer(connection.target)
+
+    def failed(self, connection: PeerConnection, reason: str | None) -> None:
+        """Record that a connection has ended in its handshake, or has fallen silent."""
+        dialler = self._gossip().dialler(connection.server_id)
+        if connection.target is not None and dialler is not None:
+            dialler.destination.demote(connection.target)
+            if reason is not None:
+                self.reach.failures[connection.server_id] = f"{dialler.text}: {reason}"
+
     def _check_certificate(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
         """Return why the caller's certificate contradicts its Hello, or "" if it matches or is not checked."""
         names = connection.certificate_names
         if names is None or self._certificates is None or not self._certificates.checks_callers:
             return ""
         return self._verifier.mismatch(hello, names, connection.host, is_proved=is_proved)
-
-    def _look_up(self, dialler: Dialler) -> None:
-        assert self.nursery is not None, "the peer port is not running"
-        self.nursery.start_soon(dialler.look_up)
 
 
 class HostnameVerifier:
@@ -130,12 +139,11 @@ class HostnameVerifier:
     names and that resolves to it. Apache's servers check every caller this way. It rejects a stolen certificate, but
     accepts a client's certificate for the client's own machine if the servers' authority issued it.
 
-    `member_of` returns a member's dialler, or None for other servers. `look_up` starts a dialler's DNS lookups.
+    `member_of` returns a member's dialler, or None for other servers.
     """
 
-    def __init__(self, member_of: Callable[[int], Dialler | None], look_up: Callable[[Dialler], None]) -> None:
+    def __init__(self, member_of: Callable[[int], Dialler | None]) -> None:
         self._member_of = member_of
-        self._look_up = look_up
         self._candidates: dict[int, tuple[float, Dialler]] = {}
 
     def mismatch(self, hello: Hello, names: CertificateNames, remote_host: str, *, is_proved: bool) -> str:
@@ -168,7 +176,7 @@ class HostnameVerifier:
             self._candidates[sender] = now_s, candidate
             if len(self._candidates) > _CANDIDATES_MAX:
                 del self._candidates[next(iter(self._candidates))]
-            self._look_up(candidate)
+            candidate.look_up()
         here = address_of(remote_host)
         for host, addresses in candidate.resolved.items():
             if names.matches(host) and here in map(address_of, addresses):

@@ -1,46 +1,41 @@
-"""Resolves and dials other servers, each in its own task, so that an unresponsive one does not delay the rest.
+"""Dials other servers, each in its own task, so that an unresponsive one does not delay the rest.
 
-Every dial resolves the name again, because addresses change. Each server gets at most two lookup threads, so that a
-hanging DNS server does not block other dials. A server's addresses are tried in a staggered race: each attempt starts
-shortly after the previous one, or as soon as that fails, and the first to connect wins.
+`dialling.race` decides which addresses are tried, and when.
 """
 
 from __future__ import annotations
 
-import os
-import random
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 import trio
 
 from zkstore.common import failpoints, system
-from zkstore.common.ipv6_zones import with_numeric_zone
+from zkstore.common.alarm import Alarm
 from zkstore.consensus.membership import ClientAddress
-
-Address: TypeAlias = tuple[str, int]
-"""A host name or IP address, and a port."""
-
-_NEXT_ADDRESS_AFTER_S: Final = 0.25  # the delay that RFC 8305 recommends
-_LOOKUPS_MAX: Final = 2
-_PAUSE_S_MIN: Final = 0.05
-_PAUSE_S_MAX: Final = 2.0
-
-SocketAddress: TypeAlias = tuple[int, tuple[Any, ...]]
-"""An address family, and a socket address in that family's format."""
+from zkstore.dialling.race import Address, Destination, Race, Target
+from zkstore.net.resolver import RESOLVER, SocketAddress, reason, socket_address
 
 Connect: TypeAlias = Callable[[SocketAddress], Awaitable[socket.socket]]
 """Opens a connection. Raises OSError."""
 
 
 class Dialled(NamedTuple):
-    """A connected socket, its remote address, and the host name that was dialled."""
+    """A connected socket, and where it leads."""
 
     socket: socket.socket
-    where: Address
-    host: str
+    target: Target
+
+    @property
+    def where(self) -> Address:
+        """The remote address."""
+        return self.target.ip.partition("%")[0], self.target.port
+
+    @property
+    def host(self) -> str:
+        """The host name that was dialled."""
+        return self.target.host
 
 
 async def connect(address: SocketAddress) -> socket.socket:
@@ -60,110 +55,59 @@ class Dialler:
     """Dials one server at one or more addresses. `timeout_s` limits a whole dial.
 
     Attributes:
-        resolved: the addresses that each host name resolved to in its last lookup.
+        destination: to be told whether the server has answered on a dialled socket.
     """
 
     def __init__(self, addresses: Sequence[Address], timeout_s: float, connect: Connect = connect) -> None:
         self.addresses = tuple(addresses)
-        self.resolved: dict[str, frozenset[str]] = {}
+        self.destination = Destination(addresses)
         self._timeout_s = timeout_s
         self._connect = connect
-        self._lookups = trio.CapacityLimiter(_LOOKUPS_MAX)
 
     @property
     def text(self) -> str:
         """The dialled addresses, for the log."""
         return " or ".join(str(ClientAddress(*address)) for address in self.addresses) or "no known address"
 
+    @property
+    def resolved(self) -> dict[str, tuple[str, ...]]:
+        """The last good addresses of each host."""
+        return {host: RESOLVER.hosts[host].ips for host, _ in self.addresses}
+
+    def look_up(self) -> None:
+        """Start to resolve the host names into `resolved`, without dialling."""
+        RESOLVER.look_up(host for host, _ in self.addresses)
+
     async def dial(self) -> Dialled:
         """Connect to the first address that responds. Raises OSError, with the error of each address."""
-        if not self.addresses:
-            raise OSError("its server.N line has no address, and it has not connected to this server yet")
-        race = _Race()
-        with trio.move_on_after(self._timeout_s) as limit:
-            async with trio.open_nursery() as nursery:
-                race.nursery = nursery
-                for number, address in enumerate(self.addresses):
-                    nursery.start_soon(self._look_up_and_try, race, number, address)
-        while len(race.won) > 1:  # Two attempts may succeed at the same time.
-            race.won.pop().socket.close()
-        if race.won:
-            return race.won[0]
-        if limit.cancelled_caught:
-            race.errors.append(f"no answer within {self._timeout_s:g} s")
-        raise OSError("; ".join(dict.fromkeys(race.errors)))
+        race = Race(self.destination, RESOLVER.hosts, trio.current_time(), self._timeout_s)
+        alarm = Alarm()
+        won: list[Dialled] = []
 
-    async def _look_up_and_try(self, race: _Race, number: int, address: Address) -> None:
-        host, port = address
+        async def attempt(target: Target) -> None:
+            try:
+                won.append(Dialled(await self._connect(socket_address(target.ip, target.port)), target))
+            except OSError as error:
+                race.failed(target, reason(error))
+            alarm.wake()
+
         try:
-            resolved = await self._look_up(host, port)
-        except OSError as error:
-            race.fail(f"{host}: {reason(error)}")
-            return
-        for later, target in enumerate(resolved, number):
-            race.nursery.start_soon(self._try, race, host, target, later)
-
-    async def _try(self, race: _Race, host: str, target: SocketAddress, place: int) -> None:
-        with trio.move_on_after(place * _NEXT_ADDRESS_AFTER_S):
-            while len(race.errors) < place:
-                await race.next_failure.wait()
-        try:
-            connected = await self._connect(target)
-        except OSError as error:
-            race.fail(reason(error))
-            return
-        race.won.append(Dialled(connected, (target[1][0], target[1][1]), host))
-        race.nursery.cancel_scope.cancel()
-
-    async def look_up(self) -> None:
-        """Resolve the host names into `resolved`, without dialling."""
-        with trio.move_on_after(self._timeout_s):
-            for host, port in self.addresses:
-                with suppress(OSError):
-                    await self._look_up(host, port)
-
-    async def _look_up(self, host: str, port: int) -> list[SocketAddress]:
-        """Resolve one host, in the system's order of preference. Raises OSError."""
-        try:
-            resolved = socket_addresses(host, port, socket.AI_NUMERICHOST)
-        except OSError:
-            resolved = await trio.to_thread.run_sync(
-                socket_addresses, host, port, limiter=self._lookups, abandon_on_cancel=True
-            )
-        self.resolved[host] = frozenset(target[0] for _, target in resolved)
-        return resolved
-
-
-class _Race:
-    """The state of one dial: the attempts in flight, the winner, and the errors of the others."""
-
-    def __init__(self) -> None:
-        self.nursery: trio.Nursery
-        self.won: list[Dialled] = []
-        self.errors: list[str] = []
-        self.next_failure = trio.Event()
-
-    def fail(self, message: str) -> None:
-        """Record a failed attempt, which lets the next one start immediately."""
-        self.errors.append(message)
-        self.next_failure.set()
-        self.next_failure = trio.Event()
-
-
-def socket_addresses(host: str, port: int, flags: int = 0) -> list[SocketAddress]:
-    """Resolve a host, in the system's order of preference. Raises OSError."""
-    try:
-        resolved = socket.getaddrinfo(with_numeric_zone(host), port, type=socket.SOCK_STREAM, flags=flags)
-    except UnicodeError as error:  # The name has an empty or overlong label.
-        raise OSError(str(error)) from None
-    return list(dict.fromkeys((entry[0], entry[4]) for entry in resolved))
-
-
-def reason(error: OSError) -> str:
-    """Return the system's message for an error, without the address that libraries add. The log already names it."""
-    if error.errno is not None and not isinstance(error, socket.gaierror):
-        return os.strerror(error.errno).lower()
-    return (error.strerror or str(error)).lower()
+            with RESOLVER.subscribed(alarm.wake):
+                self.look_up()
+                async with trio.open_nursery() as nursery:
+                    while not won:
+                        if (target := race.step(trio.current_time())) is not None:
+                            nursery.start_soon(attempt, target)
+                        if race.failure:
+                            break
+                        await alarm.sleep_until(race.due_s)
+                    nursery.cancel_scope.cancel()
+            if not won:
+                raise OSError(race.failure)
+            return won.pop(0)
+        finally:
+            for unused in won:  # Two attempts may succeed at the same time, or one just as the dial is cancelled.
+                unused.socket.close()
 
 
 class DialResults:
@@ -194,24 +138,3 @@ class DialResults:
             if dialled is not None:
                 dialled.socket.close()
         self._wakeup.close()
-
-
-class Backoff:
-    """Exponential backoff between dials, from 50 ms to 2 s.
-
-    A jitter of 25% keeps servers that start together from dialling each other in lockstep.
-    """
-
-    def __init__(self, chance: random.Random) -> None:
-        self._chance = chance
-        self._next_s = _PAUSE_S_MIN
-
-    def reset(self) -> None:
-        """Return to the shortest delay, after a successful dial."""
-        self._next_s = _PAUSE_S_MIN
-
-    def next_s(self) -> float:
-        """Return the next delay in seconds. It doubles with every call, up to the limit."""
-        pause_s = self._next_s
-        self._next_s = min(pause_s * 2, _PAUSE_S_MAX)
-        return pause_s * self._chance.uniform(0.75, 1.25)

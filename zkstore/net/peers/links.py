@@ -32,6 +32,7 @@ import trio
 from zkstore import limits
 from zkstore.common import failpoints, system
 from zkstore.common.clock import monotonic_ms
+from zkstore.dialling.race import Address
 from zkstore.errors import ProtocolError
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.listeners import Encryption, Listener
@@ -39,7 +40,7 @@ from zkstore.net.peers.admission import PeerAdmission, check_sender
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.connection import ConnectionStage, PeerConnection, PeerGoneError, tune
 from zkstore.net.peers.connector import Connector
-from zkstore.net.peers.dialler import Address, Connect, Dialled, Dialler, connect
+from zkstore.net.peers.dialler import Connect, Dialled, Dialler, connect
 from zkstore.net.peers.frames import GOSSIP, LINK
 from zkstore.net.peers.gossip import Gossiper
 from zkstore.net.peers.handshake import IncomingHandshake
@@ -54,7 +55,8 @@ logger = logging.getLogger(__name__)
 
 _SWEEP_S: Final = 0.1
 _DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
-_GOSSIP_TIMEOUT_DIVISOR: Final = 3  # divides the timeout for gossip: an election must not wait as long as a link may
+_TCP_TIMEOUT_FACTOR: Final = 2  # Heartbeats decide when a connection is dead, and the kernel must not come first.
+_OLD_GOSSIP_DIVISOR: Final = 3  # Releases before 0.4.0 answer none, and an election must not wait for syncLimit.
 _REDIAL_INTERVAL_S: Final = 5.0  # how often a clone may cost the connection to the original
 _RUN_ID_BYTES: Final = 8
 _EVENTS_PER_TURN: Final = 256
@@ -70,6 +72,7 @@ class PeerLinksSettings:
         dials_tls: whether to dial with TLS. It may differ from the listeners during a rolling migration to TLS.
         secret: the shared secret that authenticates servers. With None, a caller's claimed id is believed.
         ability: the protocol versions that this server supports.
+        silence_timeout_ms: syncLimit, from which the heartbeats and the timeouts of TCP follow.
     """
 
     server_id: int
@@ -139,10 +142,10 @@ class PeerLinks:
             settings.server_id,
             connect,
             chance or random.Random(),
+            sync_limit_s=settings.silence_timeout_ms / 1000,
             dial=self._dial_member,
-            arrive=lambda server_id, dialled: self._connector.arrivals.put(server_id, None, dialled),
             queued=self._unflushed.setdefault,
-            takes_lineages=lambda server_id: self.admission.abilities[server_id].takes_lineages,
+            ability_of=lambda server_id: self.admission.abilities[server_id],
         )
         self.admission = PeerAdmission(settings.server_id, self._gossip.is_member, settings.secret, settings.ability)
         self.admission.run_id = secrets.token_bytes(_RUN_ID_BYTES)
@@ -173,7 +176,7 @@ class PeerLinks:
 
     def gossip(self, to: int, vote: Vote) -> None:
         """Send a vote now, or once the server is reachable. Until then, a newer vote replaces it."""
-        self._gossip.send_vote(to, vote)
+        self._gossip.state.send_vote(to, vote)
 
     def dial(self, link: int, server_id: int) -> None:
         """Open a link under a new, negative number. An `on_dialled` or `on_link_broken` event follows."""
@@ -209,7 +212,17 @@ class PeerLinks:
 
     def reaches(self, server_id: int) -> bool:
         """Return whether a gossip connection with the server is open."""
-        return self._gossip.reaches(server_id)
+        return self._gossip.connection_to(server_id) is not None
+
+    def problem_with(self, server_id: int) -> str:
+        """Return why this server cannot dial another or gets no answer from it, or "" if all is well."""
+        connection = self._gossip.connection_to(server_id)
+        if failure := self._connector.reach.failures.get(server_id):
+            return failure
+        if connection is None:
+            dialler = self._gossip.dialler(server_id)
+            return f"{dialler.text}: no answer yet" if dialler else "its address is not known"
+        return "a connection is open, but its heartbeat is late" if self._gossip.state.is_in_doubt(connection) else ""
 
     @property
     def elders(self) -> Set[int]:
@@ -274,8 +287,8 @@ class PeerLinks:
     ) -> None:
         """Maintain the connections until cancelled. Without `has_own_loop`, the owner must call `turn`."""
         async with trio.open_nursery() as nursery:
-            self._nursery = self._connector.nursery = nursery
-            self._gossip.start(nursery)
+            self._nursery = nursery
+            nursery.start_soon(self._gossip.run, self.flush)
             nursery.start_soon(self._sweep)
             task_status.started()
             while has_own_loop:
@@ -326,23 +339,26 @@ class PeerLinks:
             self._acceptor.tick(monotonic_ms())
             for connection in self._reactor.overdue(trio.current_time()):
                 what = "handshake" if connection.stage is _HANDSHAKE else "first message"
-                connection.fail(f"no {what} within {self._settings.handshake_timeout_ms} ms")
+                why = ": that server stands still, or a proxy has accepted in its place" * connection.is_dialled
+                connection.fail(f"no {what} within {self._settings.handshake_timeout_ms} ms{why}")
 
     # --- dialling ---------------------------------------------------------------------------------
 
-    async def _dial_member(self, server_id: int, dialler: Dialler) -> Dialled | None:
+    async def _dial_member(self, server_id: int, dialler: Dialler) -> bool:
         dialled = await self._connector.dial(server_id, dialler)
         if dialled is None:
             self.admission.dialled_runs.pop(server_id, None)
-        return dialled
+        else:
+            self._connector.arrivals.put(server_id, None, dialled)
+        return dialled is not None
 
     def _dial_again(self, server_id: int) -> None:
         """Find out who answers at a member's address now. After a power cut there, our connection only looks open."""
-        connection, now_s = self._gossip.connection_to(server_id), trio.current_time()
+        connection, now_s = self._gossip.state.dialled.get(server_id), trio.current_time()
         runs = self.admission.dialled_runs
         if not self._gossip.is_member(server_id):
             del runs[server_id]
-        elif connection is not None and connection.is_dialled and now_s >= self._redial_at_s.get(server_id, now_s):
+        elif connection is not None and now_s >= self._redial_at_s.get(server_id, now_s):
             self._redial_at_s[server_id] = now_s + _REDIAL_INTERVAL_S
             run_id = runs[server_id]
             self._drop(connection, None)
@@ -380,8 +396,7 @@ class PeerLinks:
             self._drop(evicted, f"{limits.PEER_PENDING_HANDSHAKES_MAX} connections are waiting for their handshake")
 
     def _register(self, connection: PeerConnection) -> None:
-        silence_ms = self._settings.silence_timeout_ms
-        tune(connection.socket, silence_ms if connection.link is not None else silence_ms // _GOSSIP_TIMEOUT_DIVISOR)
+        tune(connection.socket, self._settings.silence_timeout_ms * _TCP_TIMEOUT_FACTOR)
         connection.deadline_s = self._deadline_s()
         self._reactor.add(connection)
 
@@ -391,6 +406,8 @@ class PeerLinks:
     # --- receiving --------------------------------------------------------------------------------
 
     def _receive(self, connection: PeerConnection) -> None:
+        if connection.link is None:
+            self._gossip.state.heard(connection)
         try:
             body = None
             for body in connection.receive():
@@ -426,7 +443,8 @@ class PeerLinks:
             self._events.on_vote(message)
         elif isinstance(message, _QUERIES):
             assert self._nursery is not None, "the peer port is not running"
-            self.queries.receive(connection, message, self._nursery)
+            if not self._gossip.state.take_heartbeat(connection, message):
+                self.queries.receive(connection, message, self._nursery)
         elif connection.link is not None:
             connection.deadline_s = None
             self._events.on_message(connection.link, message)
@@ -444,7 +462,7 @@ class PeerLinks:
         if hello is None:
             return
         connection.server_id, connection.purpose = hello.sender, hello.purpose
-        self._gossip.add_non_member(hello.sender, hello.addresses, connection.host)
+        self._gossip.admitted(hello.sender, hello.addresses, connection.host)
         if hello.purpose == LINK:
             for link, other in list(self._links.items()):
                 if other is not None and link > 0 and other.server_id == hello.sender:
@@ -461,12 +479,16 @@ class PeerLinks:
         connection.stage, connection.handshake = ConnectionStage.OPEN, None
         connection.deadline_s = None
         self._pending.remove(connection)
+        self._connector.opened(connection)
         link = connection.link
         if link is None:
             connection.reader.message_bytes_max = limits.PEER_VOTE_BYTES_MAX
-            replaced = self._gossip.opened(connection)
+            has_heartbeat = self.admission.abilities[connection.server_id].takes_queries
+            if not has_heartbeat:
+                tune(connection.socket, self._settings.silence_timeout_ms // _OLD_GOSSIP_DIVISOR)
+            replaced = self._gossip.opened(connection, has_heartbeat=has_heartbeat)
             if replaced is not None:
-                if not connection.is_dialled:
+                if not connection.is_dialled and not self._gossip.state.is_in_doubt(replaced):
                     self._log.replaced(replaced, connection)
                 self._drop(replaced, None)
             return
@@ -484,7 +506,7 @@ class PeerLinks:
             return
         self._reactor.flush(connection)
         if connection.purpose == GOSSIP and connection.stage is ConnectionStage.OPEN:
-            self._gossip.send_pending(connection.server_id)
+            self._gossip.state.send_pending(connection.server_id)
 
     def _end(self, connection: PeerConnection) -> None:
         """Close a connection gracefully, allowing a short time for its queued messages to be sent."""
@@ -498,6 +520,8 @@ class PeerLinks:
         self._pending.remove(connection)
         if reason is not None and connection.stage is not ConnectionStage.ENDING:
             self._log.log_failure(connection, reason)
+        if connection.stage is _HANDSHAKE or (connection.purpose == GOSSIP and reason is not None):
+            self._connector.failed(connection, reason)
         link, connection.link = connection.link, None
         if connection.purpose == GOSSIP:
             if connection.is_dialled:

@@ -106,12 +106,16 @@ class ReachabilityLog:
     """Logs when a server becomes unreachable, and when it is reachable again.
 
     Servers that start together fail to reach each other at first, so only failures that last some seconds are logged.
+
+    Attributes:
+        failures: the address and the last failure of each server that no dial has reached since.
     """
 
     def __init__(self, log: PeerLog, logger: logging.Logger, clock: Callable[[], float] = trio.current_time) -> None:
         self._log = log
         self._logger = logger
         self._clock = clock
+        self.failures: dict[int, str] = {}
         self._missed_since_s: dict[int, float] = {}
         self._logged: set[int] = set()
 
@@ -123,6 +127,7 @@ class ReachabilityLog:
     def missed(self, server_id: int, where: str, error: OSError) -> None:
         """Record a failed dial, and log it once the failures have lasted for `_GRACE_S`."""
         now_s = self._clock()
+        self.failures[server_id] = f"{where}: {error}"
         if now_s - self._missed_since_s.setdefault(server_id, now_s) >= _GRACE_S:
             self._logged.add(server_id)
             self._log.log(f"server {server_id} at {where} cannot be reached: {error}")

@@ -25,10 +25,14 @@ _ERROR_MESSAGES: Final = {
     "NO_SHARED_CIPHER": "the other side has no cipher in common with us (ssl.quorum.ciphersuites)",
     "TLSV1_ALERT_UNKNOWN_CA": "the other server does not trust our certificate (ssl.quorum.trustStore.location there)",
     "SSLV3_ALERT_BAD_CERTIFICATE": "the other server does not accept our certificate",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "our certificate has expired (ssl.quorum.keyStore.location)",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": (
+        "our certificate has expired (ssl.quorum.keyStore.location), or that of its authority"
+        " (ssl.quorum.trustStore.location there)"
+    ),
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "our certificate was revoked (ssl.quorum.keyStore.location)",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the other server does not accept our certificate",
 }
+_HAS_EXPIRED: Final = 10  # X509_V_ERR_CERT_HAS_EXPIRED, which OpenSSL reports for any certificate of the chain
 _NAMES_SHOWN_MAX: Final = 8
 """A refusal that lists the names must fit in `PEER_HANDSHAKE_BYTES_MAX`; some certificates cover a hundred hosts."""
 
@@ -114,6 +118,13 @@ class PeerTls(TlsChannel):
     def start(self) -> None:
         """Begin the handshake on the dialling side; `outgoing` then has the bytes to send."""
         self.decrypt(b"")
+
+    @classmethod
+    def describe_error(cls, error: ssl.SSLError) -> str:
+        text = super().describe_error(error)
+        if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code == _HAS_EXPIRED:
+            text += " (its own, in ssl.quorum.keyStore.location there, or its authority's, in the trustStore here)"
+        return text
 
     def _check_certificate(self, certificate: bytes | None) -> None:
         self.names = CertificateNames.of(self._tls.getpeercert() or {})

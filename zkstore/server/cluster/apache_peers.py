@@ -30,12 +30,12 @@ from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
 from zkstore.apache.same_ensemble import check_same_ensemble, has_user_znodes
 from zkstore.consensus.effects import CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
+from zkstore.dialling.gossip import Backoff
 from zkstore.errors import DamageError, PeerMessageError, ProtocolError, StorageError
 from zkstore.model.txns import Txn, paths_of
 from zkstore.model.zxid import counter_of
 from zkstore.net.apache_link import ApacheLink, break_reason
 from zkstore.net.peer_stream import PeerStream
-from zkstore.net.peers.dialler import Backoff
 from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol.messages import ENSEMBLE_ID_BYTES, FOLLOWING, LEADING, LOOKING, VOTE, Vote
 from zkstore.replica.member import StateMachine

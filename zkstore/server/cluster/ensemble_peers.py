@@ -285,14 +285,18 @@ class EnsemblePeers:
     def _why_no_leader(self) -> str:
         if forks := self.fork_warnings():
             return "; ".join(forks)
-        leader = self._peer.leader_id
-        if leader is not None and leader != self._config.server_id and self.links.reaches(leader):
+        leader, me, members = self._peer.leader_id, self._config.server_id, self._peer.config
+        if leader is not None and leader != me and self.links.reaches(leader):
+            if not self._peer.is_catching_up and (problem := self.links.problem_with(leader)):
+                return f"server {leader} was elected leader, but this server cannot connect to it ({problem})"
             return f"server {leader} was elected leader, but has not synced this server yet"
-        others = sorted(self._peer.config.voters - {self._config.server_id})
-        missing = [str(server_id) for server_id in others if not self.links.reaches(server_id)]
-        if missing:
-            return f"no quorum; unreachable servers: {', '.join(missing)}"
-        return "all voters can be reached, but they have not agreed on a leader"
+        problems = {one: problem for one in sorted(members.voters - {me}) if (problem := self.links.problem_with(one))}
+        if not problems:
+            return "all voters can be reached, but they have not agreed on a leader"
+        has_quorum = members.has_quorum(members.voters - problems.keys())
+        state = "a quorum can be reached, but has not agreed on a leader" if has_quorum else "no quorum"
+        causes = "".join(f". Server {one}: {problem}" for one, problem in problems.items())
+        return f"{state}; unreachable servers: {', '.join(map(str, problems))}{causes}"
 
 
 class SnapshotSender:

@@ -43,6 +43,7 @@ STANDALONE_ADVICE: Final = (
 _QUORUM_PORT: Final = "Name the quorum port, the first one in the server.N line (usually 2888)"
 
 _UNREACHABLE_ADVICE: Final = (
+    ("DNS[^;]*$", "Check the spelling of the host and the name servers in /etc/resolv.conf, or give its IP address"),
     (
         "refused",
         "Only a leader listens at its quorum port, so name all voters, and check that they run and have a leader."

@@ -13,6 +13,7 @@ from zkstore.errors import ConfigError
 from zkstore.net.peers.links import PeerLinks
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import boot
+from zkstore.server.runtime import network_interfaces
 
 logger = logging.getLogger(__name__)
 
@@ -43,13 +44,25 @@ class PeerAddresses:
         self._memberships: tuple[Membership | None, ...] = ()
         self._lines_apply = peer.local_members is not None
         self._line: Member | None = None  # The last line that this server had.
+        self._listens_by: Member | None = None  # The line to which its ports have moved.
         self._is_member = True
         self._was_committed = False  # Whether a committed configuration lists it, and not just its own server lines.
         if config.lacks_routable_address:
             links.admission.learn_line = self._learn_own_line
 
     def refresh(self) -> None:
-        """Dial the servers in the current configuration, and those in a pending one."""
+        """Dial the servers in the current configuration, and those in a pending one. Move this server's ports."""
+        self._apply_members()
+        before, now = self._listens_by or self._line, self._line
+        if before is not None and now is not None and before != now:
+            hosts = [host for host, _ in self._config.listen_addresses(now)]
+            hosts += [each.host for each in (now.client, now.secure_client) if each is not None]
+            if not network_interfaces.are_looked_up(hosts, self._config.other_hosts):
+                return  # All clients would wait for the name servers.
+            self._move(before, now)
+        self._listens_by = now
+
+    def _apply_members(self) -> None:
         peer, admission = self._peer, self._links.admission
         # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
         if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
@@ -75,9 +88,7 @@ class PeerAddresses:
         now = peer.own_line
         if now is not None:
             admission.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
-            before, self._line = self._line, now
-            if before is not None:
-                self._move(before, now)
+            self._line = now
 
     def _for_own_files(self, members: Membership) -> Membership:
         """Return the members for this server's files. If it cannot know its own address, its line stays as written."""

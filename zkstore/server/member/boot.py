@@ -6,13 +6,13 @@ import errno
 import logging
 import secrets
 import shutil
-import socket
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from zkstore.common.ipv6_zones import with_numeric_zone
+import trio
+
 from zkstore.consensus import lineage, local_config
 from zkstore.consensus.membership import WILDCARDS, ClientAddress, Member, Membership, PeerAddress
 from zkstore.consensus.settings import DurableState, PeerSettings
@@ -21,6 +21,7 @@ from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model import zxid as zxids
 from zkstore.model.tree import Tree
 from zkstore.net.listeners import Listener, listen_again, listen_instead
+from zkstore.net.resolver import RESOLVER, connect_blocking
 from zkstore.protocol import versions
 from zkstore.replica import standalone
 from zkstore.replica.leading.reconfig import members_in
@@ -46,6 +47,7 @@ _HISTORY_DISK_DIVISOR: Final = 8
 
 _CONNECT_TIMEOUT_S: Final = 1.0
 _QUORUM_POLL_S: Final = 0.5
+_LOOKUP_POLL_S: Final = 0.005
 _LOG_INTERVAL_S: Final = 60.0
 
 
@@ -261,6 +263,17 @@ def last_crc(store: Store, recovered: Recovered) -> int:
     return crc
 
 
+async def look_up_hosts(config: Config) -> None:
+    """Wait until the ports can be opened without a name server holding up the event loop, and so the health probes."""
+    own, others = [config.client_host, config.secure_client_host], []
+    if config.ensemble is not None:
+        own += [host for host, _ in config.ensemble.listen_addresses(config.ensemble.me)]
+        others = config.ensemble.other_hosts
+    RESOLVER.look_up(others)  # Slow look-ups then run side by side.
+    while not network_interfaces.are_looked_up(own, others):
+        await trio.sleep(_LOOKUP_POLL_S)
+
+
 def open_peer_port(ensemble: EnsembleConfig, me: Member, old: Sequence[Listener] = ()) -> list[Listener]:
     """Listen for other servers at the addresses in `me`, replacing the `old` listeners.
 
@@ -322,8 +335,7 @@ def _listening(ensemble: EnsembleConfig) -> set[int]:
 def _is_open(address: PeerAddress) -> bool:
     if address.host in WILDCARDS:  # A wildcard address would reach this machine.
         return False
-    try:
-        socket.create_connection((with_numeric_zone(address.host), address.peer_port), _CONNECT_TIMEOUT_S).close()
-    except OSError:
-        return False
-    return True
+    connection = connect_blocking(address.host, address.peer_port, _CONNECT_TIMEOUT_S)
+    if connection is not None:
+        connection.close()
+    return connection is not None

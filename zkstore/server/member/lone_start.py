@@ -11,21 +11,20 @@ Peers refuse a fork anyway (see `consensus.forks`). But clients that know this m
 from __future__ import annotations
 
 import logging
-import socket
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from zkstore import limits
-from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.consensus import local_config
 from zkstore.consensus.membership import WILDCARDS, Member, Membership, PeerAddress
 from zkstore.errors import ConfigError, ProtocolError, StorageError
 from zkstore.model.tree import Tree
+from zkstore.net.resolver import connect_blocking
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.server.config.config import Config
 from zkstore.server.config.myid import find_server_id
-from zkstore.server.runtime import network_interfaces
+from zkstore.server.runtime import hosts_file, network_interfaces
 from zkstore.storage import directory
 from zkstore.storage.log import Log
 
@@ -54,6 +53,7 @@ def is_survivor(data_dir: Path, log_dir: Path | None, line: Member) -> bool:
         if path.exists():
             from zkstore.storage.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
 
+            hosts_file.load(data_dir)
             with closing(StoredLog(path)) as log:
                 return is_of_member(log) and _is_here(line)
     return False
@@ -109,9 +109,8 @@ def _ensemble_at(address: PeerAddress) -> bytes | None:
 
     if address.host in WILDCARDS:
         return None
-    try:
-        connection = socket.create_connection((with_numeric_zone(address.host), address.peer_port), _TIMEOUT_S)
-    except OSError:
+    connection = connect_blocking(address.host, address.peer_port, _TIMEOUT_S)
+    if connection is None:
         return None
     with connection, suppress(OSError, ProtocolError):
         # This start has no secret and no certificate. But even the refusal of an empty Hello names the ensemble.

@@ -2,6 +2,7 @@
 
 memory, descriptors   the limits on memory and on open files, and how the server divides them
 network_interfaces    which local interfaces a host name stands for
+hosts_file            the last good addresses of host names, for a start without name servers
 logs                  log output, as text or JSON
 report_thread         the one thread that computes reports beside the event loop
 systemd, pid1         running as a systemd unit, and as a container's first process

@@ -17,8 +17,9 @@ from typing import NamedTuple
 
 from zkstore.consensus.membership import WILDCARDS
 from zkstore.consensus.wildcard_hosts import is_routable
+from zkstore.dialling.hosts import is_name
 from zkstore.net.listeners import ALL_INTERFACES
-from zkstore.net.peers.dialler import SocketAddress, reason, socket_addresses
+from zkstore.net.resolver import RESOLVER, SocketAddress, ip_of, reason
 
 logger = logging.getLogger(__name__)
 
@@ -58,11 +59,11 @@ def for_clients(host: str, own: Collection[str], others: Collection[str]) -> str
 
 
 def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
-    """Return the interfaces for `host`, given the other servers' hosts. This may block on a DNS lookup."""
+    """Return the interfaces for `host`, given the other servers' hosts. A name's first look-up blocks."""
     if host in WILDCARDS:
         return Interfaces((ALL_INTERFACES,))
     try:
-        addresses = socket_addresses(host, 0)
+        addresses = RESOLVER.resolve(host, 0)
     except OSError as error:
         return Interfaces((ALL_INTERFACES,), f"{host} is not known here yet ({reason(error)})")
     if all(map(_is_loopback, addresses)) and any(map(_is_remote, others)):
@@ -70,23 +71,25 @@ def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
             (ALL_INTERFACES,), f"{host} is {addresses[0][1][0]} here, where servers on other machines cannot call"
         )
     here = [address for address in addresses if _is_here(address)]
-    if not here and _is_name(host):
+    if not here and is_name(host):
         return Interfaces((ALL_INTERFACES,), f"{host} is {addresses[0][1][0]}, which is no address of this machine")
-    return Interfaces(tuple(map(_text, here or addresses)))
+    return Interfaces(tuple(map(ip_of, here or addresses)))
+
+
+def are_looked_up(own: Collection[str], others: Collection[str]) -> bool:
+    """Return whether listening on the `own` hosts would not wait for a name server. If it would, start the look-ups."""
+    is_local = any(not is_routable(ip) and ip not in WILDCARDS for host in own for ip in RESOLVER.hosts[host].ips)
+    missing = [host for host in (*own, *(others if is_local else ())) if not RESOLVER.has_result(host)]
+    RESOLVER.look_up(missing)
+    return not missing
 
 
 def is_this_machine(host: str) -> bool:
-    """Return whether the host has an address of this machine. This may block on a DNS lookup."""
+    """Return whether the host has an address of this machine. A name's first look-up blocks."""
     try:
-        return any(map(_is_here, socket_addresses(host, 0)))
+        return any(map(_is_here, RESOLVER.resolve(host, 0)))
     except OSError:
         return False
-
-
-def _text(address: SocketAddress) -> str:
-    """Format the address with its zone, if any. A link-local address cannot be bound without it."""
-    host, _, *more = address[1]
-    return f"{host}%{more[1]}" if more and more[1] else str(host)
 
 
 def _is_remote(host: str) -> bool:
@@ -94,7 +97,7 @@ def _is_remote(host: str) -> bool:
     if host in WILDCARDS:
         return False
     try:
-        return not all(map(_is_loopback, socket_addresses(host, 0)))
+        return not all(map(_is_loopback, RESOLVER.resolve(host, 0)))
     except OSError:
         return True
 
@@ -111,11 +114,3 @@ def _is_here(address: SocketAddress) -> bool:
         except OSError:
             return False
     return True
-
-
-def _is_name(host: str) -> bool:
-    try:
-        ip_address(host.partition("%")[0])
-    except ValueError:
-        return True
-    return False

@@ -1,0 +1,69 @@
+"""What the name servers have last said of each host.
+
+An answer stays until another one replaces it. A server's address changes far more rarely than name servers fail, and
+the handshake finds out if another server has taken it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+
+HOSTS_MAX: Final = 1024
+"""Callers announce names of their own, so the number needs a bound."""
+
+
+class HostEntry(NamedTuple):
+    """What is known of one host.
+
+    Attributes:
+        ips: the last good answer, in the system's order of preference.
+        error: why the last look-up has failed, or "".
+        is_pending: a look-up is running.
+    """
+
+    ips: tuple[str, ...] = ()
+    error: str = ""
+    is_pending: bool = False
+
+    @property
+    def problem(self) -> str:
+        """Why `ips` may be missing or out of date, or ""."""
+        return self.error or ("the name servers (DNS) have not answered yet" if self.is_pending else "")
+
+
+class HostCache:
+    """The entries of the names that were looked up most recently. An IP address stands for itself."""
+
+    def __init__(self) -> None:
+        self.entries: dict[str, HostEntry] = {}
+
+    def __getitem__(self, host: str) -> HostEntry:
+        return self.entries.get(host) or HostEntry(() if is_name(host) else (host,))
+
+    def begin_lookup(self, host: str) -> bool:
+        """Return whether the caller is to look the host up, and to report the result however late it comes."""
+        entry = self[host]
+        if entry.is_pending or not is_name(host):
+            return False
+        others = [each for each in self.entries.items() if each[0] != host]
+        self.entries = dict([*others[1 - HOSTS_MAX :], (host, entry._replace(is_pending=True))])
+        return True
+
+    def resolved(self, host: str, ips: Iterable[str]) -> None:
+        """Record the answer to a look-up."""
+        self.entries[host] = HostEntry(tuple(ips))
+
+    def failed(self, host: str, error: str) -> None:
+        """Record that a look-up has failed."""
+        self.entries[host] = HostEntry(self[host].ips, error)
+
+
+def is_name(host: str) -> bool:
+    """Return whether the host is a name, and not an IP address."""
+    try:
+        ip_address(host.partition("%")[0])
+    except ValueError:
+        return True
+    return False
