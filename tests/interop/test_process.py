@@ -250,6 +250,40 @@ def test_a_server_serves_although_nobody_reads_its_ready_line(tmp_path: Path) ->
     assert "Traceback" not in log.read_text()
 
 
+@pytest.mark.parametrize("has_bug", [False, True], ids=["SIGTERM", "traceback"])
+def test_a_server_serves_and_ends_although_all_its_output_is_blocked(tmp_path: Path, has_bug: bool) -> None:
+    pipe, [port] = tmp_path / "pipe", free_ports(1)
+    os.mkfifo(pipe)
+    (tmp_path / "zoo.cfg").write_text(
+        f"dataDir={tmp_path}/data\nclientPortAddress=127.0.0.1\nclientPort={port}\nadmin.enableServer=false\n"
+        f"audit.enable=true\nzkstore.auditFile={pipe}\n"
+    )
+    program = f"""
+from zkstore.cli.main import main
+from zkstore.server import audit, process, runtime, service
+import zkstore.server.audit.log, zkstore.server.runtime.output
+audit.log._CLOSE_STALL_S = runtime.output._EXIT_WAIT_S = 0.1
+process._SHUTDOWN_TIMEOUT_S = 1e6
+if {has_bug}:
+    del service.Service.stop
+main(["serve", "zoo.cfg"])
+"""
+    with os.fdopen(os.open(pipe, os.O_RDWR | os.O_NONBLOCK), "wb", buffering=0) as filling, pipe.open("wb") as full:
+        while filling.write(bytes(4096)):
+            pass
+        process = subprocess.Popen(
+            [sys.executable, "-c", program], cwd=tmp_path, env=ENVIRONMENT, stdout=full, stderr=full
+        )
+        try:
+            wait_until((tmp_path / "data" / "addresses").exists)
+            assert run_zkstore("shell", "-server", f"127.0.0.1:{port}", "create", "/a").returncode == 0
+            process.terminate()
+            assert process.wait(DEADLINE_S) == int(has_bug)
+        finally:
+            process.kill()
+            process.wait()
+
+
 def test_a_member_is_started_before_its_ensemble_is(tmp_path: Path) -> None:
     config = tmp_path / "zoo.cfg"
     ports = iter(free_ports(6))

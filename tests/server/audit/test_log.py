@@ -84,6 +84,21 @@ def test_while_the_file_stands_still_lines_go_to_the_servers_log(
     assert diverted >= 3 and written == [True] * (6 - diverted)
 
 
+def test_a_file_that_stands_still_at_the_end_leaves_its_lines_to_the_servers_log(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_writing, may_write = threading.Event(), threading.Event()
+    monkeypatch.setattr(audit_log, "_CLOSE_STALL_S", 0.001)
+    monkeypatch.setattr(audit_log._RotatingFile, "write", lambda *_: is_writing.set() or may_write.wait(DEADLINE_S))
+    log = AuditLog(tmp_path / "audit.log")
+    log.record(AuditEvent("create"))
+    assert is_writing.wait(DEADLINE_S)
+    with caplog.at_level("INFO"):
+        log.close()
+    may_write.set()
+    assert "operation=create" in caplog.text and "operation=serverStart" in caplog.text
+
+
 def test_batches_that_share_a_write_keep_their_order_and_none_is_lost_at_the_end(tmp_path: Path) -> None:
     log = AuditLog(tmp_path / "audit.log")
     for number in range(500):

@@ -4,12 +4,10 @@ import io
 import json
 import logging
 import os
-import threading
 from pathlib import Path
 
 import pytest
 
-from tests.waiting import DEADLINE_S
 from zkstore.server.runtime import logs
 
 
@@ -124,29 +122,6 @@ def test_the_systemd_journal_gets_the_priority_of_each_line(tmp_path: Path) -> N
             stream.seek(0)
         assert journal.read().startswith('<4>{"time": ')
         assert other.read().startswith('{"time": ')
-
-
-def test_a_stream_that_stands_still_holds_up_nobody_and_lost_lines_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    is_writing, may_write = threading.Event(), threading.Event()
-
-    class Stalled(io.StringIO):
-        def write(self, text: str) -> int:
-            is_writing.set()
-            assert may_write.wait(DEADLINE_S)
-            return super().write(text)
-
-    monkeypatch.setattr(logs, "_QUEUED_LINES_MAX", 2)
-    monkeypatch.setattr(logs, "_EXIT_WAIT_S", DEADLINE_S)
-    stream = Stalled()
-    handler = logs.BackgroundHandler(stream)
-    for text in "abcde":
-        handler.handle(logging.makeLogRecord({"msg": text}))
-        assert is_writing.wait(DEADLINE_S)
-    may_write.set()
-    handler.flush()
-    handler.handle(logging.makeLogRecord({"msg": "f"}))
-    handler.flush()
-    assert stream.getvalue().splitlines() == [*"abc", "2 lines are lost, because the log's output was blocked", "f"]
 
 
 @pytest.mark.parametrize(

@@ -209,6 +209,8 @@ def _run(request: Mapping[str, Any], outputs: Sequence[int], descriptors: Sequen
     finally:
         sys.stdout.flush()
         sys.stderr.flush()
+        if output := sys.modules.get("zkstore.server.runtime.output"):
+            output.drain()  # A real process does this at exit.
         os._exit(code)
 
 

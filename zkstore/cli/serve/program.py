@@ -27,7 +27,7 @@ from zkstore.server.config import loading, settings, value_parsers
 from zkstore.server.config.config import Config
 from zkstore.server.member import lone_start
 from zkstore.server.process import serve, stop_on_stdin_eof
-from zkstore.server.runtime import logs
+from zkstore.server.runtime import logs, output
 
 logger = logging.getLogger(__name__)
 
@@ -53,6 +53,7 @@ def main(
         stop_on_stdin_eof()
     flags = {name: value for name, value in options.items() if value is not None}
     hide_arguments.hide(value for name, value in flags.items() if settings.BY_NAME[name].secret)
+    output.move_to_background(_log_unprinted)
     logs.configure(sys.stderr, "info", os.environ)
     if count is not None:
         return _run_local_ensemble(count, config_path, flags)
@@ -62,7 +63,7 @@ def main(
     except ConfigError as error:
         print(f"zkstore {command}: {shorten(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)
         return 2
-    logs.configure(sys.stderr, config.log_level, os.environ, may_block=config.ensemble is None)
+    logs.configure(sys.stderr, config.log_level, os.environ)
     for warning in warnings:
         logger.warning("%s", warning)
     try:
@@ -138,19 +139,19 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
 
 
 def _announce(line: str) -> None:
-    """Print that the server is ready. A closed output or a full disk is no reason not to serve."""
-    try:
-        print(line, flush=True)
-    except OSError as error:
-        # Otherwise the interpreter fails again when it flushes stdout at exit.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        logger.warning("stdout takes nothing (%s). %s", error.strerror, line)
+    """Print that the server is ready, in one write, so that no line of the log comes in between."""
+    print(f"{line}\n", end="", flush=True)
+
+
+def _log_unprinted(error: OSError, text: str) -> None:
+    """Log the ready line instead. A closed output or a full disk is no reason not to serve."""
+    if text.startswith("zkstore "):  # The other line there has the owner's token.
+        logger.warning("stdout takes nothing (%s). %s", error.strerror, text.partition("\n")[0])
 
 
 def _exit_at_once() -> None:
     """Exit after a clean shutdown. A normal exit would spend seconds freeing a tree of millions of znodes."""
-    for handler in logging.getLogger().handlers:
-        handler.flush()
+    output.drain()
     os._exit(0)
 
 

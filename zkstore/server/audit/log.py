@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from functools import lru_cache
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
-from queue import Full, Queue
+from queue import Empty, Full, Queue
 from typing import Final
 
 from zkstore.common.slicing import batches
@@ -41,6 +41,7 @@ FILES_KEPT: Final = 10
 
 _QUEUE_MAX: Final = 1000
 _LINES_AT_ONCE: Final = 2048  # Each write waits for the GIL several times, so queued batches share one.
+_CLOSE_STALL_S: Final = 3.0
 _STALL_S: Final = 0.25
 _FIELD_CHARACTERS_MAX: Final = MESSAGE_CHARACTERS_MAX // 4  # Three such fields fit into one log message.
 _PATHS_AT: Final = AuditEvent._fields.index("paths")
@@ -65,6 +66,7 @@ class AuditLog:
         self._user = _process_user()
         self._has_begun = self._is_stalled = False
         self._queue: Queue[list[str] | None] = Queue(_QUEUE_MAX)
+        self._writing: list[str] = []  # the lines that the thread has taken, and not yet written
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
         self._thread.start()
 
@@ -108,20 +110,39 @@ class AuditLog:
             if self._has_begun
             else AuditEvent("serverStart", result="failure")
         )
-        self._queue.put(lines([last], time.time(), self._user))
-        self._queue.put(None)
-        self._thread.join()
-        if self._file is not None:
+        if not self._finish_writing(lines([last], time.time(), self._user)):
+            self._move_rest_to_log()
+        elif self._file is not None:
             self._file.close()
 
+    def _finish_writing(self, last: list[str]) -> bool:
+        """End the thread after the `last` lines. Return False if it stands still."""
+        self._queue.maxsize = 0  # Nothing follows them, so they need not wait for room.
+        self._queue.put(last)
+        self._queue.put(None)
+        writing = None
+        while self._thread.is_alive() and writing is not self._writing:
+            writing = self._writing
+            self._thread.join(_CLOSE_STALL_S)
+        return not self._thread.is_alive()
+
+    def _move_rest_to_log(self) -> None:
+        logger.warning("the audit log stands still, so its last lines follow here")
+        if self._file is not None:
+            self._file.abandon()
+        _log_lines(self._writing)
+        with suppress(Empty):
+            while batch := self._queue.get_nowait():
+                _log_lines(batch)
+        self._queue.put(None)
+
     def _run(self) -> None:
-        waiting: list[str] = []
         while (batch := self._queue.get()) is not None:
-            waiting += batch
-            if self._queue.empty() or len(waiting) >= _LINES_AT_ONCE:
-                self._write(waiting)
-                waiting = []
-        self._write(waiting)
+            self._writing += batch
+            if self._queue.empty() or len(self._writing) >= _LINES_AT_ONCE:
+                self._write(self._writing)
+                self._writing = []
+        self._write(self._writing)
 
     def _write(self, batch: list[str]) -> None:
         if self._file is None:
@@ -151,6 +172,15 @@ class _RotatingFile(RotatingFileHandler):
         """Append `text`, which consists of whole lines."""
         self._had_failed, self._has_failed = self._has_failed, False
         self.emit(logging.LogRecord(__name__, logging.INFO, "", 0, text, None, None))
+
+    def flush(self) -> None:
+        """Flush without the handler's lock, for which `logging` waits at exit. Only one thread writes."""
+        if self.stream is not None:
+            self.stream.flush()
+
+    def abandon(self) -> None:
+        """Forget a file on which the thread hangs, so that nothing flushes it at exit."""
+        self.stream = None
 
     def handleError(self, _: logging.LogRecord) -> None:
         """Report a write error once per outage. Lines are lost until the disk accepts writes again."""

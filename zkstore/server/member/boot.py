@@ -31,7 +31,7 @@ from zkstore.server import transfer_files
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import lone_start
-from zkstore.server.runtime import network_interfaces
+from zkstore.server.runtime import network_interfaces, start_memory
 from zkstore.storage import directory as directory_
 from zkstore.storage import quarantine
 from zkstore.storage.log import Log
@@ -233,7 +233,8 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
     )
     transfer_files.remove_leftovers(config.data_dir)
     try:
-        return store, _recover(config, store)
+        with start_memory.watched(store.directory.tree, config.memory_bytes_max):
+            return store, _recover(config, store)
     except (ConfigError, StorageError):
         store.close()
         raise

@@ -11,19 +11,14 @@ from __future__ import annotations
 import json
 import logging
 import os
-import threading
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import UTC, datetime
-from queue import SimpleQueue
 from typing import Any, Final, TextIO
 
 from zkstore.model import escaping
+from zkstore.server.runtime.output import BackgroundStream
 
 _HANDLER_NAME: Final = "zkstore"
-_WRITE_WAIT_S: Final = 0.1
-_EXIT_WAIT_S: Final = 5.0
-_QUEUED_LINES_MAX: Final = 10_000
 
 _STANDARD_FIELDS: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
 
@@ -42,18 +37,21 @@ class Lines(tuple[str, ...]):
         return "\n".join(self)
 
 
-def configure(stream: TextIO, level: str | int, environ: Mapping[str, str], *, may_block: bool = True) -> None:
+def configure(stream: TextIO | BackgroundStream, level: str | int, environ: Mapping[str, str]) -> None:
     """Send all further log records to `stream`, as text on a terminal and as JSON elsewhere.
 
-    A second call replaces the first one's handler. `environ` supplies NO_COLOR and systemd's JOURNAL_STREAM. Unless
-    logging `may_block`, a stream that stands still does not hold up the caller.
+    A second call replaces the first one's handler. `environ` supplies NO_COLOR and systemd's JOURNAL_STREAM.
     """
-    handler = logging.StreamHandler(stream) if may_block else BackgroundHandler(stream)
+    handler = logging.StreamHandler(stream)
     handler.set_name(_HANDLER_NAME)
     if stream.isatty():
         handler.setFormatter(TerminalFormatter(with_colour=not environ.get("NO_COLOR")))
     else:
         handler.setFormatter(JsonFormatter(with_priority=_is_journal(stream, environ)))
+    if isinstance(stream, BackgroundStream):
+        stream.format_notice = lambda text: handler.format(
+            logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
+        )
     root = logging.getLogger()
     for earlier in [one for one in root.handlers if one.get_name() == _HANDLER_NAME]:
         root.removeHandler(earlier)
@@ -61,64 +59,13 @@ def configure(stream: TextIO, level: str | int, environ: Mapping[str, str], *, m
     root.setLevel(level.upper() if isinstance(level, str) else level)
 
 
-def _is_journal(stream: TextIO, environ: Mapping[str, str]) -> bool:
+def _is_journal(stream: TextIO | BackgroundStream, environ: Mapping[str, str]) -> bool:
     """Return whether the stream goes to systemd's journal, and was not redirected to a file or a pipe."""
     try:
         status = os.fstat(stream.fileno())
     except (OSError, ValueError):
         return False
     return environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
-
-
-class BackgroundHandler(logging.Handler):
-    """Writes to a stream in a thread, because the stream may lead to a disk that stands still.
-
-    The caller waits briefly for each line, so that a crash loses none. Once a line is late, the following ones are only
-    queued, or counted if the queue is full.
-    """
-
-    def __init__(self, stream: TextIO) -> None:
-        super().__init__()
-        self._stream = stream
-        self._queue: SimpleQueue[tuple[str, threading.Event]] = SimpleQueue()
-        self._last_written = threading.Event()
-        self._last_written.set()
-        self._dropped = 0
-        self._queued = self._taken = 0  # These count lines, and each is written by only one thread.
-        threading.Thread(target=self._run, name="log output", daemon=True).start()
-
-    def emit(self, record: logging.LogRecord) -> None:
-        if self._queued - self._taken >= _QUEUED_LINES_MAX:
-            self._dropped += len(record.msg) if isinstance(record.msg, Lines) else 1
-            return
-        if self._dropped:
-            text, self._dropped = f"{self._dropped} lines are lost, because the log's output was blocked", 0
-            self._put(logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None))
-        is_behind = not self._last_written.is_set()
-        self._put(record)
-        self._last_written.wait(0.0 if is_behind else _WRITE_WAIT_S)
-
-    def _put(self, record: logging.LogRecord) -> None:
-        try:
-            line = self.format(record)
-        except (TypeError, ValueError):
-            self.handleError(record)
-            return
-        self._last_written = threading.Event()
-        self._queued += line.count("\n") + 1
-        self._queue.put((line + "\n", self._last_written))
-
-    def flush(self) -> None:
-        self._last_written.wait(_EXIT_WAIT_S)
-
-    def _run(self) -> None:
-        while True:
-            line, written = self._queue.get()
-            self._taken += line.count("\n")
-            with suppress(OSError, ValueError):  # There is no other place to report that the stream is full or closed.
-                self._stream.write(line)
-                self._stream.flush()
-            written.set()
 
 
 class TerminalFormatter(logging.Formatter):

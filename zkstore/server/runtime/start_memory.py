@@ -1,0 +1,84 @@
+"""Says in time that a start does not fit the memory limit, because the OOM killer leaves no word in the log.
+
+The start goes on all the same. The need is an estimate, and only a running server can delete znodes.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from zkstore.errors import StorageError
+from zkstore.server.runtime import memory
+
+logger = logging.getLogger(__name__)
+
+_EXPANSION_MAX: Final = 10  # No tree takes this many times its file's size in memory.
+_NEARLY_FULL: Final = 0.9
+_ADVISED_FACTOR: Final = 1.5  # It leaves room for the reserve of `memory.MemoryBudget`.
+_POLL_S: Final = 0.01
+_CONSEQUENCE: Final = (
+    "If the log ends here, the kernel has killed the server for that. Raise the limit (the container's, or"
+    " --memory-bytes-max)"
+)
+
+
+@contextmanager
+def watched(checkpoint: Path, bytes_max: int | None) -> Iterator[None]:
+    """Log an error if the checkpoint will not fit. Otherwise warn if the recovery in the context nears the limit.
+
+    What the log after the checkpoint adds is not known before its replay.
+    """
+    with memory.limited_to(bytes_max):
+        limit_bytes = memory.current_limit().own_bytes
+    is_over = threading.Event()
+    if _check_checkpoint(checkpoint, limit_bytes):
+        with suppress(RuntimeError):  # The system refuses another thread.
+            threading.Thread(target=_watch, args=(limit_bytes, is_over), name="memory at start", daemon=True).start()
+    try:
+        yield
+    finally:
+        is_over.set()
+
+
+def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
+    """Return whether it is likely to fit, and log an error if not."""
+    try:
+        file_bytes = (path / "data.mdb").stat().st_size
+        if memory.resident_bytes() + _EXPANSION_MAX * file_bytes <= limit_bytes:
+            return True
+        from zkstore.storage.inspection.stored_image import StoredImage  # Most starts can do without this import.
+
+        with closing(StoredImage(path, "checkpoint")) as image:
+            znodes, counts = image.znodes, image.counts
+    except (OSError, StorageError):  # There is none, or recovery reports the damage.
+        return True
+    # A restored or received checkpoint may have no counts, but it has no free pages either.
+    tree_bytes = memory.estimate_bytes(counts.data_bytes if counts else 0, znodes)
+    needed_bytes = memory.resident_bytes() + max(tree_bytes, 0 if counts else file_bytes)
+    if needed_bytes > limit_bytes:
+        logger.error(
+            "memory: loading %d znodes needs about %d MiB, but the limit is %d MiB. %s to at least %d MiB",
+            znodes,
+            needed_bytes >> 20,
+            limit_bytes >> 20,
+            _CONSEQUENCE,
+            int(needed_bytes * _ADVISED_FACTOR) >> 20,
+        )
+    return needed_bytes <= limit_bytes
+
+
+def _watch(limit_bytes: int, is_over: threading.Event) -> None:
+    while not is_over.wait(_POLL_S):
+        if (used_bytes := memory.resident_bytes()) > limit_bytes * _NEARLY_FULL:
+            logger.warning(
+                "memory: the tree is still loading, and the server has taken %d MiB of %d MiB. %s",
+                used_bytes >> 20,
+                limit_bytes >> 20,
+                _CONSEQUENCE,
+            )
+            return
