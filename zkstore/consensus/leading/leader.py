@@ -146,6 +146,7 @@ class Leader:
         handle = self._handles.pop(link, None)
         if handle is not None and handle.has_vote:
             self._heartbeats.link_lost(handle.server_id)
+            self._watchdog.note_link_lost(handle)
 
     def _drop(self, handle: LearnerHandler, reason: str) -> None:
         self.on_link_broken(handle.link)
@@ -566,8 +567,6 @@ class Leader:
         core, limit_ms = self.core, self.core.settings.silence_ms
         for handle in list(self._handles.values()):
             if core.now_ms - handle.heard_ms >= limit_ms:
-                if core.is_voter(handle.server_id):
-                    self._watchdog.note_silent(handle.server_id)
                 self._drop(handle, f"server {handle.server_id} was silent for {limit_ms} ms")
             elif handle.is_up_to_date and self._watchdog.lag_ms(handle) >= limit_ms:
                 reason = f"server {handle.server_id} is {limit_ms} ms behind: its disk or its link is too slow"

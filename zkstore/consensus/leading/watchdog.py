@@ -21,7 +21,7 @@ class Watchdog:
         self._core = core
         self._waiting_since_ms: int | None = core.now_ms
         self._commits: deque[tuple[int, int]] = deque()  # (when it was first seen, commit point), oldest first
-        self._silent_ms: dict[int, int] = {}  # when each follower was last dropped as silent
+        self._silent_ms: dict[int, int] = {}  # when each follower's silent link has ended
         self._stuck_ms: dict[int, int] = {}
 
     @property
@@ -52,9 +52,11 @@ class Watchdog:
 
     # --- links that are stuck towards the leader --------------------------------------------------
 
-    def note_silent(self, server_id: int) -> None:
-        """Record that a learner was dropped, because nothing came from it."""
-        self._silent_ms[server_id] = self._core.now_ms
+    def note_link_lost(self, handle: LearnerHandler) -> None:
+        """Record if a follower was silent before its link ended. Either side, or its kernel, may give up first."""
+        core = self._core
+        if core.is_voter(handle.server_id) and core.now_ms - handle.heard_ms >= core.settings.sync_ms // 2:
+            self._silent_ms[handle.server_id] = core.now_ms
 
     def note_joined(self, server_id: int) -> None:
         """Record a Join. A silent server that is back at once was alive, so its link was stuck."""
