@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 
 from tests.consensus import harness
 from tests.replica.client import Client
-from tools.harness.turns import SteppingClock
+from tools.harness.turns import ManualPort, SteppingClock
 from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
@@ -76,6 +76,7 @@ class Observation:
             clock=SteppingClock(),
             make_password=lambda: bytes(16),
         )
+        self.serve = ManualPort(replica).run
         replica.apply_hook = self.witness = DigestCheck(replica, self.differences.append)
         settings = harness.PeerSettings(OBSERVER, bytes(15) + b"o")
         self.member = StateMachine(settings, self.config, state, self.disk, replica, tail, names_members=False)
@@ -93,6 +94,8 @@ class Observation:
         """Deliver an event to the member, and run the resulting effects."""
         self.member.set_clocks(self.now_ms, START_MS + self.now_ms)
         event(*arguments)
+        if self.replica.turns.is_busy or self.replica.gate.held:
+            self.serve()
         self._carry_out()
 
     def connect(self, leader: Leader, *, wants_all: bool = False) -> None:

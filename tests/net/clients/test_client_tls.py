@@ -215,10 +215,10 @@ def test_the_queued_handshake_of_a_client_that_has_given_up_costs_no_signature(
     for caller in begin_storm(secure_world, alice):
         caller.socket.close()
     wait_for_input(secure_world, 30)
-    secure_world.port.turn(may_wait=False)
-    assert secure_world.port.traffic.queued_handshakes == 0
+    queued = [client for client in secure_world.port.clients.values() if not client.has_begun_handshake]
     secure_world.turn()
-    assert not secure_world.port.clients
+    assert len(queued) > 10 and not any(client.has_begun_handshake for client in queued)
+    assert not secure_world.port.clients and secure_world.port.traffic.queued_handshakes == 0
 
 
 def test_a_request_is_answered_in_the_turn_in_which_it_comes(secure_world: World, alice: ssl.SSLContext) -> None:

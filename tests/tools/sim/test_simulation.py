@@ -166,13 +166,13 @@ def test_a_sole_voter_with_a_full_disk_loses_no_visible_write() -> None:
 
 
 def test_a_follower_that_rejoins_its_leader_may_ask_for_a_waiting_clients_session_again() -> None:
-    cut_off = fx.Partition(at_ms=196, for_ms=900, servers=(4, 5))
+    deaf = fx.Mute(at_ms=120, for_ms=900, server=1, hears=False)
     case = replace(
         planning.make(500_020),
-        faults=(cut_off,),
+        faults=(deaf, fx.Reset(400, 1)),
         voters=(1, 2, 3, 4, 7),
         drifts_ppm=(-749, 0, 0, 0, -5337),
-        calm_ms=219,
+        calm_ms=410,
         asks=(),
         clients=7,
         has_operator=False,
