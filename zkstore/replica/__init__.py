@@ -16,7 +16,7 @@ Read the modules in this order:
     replica       ties these together
     member        joins a replica to its consensus peer (`consensus`)
 
-Each module imports only those to its right. `flow/` has parts at several of these levels.
+Each module imports only those to its right.
 
-    member > replica > leading/  learning  read_only > commit > clients/ > state > role > connection > the rest
+    member > replica > leading/  learning  read_only > commit > clients/ > state > flow/ > role > connection > the rest
 """

@@ -131,7 +131,8 @@ def test_a_new_disk_is_filled_in_one_go_though_all_members_of_the_past_are_gone(
         ensemble.run(1_000)
         known.add(node.peer.config.voters)
     assert known == {frozenset({1, 2, 3}), frozenset({4, 5, 6})}
-    assert node.notes == [f"server {ensemble.leader().server_id} was elected leader: it is already leading"]
+    assert node.notes[0] == f"server {ensemble.leader().server_id} was elected leader: it is already leading"
+    assert [note.partition("; ")[2] for note in node.notes[1:]] == [f"about {n} s are left" for n in (35, 25, 15, 5)]
 
 
 # --- lines that leave out a quorum ------------------------------------------------------------------

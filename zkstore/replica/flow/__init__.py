@@ -31,4 +31,5 @@ alive for as long as its socket takes all replies.
     limiter     an operator's rate limits and refusals
     batching    decides when a leader proposes its writes
     loop        the order of one turn, for the client port, the simulator and the tests
+    host        what these need of the replica
 """

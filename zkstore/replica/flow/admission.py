@@ -10,8 +10,10 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import WRITES, Opcode
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow import costs
-from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS
-from zkstore.replica.state import ReplicaState
+from zkstore.replica.flow.gate import Gate
+from zkstore.replica.flow.host import FlowHost
+from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS, Turns
+from zkstore.replica.flow.window import WriteWindow
 from zkstore.replica.waiting import Hold
 
 _SMALL_BYTES: Final = 1 << 10  # A request of this size needs neither a slice of its own nor memory to speak of.
@@ -20,13 +22,15 @@ _NEVER_REFUSED: Final = (Opcode.PING, Opcode.CLOSE_SESSION, Opcode.AUTH, Opcode.
 
 
 @compiled
-def admit(replica: ReplicaState, connection: ClientConnection, opcode: i64, body: Reader) -> bool:
+def admit(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Reader) -> bool:
     """Return True if the request must be executed now. Otherwise hold its connection."""
-    turns = replica.turns
+    turns: Turns = replica.turns
+    gate: Gate = replica.gate
+    window: WriteWindow = replica.window
     cost_ns: i64 = 0
-    reason = replica.gate.own_reason(connection)
+    reason = gate.own_reason(connection)
     if reason is None:
-        is_closed: bool = replica.window.is_full() or (turns.writer_count > 0 and not turns.is_serving_queue)
+        is_closed: bool = window.is_full() or (turns.writer_count > 0 and not turns.is_serving_queue)
         is_closed = is_closed and (opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0))
         if is_closed or turns.work_ns >= turns.end_ns or body.end - body.offset > _SMALL_BYTES:
             cost_ns = costs.request_ns(replica, connection, opcode, body)
@@ -42,17 +46,17 @@ def admit(replica: ReplicaState, connection: ClientConnection, opcode: i64, body
         reason = Hold.RATE
     if reason is None:
         return True
-    replica.gate.hold(connection, reason, cost_ns)
+    gate.hold(connection, reason, cost_ns)
     return False
 
 
 @compiled
-def _overtakes(replica: ReplicaState, connection: ClientConnection, cost_ns: i64, size: i64) -> bool:
+def _overtakes(replica: FlowHost, connection: ClientConnection, cost_ns: i64, size: i64) -> bool:
     """Decide whether a light client may pass a full window, or those who wait for it.
 
     A herd of light clients is heavy. So together they may add half a window, and then the queue has its turn.
     """
-    window = replica.window
+    window: WriteWindow = replica.window
     if connection.in_flight_ns + cost_ns > LIGHT_NS or window.overtaken_ns > window.work_ns_max // 2:
         return False
     if window.count + replica.turns.writer_count >= window.count_max:
@@ -64,15 +68,15 @@ def _overtakes(replica: ReplicaState, connection: ClientConnection, cost_ns: i64
 
 
 @compiled
-def _fits_turn(replica: ReplicaState, cost_ns: i64) -> bool:
+def _fits_turn(replica: FlowHost, cost_ns: i64) -> bool:
     """Return whether there is time for a request. A long one is always queued, so that light ones go first."""
-    turns = replica.turns
+    turns: Turns = replica.turns
     if turns.work_ns < turns.end_ns:
         return turns.is_serving_queue or cost_ns < SLICE_NS
     return turns.work_ns + cost_ns <= turns.light_end_ns
 
 
-def is_throttled(replica: ReplicaState, connection: ClientConnection, opcode: int, waited_ms: int) -> bool:
+def is_throttled(replica: FlowHost, connection: ClientConnection, opcode: int, waited_ms: int) -> bool:
     """Decide whether Apache's request throttle refuses a request that was held. Raise ProtocolError if it is stale."""
     throttle, stats = replica.settings.requests, replica.stats
     assert throttle is not None, "only a throttle refuses requests"

@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from zkstore.replica.flow.host import BatchingHost
 from zkstore.replica.flow.turns import SLICE_NS
-from zkstore.replica.member import StateMachine
 
 _WAIT_FOR_CLIENTS_S: Final = 0.001  # The resolution of epoll's timeout.
 _WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
@@ -29,7 +29,7 @@ _IN_FLIGHT_MAX: Final = 4  # Segments in flight. The disk merges queued segments
 class Batching:
     """One member's open batch. `run_effects` executes the effects that the member leaves to its host."""
 
-    def __init__(self, member: StateMachine, run_effects: Callable[[], None]) -> None:
+    def __init__(self, member: BatchingHost, run_effects: Callable[[], None]) -> None:
         self._member = member
         self._replica = member.replica
         self._run_effects = run_effects

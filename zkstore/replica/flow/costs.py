@@ -13,6 +13,7 @@ from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model.acl import OPEN_ACL, build_index
 from zkstore.model.paths import parent_of
 from zkstore.model.record import image_end
+from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
@@ -26,9 +27,9 @@ from zkstore.protocol.records import (
     decode_operation,
 )
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.host import FlowHost
 from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS
 from zkstore.replica.proposal import Proposal
-from zkstore.replica.state import ReplicaState
 
 WRITE_NS: Final[i64] = 4_000
 """A short write, one part of a multi, or a sync, from its request to its reply."""
@@ -82,7 +83,7 @@ def write_ns(connection: ClientConnection, proposal: Proposal, each_ns: i64) -> 
 
 
 @compiled
-def operation_ns(replica: ReplicaState, connection: ClientConnection, opcode: i64, body: Reader) -> i64:
+def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Reader) -> i64:
     """Return what ACLs, watchers and depth add to a write that is not decoded yet, or to a multi's first operation.
 
     Neither a commit nor the leader can make a write wait, so its own server has to foresee this work. It counts a
@@ -98,9 +99,10 @@ def operation_ns(replica: ReplicaState, connection: ClientConnection, opcode: i6
     if not 0 < length <= end - at - 4:
         return 0
     cost_ns: i64 = connection.events_ns
-    if length > _SHALLOW_PATH_BYTES or replica.tree.special or replica.watches.has_many():
+    watches: Watches[ClientConnection] = replica.watches
+    if length > _SHALLOW_PATH_BYTES or replica.tree.special or watches.has_many():
         path: bytes = data[at + 4 : at + 4 + length]
-        cost_ns = max(cost_ns, ITEM_NS * replica.watches.count_listed(path))
+        cost_ns = max(cost_ns, ITEM_NS * watches.count_listed(path))
         cost_ns += _check_ns(replica, connection, path if opcode in _CHECKING_OWN_ACL else parent_of(path))
         if length > _SHALLOW_PATH_BYTES:
             cost_ns += _LOOK_UP_NS * path.count(b"/")
@@ -119,7 +121,7 @@ def _number_at(data: bytes, at: i64, end: i64) -> i64:
 
 
 @compiled
-def _check_ns(replica: ReplicaState, connection: ClientConnection, path: bytes) -> i64:
+def _check_ns(replica: FlowHost, connection: ClientConnection, path: bytes) -> i64:
     """Return the cost of checking a znode's ACL later.
 
     A long ACL is indexed now. That can take milliseconds, and a turn can end after it, which a commit cannot.
@@ -132,7 +134,7 @@ def _check_ns(replica: ReplicaState, connection: ClientConnection, path: bytes) 
 
 
 @compiled
-def read_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: bytes, reply_size: i64) -> i64:
+def read_ns(replica: FlowHost, connection: ClientConnection, opcode: int, body: bytes, reply_size: i64) -> i64:
     """Return the cost of a read that has not been served yet. A multiRead's first part stands for all."""
     if opcode in _WALKS:
         return SLICE_NS
@@ -165,7 +167,7 @@ def is_long_multi_read(connection: ClientConnection, opcode: int, body: Reader) 
 
 
 @compiled
-def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> i64:
+def request_ns(replica: FlowHost, connection: ClientConnection, opcode: int, body: Reader) -> i64:
     """Return the cost of any request that has not been executed yet."""
     size: i64 = body.end - body.offset
     if opcode == _REMOVE_RECURSIVE or is_long_multi_read(connection, opcode, body):
@@ -181,7 +183,7 @@ def request_ns(replica: ReplicaState, connection: ClientConnection, opcode: int,
 
 
 @compiled
-def reply_bytes(replica: ReplicaState, connection: ClientConnection, opcode: int, body: bytes) -> i64:
+def reply_bytes(replica: FlowHost, connection: ClientConnection, opcode: int, body: bytes) -> i64:
     """Return the size of the reply to a read, or 0 if it is short anyway."""
     size: i64 = 0
     if opcode == _GET_DATA:
@@ -208,14 +210,14 @@ def reply_bytes(replica: ReplicaState, connection: ClientConnection, opcode: int
 
 
 @compiled
-def _listing_bytes(replica: ReplicaState, path: bytes) -> i64:
+def _listing_bytes(replica: FlowHost, path: bytes) -> i64:
     # The last child is found at once. The first lies behind the gaps that a queue's deleted children leave.
     children = replica.tree.children.get(path)
     return len(children) * (len(next(reversed(children))) - len(path) + 3) if children else 0
 
 
 @compiled
-def _multi_read_bytes(replica: ReplicaState, connection: ClientConnection, body: bytes) -> i64:
+def _multi_read_bytes(replica: FlowHost, connection: ClientConnection, body: bytes) -> i64:
     try:
         ops = decode_ops(Reader(body), is_read=True, as_keeper=connection.has_keeper_flags)
     except (RequestError, TruncatedRecordError):
@@ -228,7 +230,7 @@ def _multi_read_bytes(replica: ReplicaState, connection: ClientConnection, body:
 
 
 @compiled
-def _part_bytes(replica: ReplicaState, opcode: int, request: Operation | SetAclRequest, written: i64) -> i64:
+def _part_bytes(replica: FlowHost, opcode: int, request: Operation | SetAclRequest, written: i64) -> i64:
     """Return the size of one read's result, if each value that it returns has at least `written` bytes."""
     path = request.path or b""
     if opcode == _GET_DATA:
@@ -254,7 +256,7 @@ def is_plain_listing(opcode: int, request: object) -> bool:
 
 
 @compiled
-def _written_bytes(replica: ReplicaState, connection: ClientConnection) -> i64:
+def _written_bytes(replica: FlowHost, connection: ClientConnection) -> i64:
     """Return the size of a value in flight that a queued read may return: the client's largest, or the average."""
     if not connection.waiting:
         return 0

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.replica import Replica
+from zkstore.replica.flow.host import LoopHost
 
 Arrivals = list[tuple[ClientConnection, bytes]]
 
@@ -25,7 +25,7 @@ class TurnLoop:
     """
 
     def __init__(
-        self, replica: Replica, propose: Callable[[], object], send: Callable[[list[ClientConnection]], None]
+        self, replica: LoopHost, propose: Callable[[], object], send: Callable[[list[ClientConnection]], None]
     ) -> None:
         self._replica = replica
         self._propose = propose

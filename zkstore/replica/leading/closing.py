@@ -161,8 +161,7 @@ class SessionCloser:
         paths = outstanding.ephemerals(session_id)
         size = sum(map(len, paths))
         return len(paths) <= count_max and (
-            size <= limits.SEGMENT_BYTES_MAX
-            or size <= min(limits.CLOSE_SESSION_BYTES_MAX, replica.window.bytes_max)
+            size <= limits.SEGMENT_BYTES_MAX or size <= min(limits.CLOSE_SESSION_BYTES_MAX, replica.window.bytes_max)
         )
 
     def _may_close_now(self, weight: int) -> bool:

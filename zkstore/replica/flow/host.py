@@ -1,0 +1,59 @@
+"""What flow control needs of the replica and the member, which are built on it and so cannot be imported here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from zkstore.consensus.effects import Effect
+from zkstore.consensus.peer import Peer
+from zkstore.model.watches import Watches
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.gate import Gate, GateHost
+from zkstore.replica.flow.limiter import Limiter
+from zkstore.replica.flow.turns import Turns
+from zkstore.replica.flow.window import WriteWindow
+from zkstore.replica.role import Role
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.stats import Stats
+
+
+class FlowHost(GateHost, Protocol):
+    """A part of `ReplicaState`. Compiled code annotates what it takes from here, to get C calls."""
+
+    gate: Gate
+    limiter: Limiter
+    pending_count: int
+    role: Role
+    settings: ReplicaSettings
+    stats: Stats
+    turns: Turns
+    watches: Watches[ClientConnection]
+    window: WriteWindow
+
+
+class LoopHost(FlowHost, Protocol):
+    """A part of `Replica`."""
+
+    def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
+        """Process clients' bytes."""
+
+    def serve_queue(self) -> None:
+        """Do a turn's worth of the queued work."""
+
+
+class BatchingHost(Protocol):
+    """A part of `member.StateMachine`."""
+
+    peer: Peer
+    effects: list[Effect]
+
+    @property
+    def replica(self) -> FlowHost:
+        """The member's replica."""
+
+    def dispatch(self) -> None:
+        """Send pending messages to peers."""
+
+    def flush(self) -> None:
+        """Like `dispatch`, but a leader also proposes its queued writes."""
