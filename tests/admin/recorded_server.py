@@ -21,6 +21,7 @@ from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.health.facts import Facts
 from zkstore.server.health.warnings import Warnings
 from zkstore.server.member.role_metrics import RoleMetrics
 from zkstore.server.stats import (
@@ -113,6 +114,10 @@ class RecordedServer:
 
     def is_read_only(self) -> bool:
         return self.read_only
+
+    def facts(self) -> Facts:
+        mode = "read-only" if self.read_only else self.overview().mode if self.serving else "looking"
+        return Facts(1, mode, leader_id=1)
 
     def overview(self) -> Overview:
         return Overview(0, 3.75, 14, 32, 32, 3, 0, 6, "standalone", 9)

@@ -10,7 +10,7 @@ x-server: &server
   restart: unless-stopped
   read_only: true
   # The image has the same check, but podman drops it when it builds in its default format.
-  healthcheck: {test: [CMD, zkServer.sh, status], interval: 30s, timeout: 10s, start_period: 30s}
+  healthcheck: {test: [CMD, zkServer.sh, alive], interval: 30s, timeout: 10s, start_period: 30s}
 
 x-environment: &environment
   ZOO_SERVERS: server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 server.3=zk3:2888:3888;2181

@@ -14,7 +14,7 @@ asks_the_server() {
 
 is_for_the_server() {
     case $name in
-    zkstore) has '^ (link( --token)?|status( --json)?) $' ;;
+    zkstore) has '^ (link( --token)?|status( --json| --versions| --(ok-to-stop|wait)[ =][^ ]+)*|limits( --json)?) $' ;;
     curl) asks_the_server && { has 'o ?/dev/null' || ! has '@| -[a-zA-Z]*[oOKTD]| --(output|remote-name|config|upload)'; } ;;
     wget) asks_the_server && has 'O ?(-|/dev/null) |--spider' ;;
     esac

@@ -3,6 +3,7 @@
 
     zkServer.sh [--config DIR] start-foreground [CONFIG]
     zkServer.sh [--config DIR] status [CONFIG]
+    zkServer.sh [--config DIR] alive [CONFIG]     like status, but a member without a leader passes
     zkServer.sh version
 
 With ZKSTORE_IMPORT=true, a volume that holds ZooKeeper's data is imported into a new directory beside the old files,
@@ -14,6 +15,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import MutableMapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -63,7 +65,7 @@ _HTTP_FROM_OUTSIDE: Final = "-Dzookeeper.admin.serverAddress=0.0.0.0"
 """Probes come from outside the container. As a JVM flag, this has lower precedence than any other setting."""
 
 _STATUS_TIMEOUT_S: Final = 5.0
-_USAGE: Final = "usage: zkServer.sh [--config DIR] {start-foreground|status|version} [CONFIG]"
+_USAGE: Final = "usage: zkServer.sh [--config DIR] {start-foreground|status|alive|version} [CONFIG]"
 
 
 def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.environ) -> int:
@@ -77,7 +79,7 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
     if command == "version":
         print(f"Apache ZooKeeper, version {ZOOKEEPER_VERSION}")
         return 0
-    if command not in ("start-foreground", "status") or len(rest) > 1:
+    if command not in ("start-foreground", "status", "alive") or len(rest) > 1:
         if command in ("start", "stop", "restart"):
             _print_error(
                 f"{command}: not available in a container. Use start-foreground, and stop the container itself"
@@ -96,8 +98,8 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
     try:
         config, _ = configuration.load(path, {}, environ)
         _use_imported_data(config, environ)
-        if command == "status":
-            return _print_status(config)
+        if command != "start-foreground":
+            return _print_status(config, needs_leader=command == "status")
     except ConfigError as error:
         _print_error(f"zkServer.sh: {error}")
         return 2
@@ -150,12 +152,13 @@ def _import_old_data(config: Config) -> int:
     return zkstore(["import", str(source), str(target), "--log-directory", str(logs)])
 
 
-def _print_status(config: Config) -> int:
+def _print_status(config: Config, *, needs_leader: bool) -> int:
     """Print the status in the format of ZooKeeper's script, which probes parse. May raise ConfigError."""
     # These imports are local, so that they do not slow down the server's start.
     import trio
 
-    from zkstore.cli.status.ensemble_survey import survey
+    from zkstore.cli.status.ensemble_survey import ask_mode
+    from zkstore.cli.status.word_responses import NOT_SERVING
     from zkstore.client.connect_string import Address
 
     speaks_tls = config.client_port is None
@@ -167,13 +170,33 @@ def _print_status(config: Config) -> int:
     host = "localhost" if host in ("0.0.0.0", "::") else host
     print(f"Client port found: {port}. Client address: {host}. Client SSL: {str(speaks_tls).lower()}.")
     context = _tls_context(config) if speaks_tls else None
-    found = trio.run(survey, [Address(host, port or 0)], context, _STATUS_TIMEOUT_S)
-    server = found.servers[0]
+    server = trio.run(ask_mode, Address(host, port or 0), context, _STATUS_TIMEOUT_S)
+    if server.trouble and not needs_leader and (server.trouble == NOT_SERVING or _is_starting_member(config)):
+        print("The server runs, but serves no clients. `zkstore status` says why.")
+        return 0
     if server.trouble is not None:
         print(f"Error contacting service. It is probably not running. ({server.trouble})")
         return 1
     print(f"Mode: {server.mode}")
     return 0
+
+
+def _is_starting_member(config: Config) -> bool:
+    """Ask a member's /livez. One with damaged data waits for the others before it opens its client port."""
+    import trio
+
+    from zkstore.cli.status.member_reports import FAILURES, send_command
+    from zkstore.client.connect_string import Address
+
+    async def ask() -> bool:
+        host = "localhost" if config.admin_host in ("0.0.0.0", "::") else config.admin_host
+        with trio.move_on_after(_STATUS_TIMEOUT_S / 2), suppress(*FAILURES, ConfigError):
+            context = _tls_context(config) if config.admin_force_https else None
+            reply = await send_command(Address(host, config.admin_port), context, "GET /livez HTTP/1.0\r\n\r\n")
+            return reply.split()[1] == "200"
+        return False
+
+    return config.ensemble is not None and config.admin_enabled and trio.run(ask)
 
 
 def _tls_context(config: Config) -> SSLContext | None:

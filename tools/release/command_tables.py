@@ -52,6 +52,7 @@ MEANINGS: Final = {
     "stat_reset": "resets the server's counters and latencies",
     "stats": "the server's stats, and a line for each connection",
     "system_properties": "the environment, and the settings that differ from their defaults",
+    "health": "the faults of the whole ensemble, each with its cause and cure; see `zkstore manual monitoring`",
     "top": "the busiest clients and paths, and the slow log; see `zkstore manual load`",
     "voting_view": "the voters and their addresses",
     "warnings": "large znodes, certificates that expire, a backup that is too old",

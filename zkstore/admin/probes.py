@@ -8,6 +8,7 @@ from functools import partial
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
+from zkstore.server.health.judgement import judge
 from zkstore.server.view import ServerView
 
 
@@ -18,20 +19,23 @@ def routes(view: ServerView) -> Iterable[Route]:
             yield Route(method, path, handler, takes_any_host=True, is_same_for_all=True)
 
 
-def _is_ready(view: ServerView) -> bool:
-    """Return whether the server accepts writes, which in an ensemble means that it is in sync with a leader."""
-    return view.is_serving() and not view.is_read_only()
+def _why_unready(view: ServerView) -> str:
+    """Return why clients should go elsewhere, or "". Anybody may ask, so only the public facts are judged."""
+    if view.is_recovering:
+        return "the server is still recovering its data"
+    facts = view.facts().public()
+    return judge([facts]).unready.get(facts.server_id, "")
 
 
 async def _readyz(view: ServerView, _: Request) -> Response:
-    if not _is_ready(view):
-        raise HttpError(503, _reason(view))
+    if reason := _why_unready(view):
+        raise HttpError(503, reason)
     return Response(content=b"ok\n")
 
 
 async def _ready(view: ServerView, _: Request) -> Response:
     """Report readiness in ClickHouse Keeper's JSON format."""
-    is_ready = _is_ready(view)
+    is_ready = not _why_unready(view)
     details = {"role": view.overview().mode if is_ready else "looking", "hasLeader": is_ready}
     response = {"details": details, "status": "ok" if is_ready else "fail"}
     return json_text.response(response, 200 if is_ready else 503)
@@ -40,11 +44,3 @@ async def _ready(view: ServerView, _: Request) -> Response:
 async def _livez(_: Request) -> Response:
     """Always report success. A restart would not help a server that is recovering or has no leader."""
     return Response(content=b"ok\n")
-
-
-def _reason(view: ServerView) -> str:
-    if view.is_read_only():
-        return "there is no leader: only reads are served"
-    if view.is_recovering:
-        return "the server is still recovering its data"
-    return "this server is not in sync with a leader"

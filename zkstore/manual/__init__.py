@@ -37,7 +37,7 @@ PARTS: Final = {
         "load": "find the cause of load: busy clients and paths, and slow requests, with `zkstore top`",
         "limits": "slow a client down, refuse its address, or end its session",
         "troubleshooting": "when something fails: error messages, their causes, what to do",
-        "recovery": "a lost majority, a member with the wrong data, a forked history; move or copy an ensemble",
+        "recovery": "after a disaster: lost servers, data or password, a fork, expiry; copy an ensemble",
         "metrics": "every metric for Prometheus",
         "commands": "every admin command over HTTP, and every four-letter word",
         "upgrade": "upgrade or downgrade without a stop; what each release changed",

@@ -46,6 +46,11 @@ class Acceptor:
         """The current listeners."""
         return list(self._listeners.values())
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether the system has just run out of descriptors or memory."""
+        return self._resume_ms is not None
+
     def __contains__(self, descriptor: int) -> bool:
         return descriptor in self._listeners
 

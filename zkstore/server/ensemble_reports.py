@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 import trio
@@ -31,11 +31,15 @@ class EnsembleReports:
     """Asks all servers for their reports, and answers when another one asks. `reporters` are keyed by name."""
 
     def __init__(self, view: ServerView, cluster: Cluster, reporters: Mapping[str, Reporter]) -> None:
-        self._view, self._cluster, self._reporters = view, cluster, reporters
+        self._view, self._cluster, self._reporters = view, cluster, dict(reporters)
         cluster.answer_queries(self._answer)
 
+    def add(self, reporters: Mapping[str, Reporter]) -> None:
+        """Add the reports that come with the HTTP port."""
+        self._reporters |= reporters
+
     async def gather(self, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> dict[str, Fields]:
-        """Return the reports by server id, this server's first. The report of one that fails has only `trouble`."""
+        """Return the reports by server id, this server's first. The report of one that fails has `trouble`."""
         ensemble = self._view.config().ensemble
         own_id = 1 if ensemble is None else ensemble.server_id
         reports = {str(own_id): await self._reporters[name](self._view, rights, parameters)}
@@ -51,23 +55,25 @@ class EnsembleReports:
         return reports
 
     async def listed(self, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> list[Fields]:
-        """Return the reports in the order of the ids. Each gains `server_id`, and for a member `name` and `is_voter`.
-
-        The name is the client address, if the member's line or its report's `client_port` has the port.
-        """
-        members = {} if self._cluster.queries is None else self._view.member.members.by_id
+        """Return the reports in the order of the ids. Each gains the fields of `about`."""
         reports = {int(key): report for key, report in (await self.gather(name, rights, parameters)).items()}
-        for server_id, report in reports.items():
-            report["server_id"] = server_id
-            if (member := members.get(server_id)) is not None:
-                host, line = member.addresses[0].host, member.client or member.secure_client
-                port = report.get("client_port") or (line and line.port)
-                report["name"] = host_and_port(host, port) if port else f"server {server_id} at {host}"
-                report["is_voter"] = member.is_voter
-        return [reports[server_id] for server_id in sorted(reports)]
+        return [reports[key] | self.about(key, reports[key].get("client_port")) for key in sorted(reports)]
+
+    def about(self, server_id: int, client_port: int | None) -> Fields:
+        """Return `server_id`, and for a member `host`, `name` and `is_voter`.
+
+        The name is the client address, if the port is given, or the member's line has it.
+        """
+        member = None if self._cluster.queries is None else self._view.member.members.by_id.get(server_id)
+        if member is None:
+            return {"server_id": server_id}
+        host, line = member.addresses[0].host, member.client or member.secure_client
+        port = client_port or (line and line.port)
+        name = host_and_port(host, port) if port else f"server {server_id} at {host}"
+        return {"server_id": server_id, "host": host, "name": name, "is_voter": member.is_voter}
 
     async def ask(self, server_id: int, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
-        """Return one member's report, which may be this server's. If another one fails, that has only `trouble`."""
+        """Return one member's report, which may be this server's. If another one fails, that has `trouble`."""
         queries = self._cluster.queries
         if server_id == self._view.member.peer.settings.server_id:
             return await self._reporters[name](self._view, rights, parameters)
@@ -83,16 +89,24 @@ class EnsembleReports:
             reply = await queries.ask(server_id, next(each for each in bodies if len(each) <= PEER_QUERY_BYTES_MAX))
             return await report_thread.run(lambda: dict(json.loads(zlib.decompress(reply))))
         except QueryError as error:
-            return {"trouble": str(error)}
+            return {"trouble": str(error), **({"is_unsupported": True} if error.is_unsupported else {})}
         except (ValueError, TypeError, zlib.error):
             return {"trouble": "has sent an invalid report"}
 
     async def _answer(self, body: bytes) -> bytes:
         name, parameters, identities = json.loads(body)
         address, *logged_in = (Identity(*each) for each in identities)
-        rights = HttpRights(self._view, Request("GET", "/", {}, {}, _no_body(), address.id), logged_in)
-        report = await self._reporters[name](self._view, rights, parameters)
+        if name not in self._reporters:
+            from zkstore.net.peers.queries import NO_HTTP, QueryError
+
+            raise QueryError(NO_HTTP)
+        report = await self._reporters[name](self._view, rights_of(self._view, address.id, logged_in), parameters)
         return await report_thread.run(lambda: zlib.compress(json.dumps(report).encode(), 1))
+
+
+def rights_of(view: ServerView, address: str, logged_in: Sequence[Identity]) -> HttpRights:
+    """Return the rights of a caller that has not come by this server's HTTP port."""
+    return HttpRights(view, Request("GET", "/", {}, {}, _no_body(), address), logged_in)
 
 
 async def _no_body() -> AsyncIterator[bytes]:

@@ -36,8 +36,7 @@ _TIME_DIGITS_MAX: Final = 18
 async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str]) -> Fields:
     """Return the load of the last seconds, or of the minute in `query`, and the warnings. Raises HttpError."""
     minute = query.get("minute")
-    if minute is not None and not (minute.isascii() and minute.isdecimal() and len(minute) <= _TIME_DIGITS_MAX):
-        raise HttpError(400, "minute must be a time in milliseconds since 1970, such as a time_ms of `minutes`")
+    check_minute(minute)
     minute_ms = None if minute is None else int(minute) - int(minute) % MINUTE_MS
     config, replica = view.config(), view.member.replica
     about_server = {
@@ -50,6 +49,12 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
         "warnings": warnings(view, rights),
     }
     return about_server | await report_thread.run(_Report(view, rights).fields, minute_ms)
+
+
+def check_minute(minute: str | None) -> None:
+    """Raise HttpError unless the parameter is missing, or names a time."""
+    if minute is not None and not (minute.isascii() and minute.isdecimal() and len(minute) <= _TIME_DIGITS_MAX):
+        raise HttpError(400, "minute must be a time in milliseconds since 1970, such as a time_ms of `minutes`")
 
 
 def warnings(view: ServerView, rights: HttpRights) -> list[Fields]:

@@ -34,13 +34,15 @@ from zkstore.net.clients.client_socket import PortSettings
 from zkstore.replica.connection import FourLetterWordHandler
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
-from zkstore.server import addresses_file, crash_dump
+from zkstore.server import addresses_file, crash_dump, health_reports
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
 from zkstore.server.cluster.cluster import Cluster, after_takeover
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.ensemble_reports import EnsembleReports
+from zkstore.server.health_word import HealthWord
 from zkstore.server.history.workers import HistoryWorkers
 from zkstore.server.limiting.worker import LimitWorker
 from zkstore.server.load_monitor import LoadMonitor
@@ -121,6 +123,10 @@ class Service:
         self._scrubber = Scrubber(store, self.checkpoints, self.view.warnings.scrubs, config.scrub_interval_hours)
         self.view.recovered_txns.add(recovered.report.txns)
         self.replica.words.update(words_of(self.view))
+        reporters = {health_reports.REPORT: health_reports.report}
+        self.reports: EnsembleReports = EnsembleReports(self.view, self.cluster, reporters)
+        self.view.reports = self.reports
+        self._health_word = HealthWord(self.view, self.token)
 
     def _make_cluster(self, config: Config, auth: Authentication) -> Cluster:
         """Raises ConfigError, after closing the client ports."""
@@ -167,6 +173,8 @@ class Service:
             self._bound, self.member, self._store, self.port, self.host.disk, self.checkpoints, role_metrics
         )
         view.warnings.forks = lambda: self.cluster.fork_warnings()  # A takeover replaces the function.
+        view.own_facts.add_peers = lambda facts: self.cluster.add_facts(facts)
+        view.own_facts.refusal, view.own_facts.disk_failure = self.port.refusal_of_all, lambda: self.host.disk.failure
         view.warnings.add_port("client", auth.certificates)
         view.warnings.add_port("quorum", auth.peer_certificates)
         return view
@@ -185,6 +193,7 @@ class Service:
 
     def stop(self) -> None:
         """Begin a graceful shutdown. `run` returns when it is complete."""
+        self.view.own_facts.is_stopping = True
         self._stopping.set()
 
     def reload(self) -> None:
@@ -208,6 +217,7 @@ class Service:
                 nursery.start_soon(self._limit_worker.run)
                 nursery.start_soon(self._history.run)
                 nursery.start_soon(self.view.warnings.run)
+                nursery.start_soon(self._health_word.run)
                 for files in self._files:
                     nursery.start_soon(files.watch)
                 task_status.started()
@@ -305,6 +315,7 @@ class Service:
             used = memory.resident_bytes()
             allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
         replica.set_limits(memory.replica_limits(limit, allowance, used))
+        self.view.own_facts.memory_bytes = used, limit.growth_bytes
         self.host.headroom_bytes = max(0, allowance.headroom_bytes)
         # Checkpointing in batches is slower, and unnecessary while most of the machine's memory is free.
         has_plenty = limit.is_unset and used < limit.total_bytes // _PLENTY_DIVISOR

@@ -31,6 +31,8 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import StateMachine
 from zkstore.replica.waiting import ConnectionState
 from zkstore.server.config.config import Config
+from zkstore.server.health.facts import Facts
+from zkstore.server.health.own_facts import OwnFacts
 from zkstore.server.health.warnings import Warnings
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.peers import MODES
@@ -104,11 +106,14 @@ class Reports(Protocol):
     async def ask(self, server_id: int, name: str, rights: Any, parameters: Mapping[str, str]) -> dict[str, Any]:
         """Return one member's report."""
 
+    def about(self, server_id: int, client_port: int | None) -> dict[str, Any]:
+        """Return the fields that name a member."""
+
 
 class ServerView:
     """One running server, as seen by the code that reports its stats.
 
-    While the server is not serving, only `config`, `is_serving`, `is_read_only` and the attributes may be used.
+    While it is not serving, only `config`, `is_serving`, `is_read_only`, `facts` and the attributes may be used.
 
     Attributes:
         role_metrics: None on a standalone server.
@@ -119,7 +124,7 @@ class ServerView:
         transfers: HTTP snapshots and restores that were rejected or failed, by metric name.
         restore_ms: how long each successful restore took.
         warnings: what will fail later, unless the operator acts.
-        reports: reaches the other servers. It is set when the HTTP port's routes are built, which alone use it.
+        reports: reaches the other servers. The service sets it.
     """
 
     reports: Reports
@@ -154,6 +159,7 @@ class ServerView:
         self.transfers: Counter[str] = Counter()
         self.restore_ms = Summary()
         self.warnings = Warnings(replica, self.config)
+        self.own_facts = OwnFacts(member, self.config, self.warnings)
 
     def config(self) -> Config:
         """Return the server's configuration, with the ports that it actually listens on."""
@@ -171,6 +177,10 @@ class ServerView:
     def is_read_only(self) -> bool:
         """Return whether this member has no leader and serves only reads."""
         return self._replica.role.is_read_only
+
+    def facts(self) -> Facts:
+        """Return what this server knows about its health."""
+        return self.own_facts.read(self._mode() if self.is_serving() else "looking")
 
     def records(self) -> Mapping[bytes, bytes]:
         """Return the live mapping from path to znode record."""

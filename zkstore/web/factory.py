@@ -10,9 +10,9 @@ from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.http.routes import Route
 from zkstore.replica.replica import Replica
 from zkstore.server import load_report, moves
-from zkstore.server.cluster.cluster import Cluster
 from zkstore.server.ensemble_reports import EnsembleReports, Reporter
 from zkstore.server.history.forgetting import ForgetWorker
+from zkstore.server.limiting import commands as limiting
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
 from zkstore.web import assets, limits_api, session_table
@@ -29,7 +29,7 @@ class WebUiHost(Protocol):
 
     replica: Replica
     port: ClientPort
-    cluster: Cluster
+    reports: EnsembleReports
     forget_worker: ForgetWorker
 
     @property
@@ -61,9 +61,10 @@ def for_server(server: WebUiHost) -> WebUi:
     reporters: dict[str, Reporter] = {
         load_report.REPORT: load_report.report,
         session_table.REPORT: session_table.report,
+        limiting.REPORT: limiting.report,
     }
-    reports = server.view.reports = EnsembleReports(server.view, server.cluster, {**reporters, **moves.ORDERS})
-    live = LiveServer(server.view, replica, sessions, reports, history_enabled=config.history_enabled)
+    server.reports.add({**reporters, **moves.ORDERS})
+    live = LiveServer(server.view, replica, sessions, server.reports, history_enabled=config.history_enabled)
     number = config.client_port or config.secure_client_port
     app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
     read_api = ReadApi(app)

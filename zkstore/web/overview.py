@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from zkstore.server import load_merging, load_report
+import trio
+
+from zkstore.server import health_reports, load_merging, load_report
 from zkstore.server.ensemble_reports import EnsembleReports, Fields
+from zkstore.server.health.judgement import Health, judge, judge_reports
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
@@ -18,17 +21,35 @@ async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRight
     replica = view.member.replica
     found = server_status.heartbeat(view, replica)
     if not (rights.is_trusted or rights.may_run_commands):
-        return found | {"warnings": load_report.warnings(view, rights), "load": None}
-    by_server = await reports.gather(load_report.REPORT, rights, {"minute": minute} if minute else {})
+        health = _for_page(judge([view.facts().public()]))
+        return found | {"health": health, "warnings": load_report.warnings(view, rights), "load": None}
+    of_health: list[Fields] = []
+
+    async def ask_health() -> None:
+        of_health.extend(await health_reports.gather(view, rights))
+
+    load_report.check_minute(minute or None)  # In the nursery, the error would become a group.
+    async with trio.open_nursery() as nursery:  # A silent server then delays the page only once.
+        nursery.start_soon(ask_health)
+        by_server = await reports.gather(load_report.REPORT, rights, {"minute": minute} if minute else {})
     own = next(iter(by_server.values()))
     warnings: dict[str, Fields] = {}
     for name, each in by_server.items():
         for warning in each.pop("warnings", ()):
             warnings.setdefault(warning["message"], warning | {"server": None if each is own else name})
     return found | {
+        "health": _for_page(judge_reports(of_health)),
         "warnings": list(warnings.values()),
         "load": await report_thread.run(load_merging.merged, by_server, own["minute_ms"]),
         "data_bytes": replica.tree.data_bytes,
         "disk_bytes": sum(view.directory_sizes()),
         "backup_ms": view.warnings.backups.newest_ms(),
     }
+
+
+def _for_page(health: Health) -> Fields:
+    """Return the judgement with ids as text, because JavaScript's numbers are too short for some."""
+    fields = health.fields()
+    for fault in fields["faults"]:
+        fault["server_id"] = None if fault["server_id"] is None else str(fault["server_id"])
+    return fields

@@ -130,7 +130,8 @@ def test_every_command_that_apache_has_is_there() -> None:
     resets = "connection_stat_reset", "stat_reset", "observer_connection_stat_reset"
     limiting = "end_session", "lift", "limit", "limits", "refuse"
     moving = "hand_over", "rebalance", "share"
-    assert set(names) == {*RECORDED, *more, *resets, *limiting, *moving, "scrub", "scrub_status", "top", "warnings"}
+    reporting = "health", "top", "warnings"
+    assert set(names) == {*RECORDED, *more, *resets, *limiting, *moving, *reporting, "scrub", "scrub_status"}
     assert ask(Server(), "/").content == listing.encode()
 
 

@@ -29,6 +29,9 @@ OWN: Final[dict[str, dict[str, str]]] = {
     "ZkstoreNoLeader": {'zkstore_leader{instance="1"}': "0x60", 'zkstore_leader{instance="2"}': "0x60"},
     "ZkstoreNotServing": {"zkstore_serving": "0x60"},
     "ZkstoreVoterMissing": {"quorum_size": "3x60", "synced_followers": "1x60"},
+    "ZkstoreWritesFail": {'zkstore_faults{kind="memory"}': "1x60", "zkstore_leader": "1x60"},
+    "ZkstoreDiskFails": {'zkstore_faults{kind="disk"}': "1x60"},
+    "ZkstoreFault": {'zkstore_faults{kind="duplicate_id"}': "1x60"},
     "ZkstoreLearnerLags": {'zkstore_learner_lag_txns{server="2"}': "10001x60"},
     "ZkstoreTreesDiffer": {
         'zkstore_digest{job="a",instance="1"}': "5x60",

@@ -13,7 +13,8 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from zkstore.cli.common import local_servers
 from zkstore.cli.status import ensemble_survey, program
-from zkstore.cli.status.ensemble_survey import Survey, SurveyedServer, compare, read
+from zkstore.cli.status.ensemble_survey import Survey
+from zkstore.cli.status.word_responses import NOT_SERVING, SurveyedServer, compare, read
 from zkstore.client.connect_string import Address
 from zkstore.server.addresses_file import ServerAddresses
 from zkstore.testing.servers import Server
@@ -55,6 +56,20 @@ def test_a_table_shows_who_leads_and_who_lags() -> None:
         "c:3     observer      1  0x100000044    -  -              2        2  3.0 KiB  2.0 days in 1.0 MiB of 1.0 GiB",
         "",
         "a:1 leads in epoch 2; 1 of 2 others compared, and they agree",
+    ]
+
+
+def test_a_narrow_terminal_gets_fewer_columns_and_wrapped_lines() -> None:
+    lines = program.as_text(Survey(trio_of(), ["a long finding " * 9]), columns=60).splitlines()
+    assert lines[0].split() == ["SERVER", "MODE", "ZXID", "LAG", "DIGEST", "CLIENTS", "DISK"]
+    assert max(map(len, lines)) <= 60
+
+
+def test_a_missing_voter_and_a_hung_disk_show_in_the_mntr_of_an_older_release() -> None:
+    mntr = "zk_quorum_size\t3\nzk_synced_followers\t1\nzk_zkstore_disk_wait_seconds\t25.1\n"
+    assert read("a:1", {**answers("leader", 1), "mntr": mntr}).symptoms == [
+        "it leads, but only 2 of 3 voters are in sync",
+        "its disk has stored nothing for 25 s",
     ]
 
 
@@ -169,7 +184,7 @@ def test_a_zxid_that_only_one_server_knows_is_not_compared() -> None:
     [
         (
             {"srvr": "This ZooKeeper instance is not currently serving requests\n"},
-            [f"b:2: {ensemble_survey.NOT_SERVING}"],
+            [f"b:2: {NOT_SERVING}"],
         ),
         ({"srvr": "HTTP/1.1 400 Bad Request\r\n"}, ["b:2: no ZooKeeper server: it said 'HTTP/1.1 400 Bad Request'"]),
         ({"srvr": ""}, ["b:2: no ZooKeeper server: it said ''"]),
@@ -188,7 +203,7 @@ def test_followers_without_their_leader_are_a_finding() -> None:
 def test_nothing_is_claimed_about_the_leader_if_no_server_answers() -> None:
     silent = [SurveyedServer("a:1", "no answer within 3 s"), SurveyedServer("b:2", ensemble_survey.ONLY_TLS)]
     assert compare(silent) == [f"{each.address}: {each.trouble}" for each in silent]
-    assert compare([*silent, SurveyedServer("c:3", ensemble_survey.NOT_SERVING)])[-1] == "none of these servers leads"
+    assert compare([*silent, SurveyedServer("c:3", NOT_SERVING)])[-1] == "none of these servers leads"
 
 
 def test_an_observer_of_apache_is_healthy_without_its_leader() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import pytest
 
 import tools.image
 from tests.authority import Authority
+from tests.waiting import wait_until
 from tools.harness.fake_apache import formats
 from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
@@ -19,7 +21,8 @@ from zkstore.server.access.owner_token import IN_IMAGE
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
 from zkstore.storage.store import Store
-from zkstore.testing.servers import Server
+from zkstore.testing.ports import free_ports
+from zkstore.testing.servers import Ensemble, Server
 
 FILES = Path(tools.image.__file__).parent
 Commands = list[list[str]]
@@ -108,6 +111,19 @@ def test_status_prints_what_zookeepers_script_prints(zk_server: Server, capsys: 
     zk_server.stop()
     assert program.main(["status"], environ) == 1
     assert "Error contacting service" in capsys.readouterr().out
+
+
+def test_a_member_without_a_quorum_is_alive_until_it_stops(tmp_path: Path) -> None:
+    http_port, closed_port = free_ports(2)
+    with closing(Ensemble(3, tmp_path, admin_port=http_port)) as ensemble:
+        ensemble[1].start(is_waiting=False)
+        environ = {"ZKSTORE_CLIENT_PORT": str(ensemble[1].port), "ZKSTORE_CLIENT_HOST": "127.0.0.1", "ZOO_MY_ID": "1"}
+        environ["ZOO_SERVERS"] = " ".join(f"server.{number}=127.0.0.{number}:2888:3888" for number in (1, 2, 3))
+        environ["ZKSTORE_ADMIN_PORT"] = str(http_port)
+        assert (program.main(["alive"], {**environ}), program.main(["status"], {**environ})) == (0, 1)
+        wait_until(lambda: program.main(["alive"], {**environ, "ZKSTORE_CLIENT_PORT": str(closed_port)}) == 0)
+        ensemble[1].stop()
+        assert program.main(["alive"], environ) == 1
 
 
 def test_status_of_a_tls_only_server_needs_no_client_settings(
@@ -318,6 +334,7 @@ def test_confluents_names_call_the_images_own_commands(tmp_path: Path, line: str
         ("curl -fso /dev/null 127.0.0.1:8080/commands/leader", True),
         ("wget -q -O - localhost:8080/commands/stats", True),
         ("zkstore link --token", True),
+        ("zkstore status --ok-to-stop 2 --wait 5m", True),
         ("curl -so /backup/snapshot localhost:8080/commands/snapshot", False),
         ("curl --data-binary @snapshot localhost:8080/commands/restore", False),
         ("curl http://zk2:8080/commands/stat", False),

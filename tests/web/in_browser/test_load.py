@@ -77,3 +77,4 @@ def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser,
         there.crash()
         page.get_by_role("link", name="Overview").click()
         expect(page.get_by_text("2 of 3 servers")).to_be_visible()
+        expect(page.get_by_role("region", name="Faults")).to_contain_text("Start it.")

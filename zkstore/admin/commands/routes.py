@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zkstore.admin import server_info
-from zkstore.admin.commands import operator, top, transfers, warnings
+from zkstore.admin.commands import health, operator, top, transfers, warnings
 from zkstore.admin.commands.responses import access_denied, command_response
 from zkstore.admin.commands.table import COMMANDS, AdminCommand, CommandCall
 from zkstore.model.escaping import shorten
@@ -23,12 +23,13 @@ def routes(view: ServerView) -> Iterator[Route]:
         for name in command.names:
             route = Route("GET", f"{url}/{name}", _handler(view, command), changes=command.is_mutating)
             yield route._replace(takes_any_host=command.is_public, is_same_for_all=command.is_public)
+    yield from health.routes(view, url)
     yield from operator.routes(view, url)
     yield from top.routes(view, url)
     yield from transfers.routes(view, url)
     yield from warnings.routes(view, url)
 
-    others = *operator.NAMES, top.NAME, *transfers.NAMES, warnings.NAME
+    others = health.NAME, *operator.NAMES, top.NAME, *transfers.NAMES, warnings.NAME
     primary = sorted([*(command.names[0] for command in COMMANDS), *others])
     links = "".join(f'<a href="{url}/{name}">{name}</a>\n<br/>\n' for name in primary).encode()
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from zkstore.cli.common import screen, terminal
 from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
@@ -12,7 +13,7 @@ from zkstore.cli.limiting import common
 
 _NOTES: Final = """\
 COUNT is how many requests a limit has delayed, or how many connections it has refused. WAITING is how many connections
-wait now. Both are sums over the servers that were asked, since each of them started.
+wait now. Both are sums over all servers of the ensemble, since each of them started.
 """
 _HEADINGS: Final = ("TARGET", "RATE", "COUNT", "WAITING", "UNTIL", "BY")
 
@@ -23,16 +24,23 @@ def main(arguments: list[str]) -> int:
     client, ports = common.find_servers(parser, options)
     with ThreadPoolExecutor(len(ports)) as threads:
         replies = dict(zip(ports, threads.map(partial(_ask, client), ports.values()), strict=True))
-    limits: dict[tuple[str, str], dict[str, Any]] = {}
-    for name, reply in replies.items():
-        if isinstance(reply, str):
-            terminal.print_error(f"{parser.prog}: {name}: {reply}")
-            continue
-        for limit in reply:
-            total = limits.setdefault((limit["action"], limit["target"]), {**limit, "count": 0, "waiting": 0})
-            total["count"] += limit["count"]
-            total["waiting"] += limit["waiting"]
-    if all(isinstance(reply, str) for reply in replies.values()):
+    answers = {name: reply for name, reply in replies.items() if not isinstance(reply, str)}
+    counted = _by_server(answers)
+    if not any("name" in each for each in counted.values()):  # Otherwise, a member has spoken for all.
+        counted |= {name: {"error": reply} for name, reply in replies.items() if isinstance(reply, str)}
+    limits = {_key(each): {**each, "count": 0, "waiting": 0} for reply in answers.values() for each in reply["limits"]}
+    for name, report in counted.items():
+        if "limits" not in report:
+            trouble = (
+                "runs an older release, or has no HTTP port" if report.get("is_unsupported") else report.get("trouble")
+            )
+            why = report.get("error") or f"it {trouble}, so its counts are missing"
+            terminal.print_error(f"{parser.prog}: {name}: {why}")
+        for limit in report.get("limits", ()):
+            if total := limits.get(_key(limit)):
+                total["count"] += limit["count"]
+                total["waiting"] += limit["waiting"]
+    if not answers:
         return 1
     if options.json:
         terminal.print_json({"limits": list(limits.values())})
@@ -42,10 +50,23 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _ask(client: AdminClient, port: AdminPort | str) -> list[common.Fields] | str:
+def _by_server(answers: Mapping[str, common.Fields]) -> dict[str, common.Fields]:
+    """Return each server's counts once. A standalone server, or one of release 0.4.0, speaks only for itself."""
+    alone = {name: each for name, each in answers.items() if not any("name" in one for one in each.get("servers", ()))}
+    relayed = [each for name, reply in answers.items() if name not in alone for each in reply["servers"]]
+    if len({each["server_id"] for each in relayed if each.get("is_unsupported")}) <= len(alone):
+        relayed = [each for each in relayed if not each.get("is_unsupported")]
+    return alone | {f"server {each['server_id']}": each for each in sorted(relayed, key=lambda one: "limits" in one)}
+
+
+def _key(limit: common.Fields) -> tuple[str, str]:
+    return limit["action"], limit["target"]
+
+
+def _ask(client: AdminClient, port: AdminPort | str) -> common.Fields | str:
     """Return a server's limits, or why it has told none."""
     try:
-        return port if isinstance(port, str) else list(client.run(port, "limits")["limits"])
+        return port if isinstance(port, str) else client.run(port, "limits?servers=all")
     except AdminError as error:
         return str(error)
 

@@ -2,58 +2,76 @@
 
 from __future__ import annotations
 
+import argparse
 import json
+import shutil
+import ssl
+import sys
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
+from itertools import groupby
+from textwrap import wrap
 from typing import Final
 
 import trio
 
 from zkstore import native
 from zkstore.cli.common import local_servers, parsing, terminal, tls_flags
-from zkstore.cli.common.admin_ports import is_local, port_of, server_at
+from zkstore.cli.common.admin_ports import port_of, server_at
 from zkstore.cli.common.local_servers import RunningServer
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import duration_text, size_text
 from zkstore.cli.common.tls_flags import tls_context
-from zkstore.cli.status.ensemble_survey import Survey, SurveyedServer, survey
+from zkstore.cli.status import ok_to_stop
+from zkstore.cli.status.ensemble_survey import Survey, survey
+from zkstore.cli.status.word_responses import NOT_SERVING, SurveyedServer
 from zkstore.client import connect_string
 from zkstore.client.connect_string import Address
 from zkstore.errors import ConfigError
 from zkstore.model import zxid as zxids
 from zkstore.net import local_sockets
 from zkstore.protocol.versions import Versions
+from zkstore.server.health.kinds import FaultKind, WarningKind
+from zkstore.server.health.stopping import Verdict
+from zkstore.storage.inspection.time_parsing import duration_s_of
 from zkstore.version import VERSION
 
 _EPILOG: Final = """\
-Without addresses, it shows your zkstore servers on this machine, one table for each ensemble or standalone server.
-It also asks localhost:2181 if another program listens there, or if it finds no server.
+Without addresses, it finds your zkstore servers on this machine, and shows all members of their ensembles. It also
+asks localhost:2181 if another program listens there, or if it finds no server. Below the table, it names each fault
+with its cause and its cure, and says how many more servers may fail.
 
 columns:
   LAG      how many txns the server is behind the leader
   DIGEST   whether its tree equals the leader's, at the last zxid for which both have a digest
   HISTORY  how far back its history reaches, and how much of its disk budget that takes
 
-A dash means that the server did not report the value. A remote server reports everything only if its
-4lw.commands.whitelist has mntr, hash and dirs.
+A dash means that the server did not report the value. From another machine, these columns need mntr, hash and dirs in
+4lw.commands.whitelist. A narrow terminal gets fewer columns.
 
 Warnings follow the table: of large znodes, certificates that expire, and a backup that is too old. They do not change
 the exit code. Only a server on this machine names the znodes; see `zkstore manual monitoring`.
 
 exit codes:
-  0  one server leads, and all serve and agree with it (observers may be named without their leader)
-  1  something is wrong; the lines below the table say what
+  0  one server leads, all members are in sync with it, and writes are taken; with --ok-to-stop, the others would go on
+  1  something is wrong, and the output says what; with --ok-to-stop, they would not go on, or that cannot be known
   2  wrong usage
 
 examples:
   zkstore status
   zkstore status zk1:2181,zk2:2181,zk3:2181
+  zkstore status --ok-to-stop 2 --wait 5m && systemctl restart zkstore
 """
 
 _DEFAULT_ADDRESS: Final = Address("localhost", 2181)
 _HEADINGS: Final = ("SERVER", "MODE", "EPOCH", "ZXID", "LAG", "DIGEST", "SESSIONS", "CLIENTS", "DISK", "HISTORY")
 _AGREEMENT: Final = {None: "-", True: "agrees", False: "DIFFERS"}
-_LEFT_ALIGNED: Final = frozenset({0, 1, 5, 9})
+_LEFT_ALIGNED: Final = frozenset({"SERVER", "MODE", "DIGEST", "HISTORY"})
+_DROPPED_FIRST: Final = ("HISTORY", "EPOCH", "SESSIONS", "DISK", "CLIENTS", "ZXID")
+_OF_ZNODES: Final = (WarningKind.LARGE_VALUE, WarningKind.LARGE_LIST)
+_ZNODES_BESIDE_FAULTS: Final = 2  # More would push the faults off the screen.
+_WAIT_PAUSE_S: Final = 1.0
 
 
 def main(arguments: list[str]) -> int:
@@ -64,11 +82,62 @@ def main(arguments: list[str]) -> int:
             if options.servers
             else ()
         )
-        tls = tls_context(options)
+        surveys, verdict = _wait(named, options)
     except ConfigError as error:
         terminal.print_error(f"zkstore status: {error}")
         return 2
-    here = local_servers.running() if not named or any(map(is_local, named)) else []
+    columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+    if options.json:
+        terminal.print_text(as_json(*surveys, verdict=verdict), is_json=True)
+    elif verdict is not None:
+        terminal.print_text("\n".join(_wrapped([*_findings(surveys[0]), verdict.reason], columns)))
+    else:
+        to_text = as_text if named else _as_text_of_local
+        texts = (to_text(found, with_versions=options.versions, columns=columns) for found in surveys)
+        terminal.print_text("\n\n".join(texts))
+    first = surveys[0]
+    if not named and len(surveys) == 1 and first.health is None and any(map(_is_absent, first.servers[:1])):
+        why = "no server was found on this machine"
+        if not local_sockets.is_visible():
+            why = f"this system does not show which servers run, and none answers at port {_DEFAULT_ADDRESS.port}"
+        terminal.print_error(
+            f"zkstore status: {why}. Start one with `zkstore serve` (a member with its zoo.cfg), run this as the"
+            " server's user, or name the servers: `zkstore status HOST:PORT,...`"
+        )
+    return 1 if _objection(surveys, verdict) else 0
+
+
+def _is_absent(server: SurveyedServer) -> bool:
+    return server.data_dir is None and server.trouble not in (None, NOT_SERVING)
+
+
+def _objection(surveys: Sequence[Survey], verdict: Verdict | None) -> str:
+    """Return the first reason to exit with 1, or ""."""
+    if verdict is not None:
+        return "" if verdict.is_ok else verdict.reason
+    return next((finding for found in surveys for finding in found.findings), "")
+
+
+def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[Survey], Verdict | None]:
+    """Survey the servers until nothing is wrong, or the time of --wait is over. Raises ConfigError."""
+    tls, wanted = tls_context(options), options.ok_to_stop
+    deadline_s = time.monotonic() + options.wait_s
+    while True:
+        surveys, verdict = _survey(named, tls, options.timeout_ms / 1000, probes=wanted is not None), None
+        if wanted is not None:
+            if len(surveys) > 1:
+                raise ConfigError("servers of several ensembles run on this machine; name one of them as HOST:PORT")
+            verdict = ok_to_stop.verdict(surveys[0], wanted)
+        left_s = deadline_s - time.monotonic()
+        if not (objection := _objection(surveys, verdict)) or left_s <= 0:
+            return surveys, verdict
+        if terminal.can_redraw(sys.stderr):
+            terminal.show_status(f"waiting: {terminal.on_a_line(objection, sys.stderr)}", sys.stderr)
+        time.sleep(min(left_s, _WAIT_PAUSE_S))
+
+
+def _survey(named: Sequence[Address], tls: ssl.SSLContext | None, timeout_s: float, *, probes: bool) -> list[Survey]:
+    here = local_servers.running()
     groups = (
         [{address: server_at(address, here) for address in named}] if named else _local_groups(here, tls is not None)
     )
@@ -76,24 +145,11 @@ def main(arguments: list[str]) -> int:
     for group in groups or [{_DEFAULT_ADDRESS: None}]:
         http_ports = {address: port for address, server in group.items() if server and (port := port_of(server))}
         tls_ports = [address for address, server in group.items() if server and _is_tls_port(server, address.port)]
-        found = trio.run(survey, list(group), tls, options.timeout_ms / 1000, http_ports, not named, tls_ports)
+        found = trio.run(survey, list(group), tls, timeout_s, http_ports, not named, tls_ports, probes)
         for surveyed, server in zip(found.servers, group.values(), strict=False):
             surveyed.data_dir = server and str(server.data_dir)
         surveys.append(found)
-    if options.json:
-        terminal.print_text(as_json(*surveys), is_json=True)
-    else:
-        to_text = as_text if named else _as_text_of_local
-        terminal.print_text("\n\n".join(to_text(found, with_versions=options.versions) for found in surveys))
-    if not named and not groups and any(server.trouble for server in surveys[0].servers):
-        why = "no server was found on this machine"
-        if not local_sockets.is_visible():
-            why = f"this system does not show which servers run, and none answers at port {_DEFAULT_ADDRESS.port}"
-        terminal.print_error(
-            f"zkstore status: {why}. Start one with `zkstore serve`, or name the servers:"
-            " `zkstore status HOST:PORT,...`"
-        )
-    return 1 if any(found.findings for found in surveys) else 0
+    return surveys
 
 
 def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[Address, RunningServer | None]]:
@@ -114,9 +170,9 @@ def _is_tls_port(server: RunningServer, port: int) -> bool:
     return secure is not None and port == secure[1] and (plain is None or port != plain[1])
 
 
-def _as_text_of_local(surveyed: Survey, *, with_versions: bool) -> str:
+def _as_text_of_local(surveyed: Survey, *, with_versions: bool, columns: int | None) -> str:
     """Format a survey of discovered servers, adding their data directories and a note on missing voters."""
-    lines = [as_text(surveyed, with_versions=with_versions)]
+    lines = []
     if directories := [server.data_dir for server in surveyed.servers if server.data_dir]:
         lines.append(f"data: {', '.join(directories)}")
     voters = max((server.voters or 0 for server in surveyed.servers), default=0)
@@ -126,25 +182,58 @@ def _as_text_of_local(surveyed: Survey, *, with_versions: bool) -> str:
             f"only {shown} of the ensemble's {voters} voters {'was' if shown == 1 else 'were'} found on this machine;"
             " to check all, name them: zkstore status HOST:PORT,..."
         )
-    return "\n".join(lines)
+    return "\n".join([as_text(surveyed, with_versions=with_versions, columns=columns), *_wrapped(lines, columns)])
 
 
-def as_text(surveyed: Survey, *, with_versions: bool = False) -> str:
+def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | None = None) -> str:
     """Format a survey as a table, followed by findings, warnings, versions and the state of the C extension."""
-    rows = [_HEADINGS, *map(_row, surveyed.servers)]
-    widths = [max(len(row[column]) for row in rows if len(row) > 2) for column in range(len(_HEADINGS))]
-    widths[0] = max(len(row[0]) for row in rows)
-    return "\n".join(
-        [
-            *(_line(row, widths) for row in rows),
-            "",
-            *(surveyed.findings or [_healthy_summary(surveyed.servers)]),
-            *_whitelist_advice(surveyed.servers),
-            *_warnings(surveyed.servers),
-            *_versions(surveyed, is_asked=with_versions),
-            *_extension(surveyed.servers),
-        ]
-    )
+    health = surveyed.health
+    lines = [
+        *(_findings(surveyed) if surveyed.findings else [_healthy_summary(surveyed.servers)]),
+        *([health.summary] if health is not None and health.summary else []),
+        *_whitelist_advice(surveyed.servers),
+        *(f"warning: {note}" for note in (() if health is None else health.notes)),
+        *_warnings(surveyed),
+        *_versions(surveyed, is_asked=with_versions),
+        *_extension(surveyed.servers),
+    ]
+    return "\n".join([*_table(surveyed.servers, columns), "", *_wrapped(lines, columns)])
+
+
+def _findings(surveyed: Survey) -> Iterator[str]:
+    """Yield the findings. A cure follows the last of the neighbouring faults that share it."""
+    faults = () if surveyed.health is None else surveyed.health.faults
+    cures = {surveyed.line_of(fault): fault.cure for fault in faults}
+    for cure, findings in groupby(surveyed.findings, cures.get):
+        yield from findings
+        if cure:
+            yield f"  -> {cure}."
+    if faults and not any("warnings" in each for each in surveyed.reports.values()):
+        yield "for details, run `zkstore status` on a server's machine, as its user or as root"
+
+
+def _wrapped(lines: Iterable[str], columns: int | None) -> Iterator[str]:
+    for line in map(terminal.on_a_line, lines):
+        if columns is None:
+            yield line
+        else:
+            indent = " " * (5 if line.startswith(" ") else 2)
+            yield from wrap(line, columns, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+
+
+def _table(servers: Sequence[SurveyedServer], columns: int | None) -> Iterator[str]:
+    """Yield the table's lines, without the columns that do not fit. A server's trouble spans all columns."""
+    headings = [*_HEADINGS, *["ID"] * any(each.server_id is not None and not each.trouble for each in servers)]
+    rows = [dict(zip(headings, map(terminal.on_a_line, row), strict=False)) for row in (headings, *map(_row, servers))]
+    widths = {name: max(len(row[name]) for row in rows if len(row) > 2 or name == "SERVER") for name in headings}
+    for name in _DROPPED_FIRST:
+        if columns is not None and sum(widths.values()) + 2 * (len(widths) - 1) > columns:
+            del widths[name]
+    for row in rows:
+        cells = (
+            f"{row.get(name, ''):{'<' if name in _LEFT_ALIGNED else '>'}{width}}" for name, width in widths.items()
+        )
+        yield "  ".join(cells).rstrip()[:columns]
 
 
 def _row(server: SurveyedServer) -> tuple[str, ...]:
@@ -161,6 +250,7 @@ def _row(server: SurveyedServer) -> tuple[str, ...]:
         _text(None if server.connections is None else server.connections - 1),  # not counting this command's own
         "-" if server.disk_bytes is None else size_text(server.disk_bytes),
         _history(server),
+        _text(server.server_id),
     )
 
 
@@ -170,14 +260,6 @@ def _history(server: SurveyedServer) -> str:
         return "-"
     size = f"{size_text(server.history_bytes)} of {size_text(server.history_bytes_max)}"
     return size if server.history_s is None else f"{duration_text(server.history_s * 1000)} in {size}"
-
-
-def _line(row: Sequence[str], widths: Iterable[int]) -> str:
-    cells = [
-        cell.ljust(width) if column in _LEFT_ALIGNED else cell.rjust(width)
-        for column, (cell, width) in enumerate(zip(row, widths, strict=False))
-    ]
-    return "  ".join(cells).rstrip()
 
 
 def _text(number: int | None) -> str:
@@ -190,12 +272,15 @@ def _healthy_summary(servers: Sequence[SurveyedServer]) -> str:
         return f"a server that is not shown leads in epoch {servers[0].epoch}"
     if leader is None:
         return f"{servers[0].address} runs standalone"
+    epoch = leader.epoch or servers[0].epoch
     learners = len(servers) - 1
     compared = sum(server.agrees is True for server in servers if server is not leader)
+    if not learners:
+        return f"{leader.address} leads in epoch {epoch}"
     agreement = f"{compared} of {learners} others compared, and they agree"
-    if learners and not compared:
+    if not compared:
         agreement = "no other tree could be compared with its own"
-    return f"{leader.address} leads in epoch {leader.epoch}; {agreement}"
+    return f"{leader.address} leads in epoch {epoch}; {agreement}"
 
 
 def _whitelist_advice(servers: Sequence[SurveyedServer]) -> Iterator[str]:
@@ -205,16 +290,24 @@ def _whitelist_advice(servers: Sequence[SurveyedServer]) -> Iterator[str]:
         yield f"not all was checked: add {words} to 4lw.commands.whitelist on {where}"
 
 
-def _warnings(servers: Sequence[SurveyedServer]) -> Iterator[str]:
+def _warnings(surveyed: Survey) -> Iterator[str]:
     """Yield each warning once. It names its servers, unless all have it."""
+    servers, faults = surveyed.servers, () if surveyed.health is None else surveyed.health.faults
+    has_fork = any(fault.kind is FaultKind.FORK for fault in faults)
     reports: dict[tuple[str, str], tuple[str, list[str]]] = {}
     for server in servers:
         for warning in server.warnings or ():
+            is_fault = any(warning["message"] == fault.cause for fault in faults)
+            if is_fault or (has_fork and warning["kind"] == WarningKind.FORK):
+                continue
             key = warning["kind"], warning.get("path") or warning["message"]  # A znode's size differs as servers lag.
             reports.setdefault(key, (warning["message"], []))[1].append(server.address)
+    if surveyed.findings and (surplus := [key for key in reports if key[0] in _OF_ZNODES][_ZNODES_BESIDE_FAULTS:]):
+        reports = {key: each for key, each in reports.items() if key not in surplus}
+        reports["", ""] = "there are more large znodes; --json lists them", [each.address for each in servers]
     for message, addresses in reports.values():
         where = "" if len(addresses) == len(servers) else f"{', '.join(addresses)}: "
-        yield f"warning: {where}{terminal.on_a_line(message)}"
+        yield f"warning: {where}{message}"
 
 
 def _versions(surveyed: Survey, *, is_asked: bool) -> Iterator[str]:
@@ -269,10 +362,10 @@ def _ensemble_version(surveyed: Survey) -> tuple[int | None, bool | None]:
     return version, all(server.can_go_back for server in reporting) if reporting else None
 
 
-def as_json(*groups: Survey) -> str:
+def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
     """Format surveys as one JSON object with `servers`, `findings` and ensemble-wide fields. Zxids are hex strings.
 
-    The field `groups` lists the addresses of each ensemble or standalone server.
+    The field `groups` lists the addresses of each ensemble or standalone server, and `health` has its judgement.
     """
     surveyed = Survey(
         [each for one in groups for each in one.servers], [each for one in groups for each in one.findings]
@@ -280,20 +373,30 @@ def as_json(*groups: Survey) -> str:
     servers = []
     for server in surveyed.servers:
         fields = asdict(server)
-        del fields["digests"]
+        del fields["digests"], fields["symptoms"]
         for name in ("zxid", "history_zxid"):
             fields[name] = None if fields[name] is None else zxids.text(fields[name])
         servers.append(fields)
     version, can_go_back = _ensemble_version(surveyed)
     addresses = [[server.address for server in group.servers] for group in groups]
-    about_all = {"ensemble_version": version, "can_go_back": can_go_back, "groups": addresses}
+    about_all: dict[str, object] = {"ensemble_version": version, "can_go_back": can_go_back, "groups": addresses}
+    about_all["health"] = [group.health and group.health.fields() for group in groups]
+    if verdict is not None:
+        about_all |= {"ok_to_stop": verdict.is_ok, "reason": verdict.reason}
     return json.dumps({"servers": servers, "findings": surveyed.findings, **about_all}, indent=2)
+
+
+def _duration_s(text: str) -> float:
+    try:
+        return duration_s_of(f"{text}s" if text.isdecimal() else text)
+    except (ValueError, OverflowError):
+        raise argparse.ArgumentTypeError(f"{text!r} is no duration; write 90s, 5m or 1h") from None
 
 
 def _parser() -> Parser:
     parser = Parser(
         "status",
-        "Show which server leads, which ones lag, and whether their trees agree.",
+        "Show which server leads, what is wrong and what cures it, and how many more servers may fail.",
         epilog=_EPILOG,
     )
     parser.add_argument(
@@ -304,6 +407,20 @@ def _parser() -> Parser:
     )
     parser.add_argument(
         "--versions", action="store_true", help="always show the ensemble's version, and whether it can be downgraded"
+    )
+    parser.add_argument(
+        "--ok-to-stop",
+        metavar="SERVER",
+        help="exit with 0 only if the others would go on writing without this server: its id, host or client address,"
+        " or several with commas",
+    )
+    parser.add_argument(
+        "--wait",
+        dest="wait_s",
+        metavar="TIME",
+        type=_duration_s,
+        default=0.0,
+        help="ask again until the exit code would be 0, for at most this long, such as 90s or 5m",
     )
     parser.add_json()
     parser.add_argument(

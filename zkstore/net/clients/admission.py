@@ -70,6 +70,10 @@ class Admission:
         self._drop(dead, "its client is gone, and a new client from the same address needs the slot")
         return self._too_many(host)
 
+    def refusal_of_all(self) -> str | None:
+        """Return the reason to refuse a connection from any address, if there is one."""
+        return self._too_many("")
+
     def _too_many(self, host: str) -> str | None:
         settings, count = self._settings, self._count
         limit = settings.connections_per_address_max

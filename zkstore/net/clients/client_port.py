@@ -444,6 +444,12 @@ class ClientPort:
         replica.stats.connections_rejected += refusal is not None
         return refusal
 
+    def refusal_of_all(self) -> str | None:
+        """Return why no new connection is taken now, whatever its address, or None."""
+        if self._acceptor.is_paused:
+            return "it has no file descriptor left; raise the limit on open files (ulimit -n)"
+        return self._admission.refusal_of_all() or self._replica.memory.refusal_reason(limits.CONNECTION_BYTES)
+
     def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
         """Serve an in-process client on behalf of a caller at `peer`.
 

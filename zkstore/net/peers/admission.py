@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from zkstore.common.clock import monotonic_ms
 from zkstore.consensus.membership import PeerAddress
 from zkstore.consensus.wildcard_hosts import is_routable
 from zkstore.dialling.race import Address
@@ -19,6 +20,7 @@ from zkstore.protocol.messages import Join, Message, Query, QueryReply, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
+_CLONE_SILENCE_MS: Final = 6_000  # A refused server dials again well within this time.
 _RUN_ID: Final = "run_id"
 _FLAGS: Final = VersionSupport._fields[1:]  # They are sent by name if they are true.
 
@@ -42,6 +44,7 @@ class PeerAdmission:
         foreign_ids: the members that belong to another ensemble, with its id.
         run_id: random bytes that tell this process from a clone with the same server id.
         dialled_runs: the `run_id` that answers at each member's address. The owner removes those that have ended.
+        clones: by server id, the `run_id` of the last process that was refused as a clone, and when.
         on_clone: called with a server id under which another process has called.
     """
 
@@ -66,9 +69,19 @@ class PeerAdmission:
         self.foreign_ids: dict[int, bytes] = {}
         self.run_id = b""
         self.dialled_runs: dict[int, object] = {}
+        self.clones: dict[int, tuple[object, int]] = {}
         self.on_clone: Callable[[int], None] = lambda server_id: None
         self.server_id = server_id
         self._is_member = is_member
+
+    @property
+    def duplicate_ids(self) -> list[int]:
+        """The ids under which a second process keeps calling. A member that has only restarted is not among them."""
+        return [
+            server_id
+            for server_id, (run_id, at_ms) in self.clones.items()
+            if monotonic_ms() - at_ms < _CLONE_SILENCE_MS and self.dialled_runs.get(server_id) not in (None, run_id)
+        ]
 
     def hello(self, purpose: str, to: int) -> Hello:
         """Return the Hello for a dialled server."""
@@ -116,6 +129,7 @@ class PeerAdmission:
             return mismatch
         run_id = (hello.fields or {}).get(_RUN_ID)  # Older releases send none.
         if run_id is not None and self.dialled_runs.get(sender) not in (None, run_id):
+            self.clones[sender] = run_id, monotonic_ms()
             self.on_clone(sender)
             return (
                 f"two servers seem to have the id {sender}, and the caller is not the one at the address of"

@@ -22,7 +22,11 @@ from zkstore.protocol.versions import VersionSupport
 logger = logging.getLogger(__name__)
 
 Answer: TypeAlias = Callable[[bytes], Awaitable[bytes]]
-"""Returns the body of the reply to a query."""
+"""Returns the body of the reply to a query. Raises QueryError to refuse it."""
+
+NO_HTTP: Final = "has no HTTP port, or is still starting"
+_OLD: Final = "runs an older release"
+_NOT_UNDERSTOOD: Final = "has not understood the query"  # Release 0.4.0 sends these words too.
 
 _TIMEOUT_S: Final = 2.0
 _ANSWERING_MAX: Final = 8
@@ -30,6 +34,11 @@ _ANSWERING_MAX: Final = 8
 
 class QueryError(Exception):
     """A server has not answered a query. The message completes the sentence "Server 2 ..."."""
+
+    @property
+    def is_unsupported(self) -> bool:
+        """Whether the server runs, but its release or its settings do not provide for this query."""
+        return str(self) in (_OLD, _NOT_UNDERSTOOD, NO_HTTP)
 
 
 @dataclass(slots=True)
@@ -46,7 +55,7 @@ class PeerQueries:
     which `is_member` holds gets an answer: the peer port may also admit servers that have yet to be added.
 
     Attributes:
-        answer: None on a server that has no web UI.
+        answer: None until the owner has set it.
     """
 
     def __init__(
@@ -70,7 +79,7 @@ class PeerQueries:
         if connection is None or connection.is_over or connection.unsent_bytes > limits.PEER_QUERY_REPLY_BYTES_MAX:
             raise QueryError("cannot be reached")
         if not self._abilities[server_id].takes_queries:
-            raise QueryError("runs an older release")
+            raise QueryError(_OLD)
         connection.reader.message_bytes_max = limits.PEER_QUERY_REPLY_BYTES_MAX + limits.PEER_VOTE_BYTES_MAX
         ticket = next(self._tickets)
         waiter = self._waiters[ticket] = _Waiter(server_id)
@@ -98,7 +107,7 @@ class PeerQueries:
         elif not self._is_member(connection.server_id):
             self._send(connection, QueryReply(QUERY_REPLY, message.ticket, "answers only its members", b""))
         elif self.answer is None or self._answering == _ANSWERING_MAX:
-            refusal = "has no HTTP port, or is still starting" if self.answer is None else "is busy with other queries"
+            refusal = NO_HTTP if self.answer is None else "is busy with other queries"
             self._send(connection, QueryReply(QUERY_REPLY, message.ticket, refusal, b""))
         else:
             self._answering += 1
@@ -107,9 +116,11 @@ class PeerQueries:
     async def _reply(self, connection: PeerConnection, query: Query, answer: Answer) -> None:
         try:
             refusal, body = "", await answer(query.body)
+        except QueryError as error:
+            refusal, body = str(error), b""
         except Exception:  # No query may stop the server.
             logger.debug("a query of server %d has failed", connection.server_id, exc_info=True)
-            refusal, body = "has not understood the query", b""
+            refusal, body = _NOT_UNDERSTOOD, b""
         finally:
             self._answering -= 1
         if len(body) > limits.PEER_QUERY_REPLY_BYTES_MAX:

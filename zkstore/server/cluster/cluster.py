@@ -28,6 +28,7 @@ from zkstore.replica.member import StateMachine
 from zkstore.server.access.authentication import tls_settings
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.health.facts import Facts
 from zkstore.server.member import boot
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.host import Host
@@ -74,6 +75,7 @@ class Cluster:
         peers: the current peers.
         queries: asks the other members for reports, or None if this server is no member of a zkstore ensemble.
         fork_warnings: returns a line for each fork between this server and its peers.
+        add_facts: adds what is known about the peers to the facts of this server's health.
         takeover: this server's part in a future or past takeover, or None.
 
     Raises ConfigError if it cannot listen for other servers.
@@ -107,6 +109,7 @@ class Cluster:
         self._answer: Answer | None = None
         self.queries: PeerQueries | None = None
         self.fork_warnings: Callable[[], list[str]] = list
+        self.add_facts: Callable[[Facts], Facts] = lambda facts: facts
         self.takeover = self._make_participant(token, is_super)
         self.peers = self._make_peers(config.ensemble)
 
@@ -174,7 +177,7 @@ class Cluster:
             record=lambda task: self._host.record(task),
             certificates=self._certificates,
         )
-        self.fork_warnings = peers.fork_warnings
+        self.fork_warnings, self.add_facts = peers.fork_warnings, peers.add_facts
         self.queries = peers.links.queries
         self.queries.answer = self._answer
         return peers

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -24,6 +25,8 @@ from zkstore.server.cluster import fork_advice
 from zkstore.server.cluster.dynamic_config import DynamicConfigFiles
 from zkstore.server.cluster.peer_addresses import PeerAddresses
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.health.facts import Facts
+from zkstore.server.health.judgement import ELECTIONS_WINDOW_MS
 from zkstore.server.member import lone_start
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.disk_tasks import MarkEpochStarts, MarkLinesOutdated, MarkOldServers, MetadataTask, Task
@@ -35,6 +38,7 @@ from zkstore.storage.store import Store
 logger = logging.getLogger(__name__)
 
 _BACKLOG_BYTES_MAX: Final = 32 << 20  # Twice a leader's window. Only a snapshot arrives faster than the disk writes.
+_LOST_ROLES_MAX: Final = 1_000
 _RESIGN_S_MAX: Final = 2.0
 _RESIGN_POLL_S: Final = 0.005
 _NO_LEADER_WARNING_MS: Final = 3_000
@@ -100,6 +104,7 @@ class EnsemblePeers:
         self._warn_at_ms: int | None = None
         self._has_served = True
         self._last_failure = ""
+        self._lost_roles: deque[tuple[int, str]] = deque(maxlen=_LOST_ROLES_MAX)
         self.on_vote, self.on_dialled, self.on_message, self.on_link_broken = (
             member.on_vote,
             member.on_dialled,
@@ -131,6 +136,24 @@ class EnsemblePeers:
         """Return a line for each fork between this server and others that it reaches."""
         ran_alone = self._peer.adopted_epoch == self._standalone_epoch
         return fork_advice.warnings(self._peer, self.links.foreign_ids, self._directory, ran_alone=ran_alone)
+
+    def add_facts(self, facts: Facts) -> Facts:
+        """Add what is known about the other members to the facts of this server's health."""
+        links, others = self.links, {*facts.member_ids} - {facts.server_id}
+        lost = [reason for at_ms, reason in self._lost_roles if self._replica.now_ms - at_ms < ELECTIONS_WINDOW_MS]
+        if not facts.has_leader:
+            ended = self._last_failure or "".join(lost[-1:])
+            why = self._why_no_leader() + (ended and f". The last attempt ended: {ended}")
+            facts = facts._replace(why_no_leader=why, forks=self.fork_warnings())
+        return facts._replace(
+            unreachable={
+                one: links.problem_with(one) for one in others if one in links.missing or not links.reaches(one)
+            },
+            forked_ids=sorted({*self._peer.forked_peers, *links.foreign_ids}),
+            duplicate_ids=links.admission.duplicate_ids,
+            elections=len(lost),
+            election_reason="".join(lost[-1:]),
+        )
 
     @property
     def mode(self) -> str:
@@ -268,6 +291,8 @@ class EnsemblePeers:
         failpoints.hit("election.look")
         how_long = "any more" if self._is_resigning else "until there is a leader"
         self._attempts.info(f"{self._service_status} {how_long}: {effect.reason}")
+        if self._has_served and self.serving.is_set():
+            self._lost_roles.append((self._replica.now_ms, effect.reason))
         # Start the timer only once, so that repeated failures neither repeat nor delay the warning.
         if self._has_served:
             self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS

@@ -7,13 +7,14 @@ the command for its own data.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from shlex import quote
 from typing import Final
 
 from zkstore.consensus.forks import Fork, ForkKind
 from zkstore.consensus.peer import Peer
 from zkstore.protocol.messages import LOOKING
+from zkstore.server.health.judgement import servers_text
 from zkstore.storage.directory import DataDirectory
 
 _CAUSES: Final = {
@@ -39,7 +40,7 @@ def warnings(peer: Peer, foreign_ids: Mapping[int, bytes], directory: DataDirect
 def _sentences(
     peer: Peer, side: Fork | bytes, ids: set[int], directory: DataDirectory, ran_alone: bool
 ) -> Iterator[str]:
-    others, is_looking = _servers(ids), peer.role == LOOKING
+    others, is_looking = servers_text(ids), peer.role == LOOKING
     is_left_out = is_looking and (peer.local_members or peer.config).has_quorum(ids)
     cause = _CAUSES.get(side.kind) if isinstance(side, Fork) else None
     is_odd = isinstance(side, Fork) and side.is_here and is_looking
@@ -64,11 +65,6 @@ def _sentences(
         yield f"Leave this server's data as it is until you have read the other side's log, and {_MANUAL}"
     else:
         yield f"This server goes on; see the other side's log, and {_MANUAL}"
-
-
-def _servers(ids: Iterable[int]) -> str:
-    *others, last = map(str, sorted(ids))
-    return f"servers {', '.join(others)} and {last}" if others else f"server {last}"
 
 
 def _reset_command(directory: DataDirectory) -> str:

@@ -1,4 +1,8 @@
-"""Warns the operator of what will fail later: large znodes, certificates that expire, and a backup that is too old.
+"""Says what is wrong now (faults), and what will fail later (warnings).
 
-`warnings` decides and reports. `large_znodes` and `backups` gather its facts.
+Each server states `facts` about itself (`own_facts`), and `server.health_reports` gathers those of all members.
+`judgement` turns any set of facts into faults, for `zkstore status`, `/readyz`, the metrics and the web UI. `stopping`
+builds on it.
+
+`warnings` decides what to warn of. `large_znodes`, `backups` and `scrubs` gather what it needs.
 """

@@ -83,7 +83,7 @@ class Warnings:
         """
         return [
             *self._of_backups(),
-            *self._of_certificates(),
+            *(self._of_certificates(days) if (days := self._config().certificate_warning_days) else ()),
             *(HealthWarning(WarningKind.DAMAGE, text) for text in self.scrubs.warnings(self._replica.now_ms)),
             *self._of_znodes(WarningKind.LARGE_VALUE, self.large_znodes.values(), identities),
             *self._of_znodes(WarningKind.LARGE_LIST, self.large_znodes.lists(), identities),
@@ -100,6 +100,10 @@ class Warnings:
     def expiries(self) -> dict[str, Expiry]:
         """Return the certificate that expires first at each port."""
         return {port: each.expiry for port, each in self._certificates.items() if each.expiry is not None}
+
+    def expired(self) -> list[str]:
+        """Return a sentence for each certificate that has expired."""
+        return [warning.message for warning in self._of_certificates(0)]
 
     async def run(self) -> None:
         """Gather the facts and log the warnings, until cancelled."""
@@ -137,11 +141,11 @@ class Warnings:
             )
             yield HealthWarning(WarningKind.BACKUP, text, time_ms=newest_ms)
 
-    def _of_certificates(self) -> Iterator[HealthWarning]:
-        days, now_ms = self._config().certificate_warning_days, self._replica.time_ms
+    def _of_certificates(self, days: float) -> Iterator[HealthWarning]:
+        now_ms = self._replica.time_ms
         ports: dict[Expiry, list[str]] = {}
         for port, expiry in self.expiries().items():
-            if days and expiry.time_ms - now_ms < days * _DAY_MS:
+            if expiry.time_ms - now_ms < days * _DAY_MS:
                 ports.setdefault(expiry, []).append(port)
         for (time_ms, subject), (*others, last) in sorted(ports.items()):
             where = f"{', '.join(others)} and {last} ports" if others else f"{last} port"

@@ -6,7 +6,7 @@ A command only writes znodes (`model.client_limits`), so it may be sent to any s
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
@@ -16,6 +16,7 @@ from zkstore.client.client import Client, connect
 from zkstore.client.session.connection import dial_in_process
 from zkstore.errors import (
     InvalidAclError,
+    NoAuthError,
     NoChildrenForEphemeralsError,
     NodeExistsError,
     NoNodeError,
@@ -25,8 +26,11 @@ from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
 from zkstore.model.escaping import quoted
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.integers import parse_long
+from zkstore.server.http_rights import HttpRights
 from zkstore.server.operator_commands import TIMEOUT_S, Call, Command, CommandError, Fields
+from zkstore.server.view import ServerView
 
+REPORT: Final = "limits"
 REFUSAL_S: Final = 3_600
 """How long a refusal lasts, unless the caller says otherwise."""
 _LIMITS_MAX: Final = 1_000
@@ -48,8 +52,11 @@ class _Call(Call):
     # --- the commands -----------------------------------------------------------------------------
 
     async def limits(self, _: Fields) -> Fields:
-        """List the rates and refusals in force."""
-        return {"limits": [self._row(bucket.limit) for bucket in self._replica.limiter.buckets.values()]}
+        """List the rates and refusals in force. With `servers=all`, add what they have done on each member."""
+        fields: Fields = {"limits": [self._row(bucket.limit) for bucket in self._replica.limiter.buckets.values()]}
+        if self._request.query.get("servers") == "all":
+            fields["servers"] = await self._view.reports.listed(REPORT, self._rights, {})
+        return fields
 
     async def limit(self, given: Fields) -> Fields:
         """Set a target's rate."""
@@ -173,6 +180,18 @@ class _Call(Call):
             "count": 0 if bucket is None else bucket.count,
             "waiting": 0 if bucket is None else len(bucket.waiting),
         }
+
+
+async def report(view: ServerView, rights: HttpRights, _: Mapping[str, str]) -> Fields:
+    """Return what each limit has done on this server. Raises NoAuthError."""
+    if not rights.access.is_super:
+        raise NoAuthError
+    return {
+        "limits": [
+            {"action": action, "target": target.text, "count": bucket.count, "waiting": len(bucket.waiting)}
+            for (action, target), bucket in view.member.replica.limiter.buckets.items()
+        ]
+    }
 
 
 async def _make_parent(client: Client) -> None:

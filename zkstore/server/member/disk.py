@@ -33,6 +33,7 @@ from typing import Final, NamedTuple, cast
 
 from zkstore import limits
 from zkstore.common import system
+from zkstore.common.clock import monotonic_ms
 from zkstore.common.summary import Summary
 from zkstore.consensus.effects import Append
 from zkstore.errors import StorageError
@@ -77,6 +78,7 @@ class Disk:
         descriptor: readable when the thread has something to report.
         sync_ms: the durations of segment commits.
         deferred: segments that were reported before they are on disk.
+        failure: why and when a task has failed, until a segment is stored again.
     """
 
     def __init__(self, store: Store, tree_lock: threading.Lock, *, may_block: bool = False) -> None:
@@ -84,6 +86,7 @@ class Disk:
         self._wakeup = system.Wakeup()
         self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
+        self.failure: tuple[str, int] | None = None
         self._writer = Writer(store, tree_lock, is_standalone=may_block)
         self.deferred = DeferredSegments(self._writer.execute)
         self._latency = SyncLatency()
@@ -170,6 +173,9 @@ class Disk:
         if first.error is None and type(first.task) is Append:
             self.sync_ms.add(first.took_ms)
             self._latency.record(first.took_ms)
+            self.failure = None
+        if reports[-1].error is not None:
+            self.failure = str(reports[-1].error), monotonic_ms()
         return reports
 
     def before_load(self, free_tree: Callable[[], None] | None) -> None:

@@ -7,6 +7,8 @@ from functools import cached_property
 from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.common.summary import Summary
+from zkstore.server.health.facts import Facts
+from zkstore.server.health.judgement import Health, judge
 from zkstore.server.stats import EnsembleStats, QuotaStats
 from zkstore.server.view import ServerView
 from zkstore.storage.directory import BROKEN_PREFIX
@@ -49,6 +51,16 @@ class Scrape:
         """The ensemble's stats if this server is its leader, else None."""
         ensemble = self.ensemble
         return ensemble if ensemble is not None and ensemble.leader_id == ensemble.server_id else None
+
+    @cached_property
+    def facts(self) -> Facts:
+        """See `ServerView.facts`."""
+        return self.view.facts()
+
+    @cached_property
+    def health(self) -> Health:
+        """The judgement of this server's own facts."""
+        return judge([self.facts])
 
     @cached_property
     def history(self) -> HistoryExtent:

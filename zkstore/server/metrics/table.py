@@ -17,7 +17,7 @@ from zkstore.model.sessions import without_tombstones
 from zkstore.model.watches import EventType
 from zkstore.protocol.opcodes import CHECKS, KEEPER_READS, PLAIN_CREATES, Opcode
 from zkstore.protocol.versions import SUPPORTED_BY_0_1
-from zkstore.server.health.kinds import WarningKind
+from zkstore.server.health.kinds import FaultKind, WarningKind
 from zkstore.server.metrics.metric import (
     COUNTER,
     GAUGE,
@@ -137,6 +137,10 @@ def _certificate_seconds(server: Scrape) -> Mapping[str, Value]:
     return {port: (expiry.time_ms - server.replica.time_ms) // 1000 for port, expiry in expiries.items()}
 
 
+def _faults(server: Scrape) -> Mapping[str, Value]:
+    return {kind.value: sum(fault.kind is kind for fault in server.health.faults) for kind in FaultKind}
+
+
 def _can_go_back(server: Scrape) -> Value:
     return int(server.member.members.ensemble_version <= SUPPORTED_BY_0_1.most and not server.tree.overflowed)
 
@@ -145,6 +149,16 @@ def _can_go_back(server: Scrape) -> Value:
 # fmt: off
 _OWN: Final = (
     Metric("zkstore_serving", GAUGE, "1 while the server serves clients", lambda server: int(server.view.is_serving())),
+    Metric("zkstore_ready", GAUGE, "1 while /readyz succeeds", lambda server: int(not server.health.unready)),
+    Metric("zkstore_faults", GAUGE, f"faults that this server knows of, by kind: {', '.join(FaultKind)}",
+           _faults, label="kind"),
+    Metric("zkstore_failures_tolerated", GAUGE,
+           "how many more voters may fail, or -1 if too few are in sync; only the leader reports it",
+           lambda server: server.health.failures_tolerated if server.leads else None),
+    Metric("zkstore_learner_lag_seconds", GAUGE, "how long the leader has been waiting for each learner",
+           lambda server: {str(each.server_id): each.lag_ms / 1000 for each in server.facts.learners}, label="server"),
+    Metric("zkstore_catch_up_remaining_bytes", GAUGE, "an estimate of what a server that catches up has yet to receive",
+           lambda server: server.facts.catch_up_left_bytes),
     Metric("zkstore_leader", GAUGE, "1 on the leader, and on a standalone server", lambda server: int(server.leads)),
     Metric("zkstore_observes_apache", GAUGE, "1 while the server observes an ensemble of Apache ZooKeeper",
            lambda server: int(server.observes_apache)),

@@ -5,6 +5,7 @@ import { hourChart, meter, percent } from "./charts.js";
 import { ago, counted, duration, minute, number, rate, size, time } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
+import { faultsShown, withCode } from "./faults.js";
 import { askLimits, clientActions, limitsShown } from "./limits.js";
 import { refill, Refresher } from "./refresh.js";
 import { link } from "./router.js";
@@ -55,6 +56,7 @@ export class OverviewView {
       this.element,
       h("div", { class: "title" }, h("h1", {}, "Overview"), load && period(load)),
       tiles(found),
+      faultsShown(found.health),
       warnings(found),
       load ? [standout(load), peak(load), chart(load), limitsShown(limits), ...this.tables(load)] : closed("the load"),
       changes,
@@ -112,18 +114,20 @@ function period({ minutes, minute_ms }) {
 }
 
 /** @param {any} found */
-function tiles({ mode, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, load, warnings }) {
+function tiles({ mode, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, load, warnings, health: judged }) {
   const tile = (/** @type {string} */ name, /** @type {string} */ view, /** @type {any} */ value, /** @type {any[]} */ ...more) =>
     h("a", { class: "card tile", href: link({ view, path: "/" }) }, h("small", {}, name), h("strong", {}, value), details(...more));
   const servers = load?.servers ?? [];
-  const down = servers.filter((/** @type {any} */ each) => each.trouble || each.mode === "not serving");
-  const health = !zxid ? (mode === "read-only" ? "Read-only" : "No leader") : down.length ? `${servers.length - down.length} of ${servers.length} servers` : warnings.length ? counted(warnings.length, "warning") : "Serving";
+  const up = judged.members_in_sync + judged.members_unchecked;
+  const trouble = up < judged.members && judged.summary ? `${up} of ${judged.members} servers` : judged.faults.length && counted(judged.faults.length, "fault");
+  const health = !zxid ? "Not serving" : mode === "read-only" ? "Read-only" : trouble || (warnings.length ? counted(warnings.length, "warning") : "Serving");
+  const spare = judged.summary && judged.failures_tolerated !== null && judged.failures_tolerated >= 0 && `${judged.failures_tolerated || "no"} more may fail`;
   const leader = servers.find((/** @type {any} */ each) => each.mode === "leader");
   const dot = h("span", { class: `dot ${health === "Serving" ? "good" : "bad"}` });
   return h(
     "div",
     { class: "cards graphs" },
-    tile("Health", "servers", [dot, health], leader && servers.length > 1 ? `${servers.length} servers · leader: ${leader.name}` : `mode: ${mode}`, load && (backup_ms ? `backup ${ago(backup_ms)}` : "no backup")),
+    tile("Health", "servers", [dot, health], leader && servers.length > 1 ? `${servers.length} servers · leader: ${leader.name}` : `mode: ${mode}`, spare, load && (backup_ms ? `backup ${ago(backup_ms)}` : "no backup")),
     tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`),
     load && tile("Load", "servers", `${rate(load.total.requests)} requests/s`, `${rate(load.total.writes)} writes/s`, `${number(load.total.slow_requests)} slow`),
     tile("Clients", "sessions", counted(load ? load.total.connections : (connections ?? 0), "connection"), load ? counted(Math.round(load.total.watches), "watch", "watches") : "to this server"),
@@ -131,12 +135,13 @@ function tiles({ mode, zxid, znodes, connections, data_bytes, disk_bytes, backup
 }
 
 /** @param {any} found */
-function warnings({ warnings, load }) {
+function warnings({ warnings, load, health }) {
+  const isFault = (/** @type {(fault: any) => boolean} */ test) => health.faults.some(test);
   const servers = load?.servers ?? [];
   const lines = [
-    ...servers.filter((/** @type {any} */ each) => each.trouble).map((/** @type {any} */ each) => [`Server ${each.name} ${each.trouble}, so its load is missing here.`]),
-    ...servers.filter((/** @type {any} */ each) => each.mode === "not serving").map((/** @type {any} */ each) => [`Server ${each.name} serves no clients: it has no leader, or is catching up.`]),
-    ...warnings.map((/** @type {any} */ { message, path, server }) => [server ? `Server ${server}: ` : "Warning: ", message, " ", path && h("a", { href: link({ view: "tree", path }) }, "Show it")]),
+    ...servers.filter((/** @type {any} */ each) => each.trouble && !isFault((fault) => fault.server_id === each.name)).map((/** @type {any} */ each) => [`Server ${each.name} ${each.trouble}, so its load is missing here.`]),
+    ...health.notes.map((/** @type {string} */ note) => ["Warning: ", withCode(note)]),
+    ...warnings.filter((/** @type {any} */ { kind, message }) => !isFault((fault) => fault.cause === message || (kind === "fork" && fault.kind === kind))).map((/** @type {any} */ { message, path, server }) => [server ? `Server ${server}: ` : "Warning: ", message, " ", path && h("a", { href: link({ view: "tree", path }) }, "Show it")]),
   ];
   return lines.length ? h("div", { class: "alarm scrolled warnings" }, lines.map((line) => h("p", {}, line))) : null;
 }

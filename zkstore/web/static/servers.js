@@ -3,6 +3,7 @@ import { hourChart, percent } from "./charts.js";
 import { counted, duration, number, rate, size } from "./display.js";
 import { h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
+import { faultsShown, sentence } from "./faults.js";
 import { refill, Refresher } from "./refresh.js";
 
 const milliseconds = (/** @type {number} */ value) => `${value.toFixed(1)} ms`;
@@ -18,7 +19,7 @@ export class ServersView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Servers" });
     const ask = () => Promise.all([apiGet("server"), apiGet("overview")]);
-    this.refresher = new Refresher(this.element, ask, ([found, { load }]) => this.draw(found, load));
+    this.refresher = new Refresher(this.element, ask, ([found, { load, health }]) => this.draw(found, load, health));
   }
 
   hear() {
@@ -29,15 +30,16 @@ export class ServersView {
     await fillOrExplain(this.element, "the servers", () => this.refresher.learn());
   }
 
-  /** @param {any} found @param {any} load */
-  draw(found, load) {
+  /** @param {any} found @param {any} load @param {any} health */
+  draw(found, load, health) {
     const figures = found.figures;
     const used = figures.history_used_bytes;
     refill(
       this.element,
       h("div", { class: "title" }, h("h1", {}, found.members.length ? "Servers" : "Server"), h("span", { class: "tag" }, found.mode)),
+      faultsShown(health) ?? (health?.summary && h("p", { class: "quiet" }, sentence(health.summary))),
       load && h("div", { class: "cards graphs" }, GRAPHS.map(([name, field, said]) => hourChart(name, load, { value: (row) => row[field], said }, h("strong", {}, said(load.total[field]))))),
-      found.members.length ? h("div", { class: "scrolled" }, members(found.members, load?.servers ?? [])) : null,
+      found.members.length ? h("div", { class: "scrolled" }, members(found.members, load?.servers ?? [], health?.faults ?? [])) : null,
       figures.digests_differing
         ? h("p", { class: "alarm", role: "alert" }, `This server's tree differed from the leader's after ${counted(figures.digests_differing, "txn")}. The server's log names the znodes; the leader's tree has replaced them.`)
         : null,
@@ -66,14 +68,15 @@ function onDisk(dataBytes, logBytes) {
   return `${size(dataBytes + logBytes)} (${parts})`;
 }
 
-/** @param {any[]} found @param {any[]} loads */
-function members(found, loads) {
+/** @param {any[]} found @param {any[]} loads @param {any[]} faults */
+function members(found, loads, faults) {
   const row = (/** @type {any} */ member) => {
     const load = loads.find((each) => each.name === member.id);
     const isInStep = member.is_in_step ?? (load?.mode ? load.mode !== "not serving" : null);
+    const fault = faults.find((each) => each.server_id === member.id);
     const cells = [
       member.role,
-      isInStep === null ? (load?.trouble ?? "–") : isInStep ? "in step" : "away, or catching up",
+      fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null ? (load?.trouble ?? "–") : isInStep ? "in step" : "away, or catching up",
       member.lag === null ? "–" : counted(member.lag, "txn"),
       ...(load?.mode ? [number(load.connections), rate(load.requests), milliseconds(load.write_latency_ms), percent(load.cpu, 1)] : Array(4).fill("–")),
       member.client_address || "–",

@@ -26,7 +26,7 @@ groups:
         annotations:
           summary: "The ensemble {{ $labels.job }} has no leader"
           description: "No client can write."
-          action: "Start servers until more than half of the voters run. Check that they reach each other's quorum port."
+          action: "Run `zkstore status` on a server. More than half of the voters must run, and reach each other's quorum port."
 
       - alert: ZkstoreNotServing
         expr: zkstore_serving == 0
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} runs, but serves no clients"
           description: "The server has no leader, or is still catching up."
-          action: "Ask its /readyz for the reason. Check that it reaches the other servers."
+          action: "Run `zkstore status` on that server. It names the cause and the cure."
 
       - alert: ZkstoreVoterMissing
         expr: quorum_size - synced_followers - 1 > 0 and on (job, instance) zkstore_serving
@@ -46,8 +46,36 @@ groups:
           description: "Another failure may stop all writes."
           action: "Find the server with `zkstore status`. Start it, or replace it: `zkstore manual ensemble`."
 
+      # The next three rest on the servers' own judgement, which `zkstore status` shows too.
+      - alert: ZkstoreWritesFail
+        expr: zkstore_failures_tolerated < 0 or (zkstore_faults{kind=~"memory|no_commits"} > 0 and on (job, instance) zkstore_leader == 1)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} leads, but writes fail"
+          description: "Writes do not commit, or those that grow the tree are refused."
+          action: "Run `zkstore status` on that server. It names the cause and the cure."
+
+      - alert: ZkstoreDiskFails
+        expr: zkstore_faults{kind="disk"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs, or refuses writes"
+          description: "The server stores nothing, so it does not count towards the quorum."
+          action: "Stop no other server. Free space on that disk, or replace the server: `zkstore manual ensemble`."
+
+      - alert: ZkstoreFault
+        expr: zkstore_faults{kind!~"disk|fork|no_leader"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of a fault of the kind {{ $labels.kind }}"
+          description: "A member is missing, lags, is at a limit, or cannot reach another."
+          action: "Run `zkstore status` on that server. It names the cause and the cure."
+
       - alert: ZkstoreLearnerLags
-        expr: zkstore_learner_lag_txns > 10000
+        expr: zkstore_learner_lag_txns > 10000 or (zkstore_learner_lag_txns and zkstore_learner_lag_seconds >= 2)
         for: 1m
         labels: {severity: warning}
         annotations:

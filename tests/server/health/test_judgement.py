@@ -1,0 +1,177 @@
+"""The judgement of health, and whether a server may be stopped."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from itertools import combinations
+from typing import Any
+
+import pytest
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+from zkstore.consensus import membership
+from zkstore.consensus.membership import Membership
+from zkstore.server.health.facts import Facts, Learner, Voting
+from zkstore.server.health.judgement import Health, judge
+from zkstore.server.health.kinds import FaultKind
+from zkstore.server.health.stopping import ok_to_stop
+
+LOOKING: dict[str, Any] = {"mode": "looking", "leader_id": None}
+
+
+def members_of(count: int, *lines: str) -> Membership:
+    return membership.parse_lines([*(f"server.{n}=zk{n}:1:2" for n in range(1, count + 1)), *lines], "test")
+
+
+def healthy(*configs: Membership) -> dict[int, Facts]:
+    """Return the facts of an ensemble that server 1 leads."""
+    configs = configs or (members_of(3),)
+    ids = sorted({server_id for each in configs for server_id in each.by_id})
+    shared: dict[str, Any] = {"epoch": 1, "leader_id": 1, "member_ids": ids, "votings": [*map(Voting.of, configs)]}
+    facts = {n: Facts(n, "follower" if n in configs[0].voters else "observer", **shared) for n in ids}
+    return facts | {1: Facts(1, "leader", learners=[Learner(n) for n in ids[1:]], **shared)}
+
+
+def judged(changes: Mapping[int, Mapping[str, Any] | str], *configs: Membership) -> Health:
+    """Judge a healthy ensemble with these changes. A text says why a server is silent."""
+    silent = {n: each for n, each in changes.items() if isinstance(each, str)}
+    fields = {n: each for n, each in changes.items() if not isinstance(each, str)}
+    stated = [each._replace(**fields.get(n, {})) for n, each in healthy(*configs).items() if n not in silent]
+    return judge([Facts.decode(json.loads(json.dumps(each.encode()))) for each in stated], silent)
+
+
+def stoppable(health: Health) -> set[int]:
+    return {server_id for server_id in health.member_ids if ok_to_stop(health, {server_id}).is_ok}
+
+
+def without_third(why: str) -> dict[int, Any]:
+    return {1: {"learners": [Learner(2)], "unreachable": {3: why}}, 3: "cannot be reached"}
+
+
+def test_any_one_of_three_healthy_servers_may_stop() -> None:
+    health = judged({})
+    assert (health.faults, health.unready, stoppable(health)) == ([], {}, {1, 2, 3})
+    assert health.summary == "3 of 3 voters are in sync: 1 more may fail"
+    assert not ok_to_stop(health, {2, 3}).is_ok
+
+
+@pytest.mark.parametrize(
+    ("changes", "kind", "cause", "cure"),
+    [
+        (without_third("Connection refused"), "missing", "from server 1: Connection refused", "Start it"),
+        (without_third("DNS has not answered"), "missing", "DNS", "name servers"),
+        (without_third("its certificate has expired"), "missing", "expired", "no restart"),
+        (without_third("it has a different secret"), "missing", "secret", "same secret"),
+        ({3: "has not answered within 2 s"}, "missing", "has not answered", "MTU"),
+        ({3: {"is_stopping": True}}, "missing", "shutting down", "Start it"),
+        ({3: {"disk_wait_ms": 25_000}}, "disk", "stored nothing for 25 s", "replace"),
+        ({3: {**LOOKING, "disk_error": "no space"}}, "disk", "no space", "Free space"),
+        ({3: {**LOOKING, "lag_ms": 30_000}}, "lag", "30 s behind", "link"),
+        ({1: {"learners": [Learner(2), Learner(3, lag_ms=4_000)]}}, "lag", "4 s behind", "disk"),
+        ({1: {"learners": [Learner(2), Learner(3, is_enrolled=False)]}}, "catching_up", "no vote", "Wait"),
+        ({3: {**LOOKING, "commit_wait_ms": 10_000}}, "no_commits", "nothing for 10 s", "MTU"),
+        ({3: {**LOOKING, "is_catching_up": True, "catch_up": "1 of 4 MB"}}, "catching_up", "got 1 of 4 MB", "Wait"),
+        (
+            {3: {**LOOKING, "forked_ids": [1, 2], "forks": ["stop this server, run `zkstore reset /data`"]}},
+            "fork",
+            "stop server 3, run",
+            "only on the machine of server 3",
+        ),
+        ({1: {"forked_ids": [3]}, 3: "cannot be reached"}, "fork", "forked", "on its machine"),
+    ],
+)
+def test_a_sick_voter_is_named_and_only_it_may_stop(changes: Any, kind: str, cause: str, cure: str) -> None:
+    health = judged(changes)
+    [fault] = health.faults
+    assert (fault.server_id, fault.kind) == (3, kind)
+    assert cause in fault.cause and cure in fault.cure
+    assert (health.failures_tolerated, stoppable(health)) == (0, {3})
+
+
+@pytest.mark.parametrize(
+    ("changes", "kind", "may_stop"),
+    [
+        ({3: {"memory": "90 of 96 MiB"}, 1: {"refuses_growth": True}}, "memory", {3}),
+        ({1: {"refuses_growth": True}}, "memory", set()),
+        ({3: {"refusal": "ulimit"}}, "connections", {1, 2, 3}),
+        ({1: {"refused_addresses": ["0.0.0.0/0"]}}, "connections", {1, 2, 3}),
+        ({1: {"duplicate_ids": [3]}}, "duplicate_id", {1, 2, 3}),
+        ({3: {"expired": ["it has expired"]}}, "certificate", {1, 2, 3}),
+        ({3: {"expired": ["it has expired"], "is_quorum_tls_expired": True}}, "certificate", {3}),
+        ({2: {"unreachable": {3: ""}}, 3: {"unreachable": {2: ""}}}, "network", {2, 3}),
+        ({2: {"unreachable": {3: ""}}, 3: "cannot be reached"}, "network", {2, 3}),
+    ],
+)
+def test_other_faults_leave_all_servers_ready(changes: Any, kind: str, may_stop: set[int]) -> None:
+    health = judged(changes)
+    assert ([fault.kind for fault in health.faults], health.unready, stoppable(health)) == ([kind], {}, may_stop)
+
+
+def test_a_survivor_says_what_it_lacks_for_a_quorum() -> None:
+    alone = judged({1: "", 2: "", 3: {**LOOKING, "unreachable": {1: "", 2: ""}}})
+    assert alone.unready == {3: "this server is not in sync with a leader: there is no quorum without servers 1 and 2"}
+    assert (alone.failures_tolerated, stoppable(alone)) == (-1, set())
+    looking = {**LOOKING, "unreachable": {1: ""}}
+    with_empty = judged({1: "", 2: {**looking, "is_enrolled": False}, 3: looking})
+    assert "leaves server 2 without a vote" in with_empty.faults[-1].cause
+
+
+def test_a_server_is_unready_only_for_its_own_lasting_trouble() -> None:
+    def is_ready(**fields: Any) -> bool:
+        return not judge([healthy()[1]._replace(**fields)]).unready
+
+    assert is_ready(learners=[Learner(2)]) and is_ready(disk_wait_ms=9_000)
+    assert not is_ready(disk_wait_ms=10_000) and not is_ready(commit_wait_ms=10_000)
+    assert not is_ready(disk_error="full") and is_ready(disk_error="full", disk_error_age_ms=10_000)
+
+
+def test_observers_do_not_count_but_weights_and_both_sides_of_a_reconfiguration_do() -> None:
+    assert stoppable(judged({}, members_of(2, "server.3=zk3:1:2:observer"))) == {3}
+    assert stoppable(judged({}, members_of(3, "group.1=1:2:3", "weight.2=3"))) == {1, 3}
+    assert stoppable(judged({}, members_of(3), members_of(2))) == {3}
+
+
+def test_an_old_follower_counts_only_if_the_leader_vouches_for_it() -> None:
+    facts = healthy()
+    old_leader, old_follower = Facts(1, "leader", is_old=True), Facts(3, "follower", is_old=True)
+    assert stoppable(judge([facts[1], facts[2], old_follower])) == {1, 2, 3}
+    health = judge([old_leader, facts[2], old_follower])
+    assert (health.faults, stoppable(health), health.fields()["failures_tolerated"]) == ([], {3}, None)
+    assert "zkstore lead" in ok_to_stop(health, {2}).reason
+
+
+def test_nothing_may_stop_while_the_leader_is_silent_or_two_lead_or_there_is_no_ensemble() -> None:
+    assert stoppable(judged({1: "has not answered within 2 s"})) == set()
+    assert stoppable(judged({3: {"mode": "leader", "leader_id": 3, "epoch": 0}})) == set()
+    assert stoppable(judge([Facts(1, "standalone", leader_id=1)])) == set()
+
+
+def test_public_facts_name_nothing_and_give_the_same_kinds_of_fault() -> None:
+    texts: dict[str, Any] = dict.fromkeys(("disk_error", "why_no_leader", "election_reason"), "private")
+    texts |= {name: ["private"] for name in ("forks", "expired", "refused_addresses")}
+    facts = healthy()[2]._replace(**LOOKING, **texts, unreachable={3: "private"})
+    assert "private" not in repr(facts.public())
+    kinds = [[fault.kind for fault in judge([each]).faults] for each in (facts, facts.public())]
+    assert kinds == [[FaultKind.DISK, FaultKind.CERTIFICATE, FaultKind.MISSING]] * 2
+
+
+def test_the_fields_of_a_later_release_are_ignored() -> None:
+    fields = {"server_id": 0, "mode": "leader", "new": 1, "learners": [{"server_id": 2, "new": 1}]}
+    assert Facts.decode(fields).learners == [Learner(2)]
+
+
+@given(st.lists(st.tuples(st.integers(1, 4), st.integers(0, 3), st.booleans()), min_size=1, max_size=8), st.booleans())
+def test_the_failures_tolerated_are_the_most_that_always_leave_a_quorum(
+    servers: list[tuple[int, int, bool]], has_groups: bool
+) -> None:
+    assume(any(weight for _, weight, _ in servers))
+    by_id = dict(enumerate(servers, 1))
+    lines = [f"weight.{n}={weight}" for n, (_, weight, _) in by_id.items()]
+    for group in {group for group, _, _ in servers}:
+        lines.append(f"group.{group}=" + ":".join(str(n) for n, each in by_id.items() if each[0] == group))
+    members, up = members_of(len(servers), *lines * has_groups), {n for n, each in by_id.items() if each[2]}
+    sets = (set(failed) for count in range(len(up) + 1) for failed in combinations(up, count))
+    fewest = next(len(failed) for failed in sets if not members.has_quorum(up - failed))
+    assert Voting.of(members).failures_tolerated(up) == fewest - 1

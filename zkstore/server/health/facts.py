@@ -1,0 +1,155 @@
+"""What a server knows about its own health. These are pure values, which travel between releases as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Set
+from typing import Any, Final, NamedTuple
+
+from zkstore.consensus.membership import Membership
+
+WORD: Final = "hlth"
+"""Asks the client port for all members' reports. A line follows it, which may have `PROBE` and the owner's token."""
+
+PROBE: Final = "probe"
+"""Has the leader propose an empty txn first. An idle ensemble would not notice a disk that hangs."""
+
+LATE_MS: Final = 2_000
+"""A server that keeps a txn waiting for this long is not counted on, although the ensemble waits for syncLimit."""
+
+PROBE_S_MAX: Final = LATE_MS / 1000 + 0.3
+
+
+class Voting(NamedTuple):
+    """A configuration's quorum system, as groups of (server id, weight). A plain majority is one group."""
+
+    groups: Sequence[Sequence[Sequence[int]]]
+
+    @classmethod
+    def of(cls, members: Membership) -> Voting:
+        """Return the quorum system of these members."""
+        groups = [members.voters & set(ids) for _, ids in members.groups] or [members.voters]
+        return cls([[[each, members.weight(each)] for each in sorted(group)] for group in groups])
+
+    @property
+    def weights(self) -> dict[int, int]:
+        """Each voter's weight."""
+        return {voter[0]: voter[1] for group in self.groups for voter in group}
+
+    def failures_tolerated(self, ids: Set[int]) -> int:
+        """Return how many of these servers may fail, whichever they are. It is -1 if they are no quorum."""
+        costs = []  # For each group that counts: the fewest failures that take its majority.
+        for group in self.groups:
+            if total := sum(weight for _, weight in group):
+                weights = sorted(weight for server_id, weight in group if server_id in ids)
+                costs.append(sum(2 * sum(weights[: kept + 1]) > total for kept in range(len(weights))))
+        return sum(sorted(costs)[: (len(costs) + 1) // 2]) - 1
+
+
+class Learner(NamedTuple):
+    """What a leader knows of one learner. `lag_ms` is how long a txn or a heartbeat has waited for it."""
+
+    server_id: int
+    is_in_step: bool = True
+    is_enrolled: bool = True
+    stored_zxid: int = 0
+    lag_ms: int = 0
+
+
+class Facts(NamedTuple):
+    """One server's state. The defaults describe a server without a fault.
+
+    Attributes:
+        mode: standalone, leader, follower, observer, read-only or looking. Of an old server, it may be unknown: "".
+        run_id: random, and new at each start. It tells a clone from the original.
+        is_old: its release states no facts, so that only `mode` is known.
+        has_missed_probe: set by the server that has asked, if this one was not seen to store the txn of a `PROBE`.
+        member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
+            are empty unless it is a member of a zkstore ensemble.
+        is_enrolled: see `consensus.enrolment`.
+        sync_ms: syncLimit.
+        disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how far it is behind the leader, and
+            how long it has committed nothing as a leader.
+        disk_error, disk_error_age_ms: why its last write has failed, and how long ago.
+        catch_up, catch_up_left_bytes: how far it has got with catching up, in words, and what has yet to arrive.
+        memory: at the memory limit, how much it uses.
+        refuses_growth: it leads, and some voter is at the memory limit.
+        refusal: why its client port takes no connection at all.
+        refused_addresses: the targets of `zkstore refuse`.
+        why_no_leader, forks, expired: sentences about its search for a leader, about forks, and about certificates.
+        unreachable: the members that it cannot dial, or with which it has no connection, and why.
+        forked_ids, duplicate_ids: the members whose history has forked from its own, and the ids that two servers use.
+        elections, election_reason: how often it has lost its role lately, and the last reason.
+    """
+
+    server_id: int
+    mode: str
+    run_id: str = ""
+    is_old: bool = False
+    is_stopping: bool = False
+    has_missed_probe: bool = False
+    epoch: int = 0
+    leader_id: int | None = None
+    member_ids: Sequence[int] = ()
+    votings: Sequence[Voting] = ()
+    learners: Sequence[Learner] = ()
+    is_enrolled: bool = True
+    stored_zxid: int = 0
+    sync_ms: int = 10_000
+    disk_wait_ms: int = 0
+    lag_ms: int = 0
+    commit_wait_ms: int = 0
+    disk_error: str = ""
+    disk_error_age_ms: int = 0
+    is_catching_up: bool = False
+    catch_up: str = ""
+    catch_up_left_bytes: int = 0
+    memory: str = ""
+    refuses_growth: bool = False
+    refusal: str = ""
+    refused_addresses: Sequence[str] = ()
+    why_no_leader: str = ""
+    forks: Sequence[str] = ()
+    expired: Sequence[str] = ()
+    is_quorum_tls_expired: bool = False
+    unreachable: Mapping[int, str] = {}
+    forked_ids: Sequence[int] = ()
+    duplicate_ids: Sequence[int] = ()
+    elections: int = 0
+    election_reason: str = ""
+
+    @property
+    def has_leader(self) -> bool:
+        """Whether it leads, or is in sync with a leader."""
+        return self.mode in ("standalone", "leader", "follower", "observer")
+
+    def public(self) -> Facts:
+        """Return what anybody may know: nothing that can name a host, a file or a certificate."""
+        return self._replace(
+            disk_error=self.disk_error and "see its log",
+            refused_addresses=[each for each in self.refused_addresses if each.endswith("/0")],
+            why_no_leader="",
+            forks=(),
+            expired=["a certificate has expired"] if self.expired else (),
+            unreachable=dict.fromkeys(self.unreachable, ""),
+            election_reason="",
+        )
+
+    def encode(self) -> dict[str, Any]:
+        """Return the fields for JSON. Defaults are left out, so that the facts of a small ensemble fit one packet."""
+        fields = self._asdict() | {"learners": [each._asdict() for each in self.learners]}
+        fields["votings"] = [each.groups for each in self.votings]
+        defaults = self._field_defaults
+        return {name: value for name, value in fields.items() if value not in (defaults.get(name), [])}
+
+    @classmethod
+    def decode(cls, fields: Mapping[str, Any]) -> Facts:
+        """Reverse `encode`, ignoring the fields of later releases."""
+        return cls(**_known(fields, cls._fields))._replace(
+            votings=[Voting(each) for each in fields.get("votings", ())],
+            learners=[Learner(**_known(each, Learner._fields)) for each in fields.get("learners", ())],
+            unreachable={int(key): why for key, why in fields.get("unreachable", {}).items()},
+        )
+
+
+def _known(fields: Mapping[str, Any], names: Sequence[str]) -> dict[str, Any]:
+    return {name: fields[name] for name in names if name in fields}

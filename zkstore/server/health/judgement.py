@@ -1,0 +1,377 @@
+"""The one judgement of health: a pure function from the servers' facts to faults, each with its cause and its cure.
+
+`zkstore status` and the web UI pass the facts of all members. `/readyz` and the metrics pass only their own server's,
+because they must not wait for another one. A leader's facts include how far each learner is.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from typing import Any, Final, NamedTuple
+
+from zkstore.server.health.facts import LATE_MS, Facts, Voting
+from zkstore.server.health.kinds import FaultKind
+
+ELECTIONS_WINDOW_MS: Final = 600_000
+_ELECTIONS_MIN: Final = 4  # A rolling restart of three servers may cause three.
+
+_ASK_THERE: Final = "Run `zkstore status` on its machine, and read its log"
+_CHECK_LINK: Final = "Check the network between the servers: its speed, its losses, and that large packets pass (MTU)"
+_REPLACE_DISK: Final = "Check that disk, or replace the server: `zkstore manual ensemble`"
+_RENEW: Final = "Replace the certificate's file; no restart is needed. See `zkstore manual recovery`"
+_ONE_ID: Final = "Stop the server that is not at the address of that server.N line, or correct its myid"
+_MORE_MEMORY: Final = "Delete znodes, or raise the memory limit (zkstore.memoryBytesMax, or the container's)"
+_CURES_BY_FAILURE: Final = (
+    ("two servers seem", _ONE_ID),
+    ("expired", _RENEW),
+    ("certificate|TLS", "Check the ssl.quorum.* files of both servers: `zkstore manual security`"),
+    ("secret|proof", "Give all servers the same secret (zkstore.ensembleSecretFile)"),
+    ("not a member|answers there", "Compare the server.N lines and the myid of both servers"),
+    ("[Cc]onnection refused", "Start it. If it does not stay up, its log says why"),
+    ("DNS|[Nn]ame (server|resolution|or service)", "Check the name servers, and the host in its server.N line"),
+    (
+        "",
+        "Check that it runs, and that the network passes the traffic of its quorum port: firewalls, proxies, and"
+        " large packets (MTU)",
+    ),
+)
+"""Cures for a member that cannot be reached, each with a pattern that matches the reason."""
+
+_HARMLESS_TO_QUORUM: Final = frozenset(
+    {FaultKind.MEMORY, FaultKind.CONNECTIONS, FaultKind.NETWORK, FaultKind.CERTIFICATE, FaultKind.DUPLICATE_ID}
+)
+
+
+class Fault(NamedTuple):
+    """Something that is wrong now. `server_id` is None if it concerns the whole ensemble."""
+
+    server_id: int | None
+    kind: FaultKind
+    cause: str
+    cure: str
+
+
+class Health(NamedTuple):
+    """The judgement of an ensemble, or of a server that is in none.
+
+    Attributes:
+        facts: what it rests on, by server id.
+        notes: what is no fault, but may explain a client's trouble.
+        leader_id: None if no server is known to lead.
+        sound: the members that are known to follow the leader and to store its txns in time, and the leader if it does.
+        unknown: the members of which neither that nor a fault is known.
+        unready: the servers that should get no clients, and why.
+    """
+
+    facts: Mapping[int, Facts]
+    faults: Sequence[Fault]
+    notes: Sequence[str]
+    leader_id: int | None
+    member_ids: Set[int]
+    votings: Sequence[Voting]
+    sound: Set[int]
+    unknown: Set[int]
+    unready: Mapping[int, str]
+
+    @property
+    def voters(self) -> set[int]:
+        """The voters; during a reconfiguration, the old and the new ones."""
+        return {server_id for voting in self.votings for server_id in voting.weights}
+
+    @property
+    def failures_tolerated(self) -> int:
+        """How many more servers may fail, whichever they are. It is -1 if there is no quorum."""
+        if not self.votings:
+            return -1 if self.unready else 0
+        spare = self._spare(self.sound)
+        return spare if spare <= 0 or self.would_write(self.sound - {self.leader_id}) else 0
+
+    def would_write(self, ids: Set[int]) -> bool:
+        """Return whether these sound servers would commit writes by themselves, after an election if need be."""
+        if self.leader_id in ids:
+            return self._spare(ids) >= 0
+        electable = (one for one in ids if any(voting.weights.get(one) for voting in self.votings))
+        return any(self._spare({other for other in ids if self._are_linked(one, other)}) >= 0 for one in electable)
+
+    def _spare(self, ids: Set[int]) -> int:
+        return min((voting.failures_tolerated(ids) for voting in self.votings), default=-1)
+
+    def _are_linked(self, one: int, other: int) -> bool:
+        known = [(self.facts[source], to) for source, to in ((one, other), (other, one)) if source in self.facts]
+        return one == other or not any(to in facts.unreachable or facts.is_quorum_tls_expired for facts, to in known)
+
+    @property
+    def summary(self) -> str:
+        """One line on the quorum, or "" outside an ensemble."""
+        if not self.votings:
+            return ""
+        if self.leader_id is None:
+            return "no server that has answered has a leader, so none of them takes writes"
+        spare, count = self.failures_tolerated, f"{len(self.sound & self.voters)} of {len(self.voters)} voters"
+        if unknown := self.unknown & self.voters:
+            return f"{count} are known to be in sync; {servers_text(unknown)} could not be checked"
+        if spare < 0:
+            return f"{count} are in sync, which is no quorum: writes do not commit"
+        margin = f"{spare} more may fail" if spare else "the next failure may stop all writes"
+        return f"{count} are in sync: {margin}" + ("; the members are changing" if len(self.votings) > 1 else "")
+
+    def fields(self) -> dict[str, Any]:
+        """Return the judgement for JSON."""
+        return {
+            "faults": [fault._asdict() for fault in self.faults],
+            "notes": list(self.notes),
+            "summary": self.summary,
+            "members": len(self.member_ids),
+            "members_in_sync": len(self.sound),
+            "members_unchecked": len(self.unknown),
+            "failures_tolerated": None if self.unknown & self.voters else self.failures_tolerated,
+        }
+
+
+def judge(stated: Iterable[Facts], silent: Mapping[int, str] | None = None) -> Health:
+    """Judge by the facts of at least one server. `silent` has the members that were asked in vain, with the reason."""
+    return _Judge({each.server_id: each for each in stated}, silent or {}).health()
+
+
+def judge_reports(reports: Sequence[Mapping[str, Any]]) -> Health:
+    """Judge by the members' reports. Each has `facts`, or else `trouble`."""
+    silent = {each["server_id"]: each["trouble"] for each in reports if "facts" not in each}
+    return judge((Facts.decode(each["facts"]) for each in reports if "facts" in each), silent)
+
+
+def servers_text(ids: Iterable[int]) -> str:
+    """Name one or more servers."""
+    *others, last = map(str, sorted(ids))
+    return f"servers {', '.join(others)} and {last}" if others else f"server {last}"
+
+
+class _Judge:
+    """Weighs what each server says of itself against what the others say of it."""
+
+    def __init__(self, facts: Mapping[int, Facts], silent: Mapping[int, str]) -> None:
+        self._facts, self._silent = facts, silent
+        # A deposed leader may not have noticed yet, and a server without a leader may have outdated members.
+        self._best = best = max(
+            facts.values(), key=lambda each: (not each.is_old, each.has_leader, each.epoch, each.mode == "leader")
+        )
+        old_leaders = (each.server_id for each in facts.values() if each.mode == "leader")
+        self._leader_id = best.leader_id if best.has_leader else next(old_leaders, None)
+        self._learners = {each.server_id: each for each in best.learners} if best.mode == "leader" else None
+        self._voters = {server_id for voting in best.votings for server_id in voting.weights}
+        self._ids = {*best.member_ids, *facts}
+
+    def health(self) -> Health:
+        by_id = {server_id: list(self._faults_of(server_id)) for server_id in sorted(self._ids)}
+        faults = [*(fault for each in by_id.values() for fault in each), *self._of_ensemble()]
+        able = {key for key, each in by_id.items() if all(fault.kind in _HARMLESS_TO_QUORUM for fault in each)}
+        sound = set(filter(self._is_vouched_for, able))
+        unready = {key: why for key, each in self._facts.items() if (why := _why_unready(each, by_id[key]))}
+        notes, votings = list(self._notes()), self._best.votings
+        return Health(self._facts, faults, notes, self._leader_id, self._ids, votings, sound, able - sound, unready)
+
+    def _is_vouched_for(self, server_id: int) -> bool:
+        facts = self._facts.get(server_id)
+        if facts is not None and facts.has_missed_probe:
+            return False
+        if self._learners is not None:
+            return True  # Otherwise, the leader's facts would have shown a fault.
+        if facts is not None and facts.is_old:
+            return server_id == self._leader_id  # A leader whose disk stands still hands over.
+        return facts is not None and self._leader_id not in self._silent
+
+    def _faults_of(self, server_id: int) -> Iterator[Fault]:
+        facts = self._facts.get(server_id)
+        if facts is None:
+            state = self._of_absent(server_id)
+        else:
+            state = _of_progress(facts) or self._of_role(facts) or self._by_leader(server_id)
+        if state is not None:
+            yield Fault(server_id, *state)
+        if facts is not None:
+            yield from (Fault(server_id, *each) for each in (*self._of_resources(facts), *self._of_links(facts)))
+        if any(server_id in each.duplicate_ids for each in self._facts.values()):
+            yield Fault(server_id, FaultKind.DUPLICATE_ID, f"two servers have the id {server_id}", _ONE_ID)
+
+    def _of_absent(self, server_id: int) -> _Finding | None:
+        """Judge a member by what the others know."""
+        if any(server_id in each.forked_ids for each in self._facts.values()):
+            cause = "its history has forked from that of the others here, or it belongs to another ensemble"
+            return FaultKind.FORK, cause, f"{_ASK_THERE}. See `zkstore manual recovery`"
+        failures = {
+            key: each.unreachable[server_id] for key, each in self._facts.items() if server_id in each.unreachable
+        }
+        if not failures and server_id in self._silent:
+            cure = "Check that its process is neither stopped nor starved, and that large packets reach it (MTU)"
+            return FaultKind.MISSING, f"it {self._silent[server_id]}", cure
+        if not failures:
+            return self._by_leader(server_id)
+        why = max(failures.values(), key=len)
+        follows = self._learners is not None and self._by_leader(server_id) is None
+        if (follows or server_id == self._leader_id) and self._best.server_id not in failures:
+            cause = f"it {'follows the leader' if follows else 'leads'}, but {servers_text(failures)} cannot reach it"
+            return FaultKind.NETWORK, _because(cause, why), _cure_of_link(why)
+        return FaultKind.MISSING, _because(f"it cannot be reached from {servers_text(failures)}", why), _cure_of(why)
+
+    def _by_leader(self, server_id: int) -> _Finding | None:
+        if self._learners is None or server_id == self._leader_id:
+            return None
+        learner = self._learners.get(server_id)
+        if learner is None:
+            return FaultKind.MISSING, "it does not follow the leader", _ASK_THERE
+        if learner.lag_ms >= LATE_MS:
+            return _lag(learner.lag_ms)
+        if not learner.is_in_step:
+            return _catching_up("")
+        return _WITHOUT_VOTE if server_id in self._voters and not learner.is_enrolled else None
+
+    def _of_role(self, facts: Facts) -> _Finding | None:
+        if facts.is_old:
+            return None if facts.has_leader or not facts.mode else (FaultKind.NO_LEADER, "it has no leader", _ASK_THERE)
+        if not facts.has_leader:
+            return self._of_search(facts)
+        if (facts.leader_id, facts.epoch) != (self._best.leader_id, self._best.epoch):
+            cause = f"its leader is server {facts.leader_id} in epoch {facts.epoch}, but server {self._leader_id} leads"
+            return FaultKind.NO_LEADER, cause, "If this outlasts syncLimit, see Forks in `zkstore manual recovery`"
+        return _WITHOUT_VOTE if facts.server_id in self._voters and not facts.is_enrolled else None
+
+    def _of_search(self, facts: Facts) -> _Finding:
+        """Say why a server has no leader."""
+        if facts.forked_ids:
+            cause = "; ".join(facts.forks) or f"its history has forked from that of {servers_text(facts.forked_ids)}"
+            cure = f"Run that command only on the machine of server {facts.server_id}"
+            return FaultKind.FORK, _named(cause, facts), cure if "zkstore reset" in cause else _ASK_THERE
+        if facts.is_catching_up:
+            return _catching_up(facts.catch_up)
+        voteless = {each.server_id for each in self._facts.values() if not each.is_enrolled} & self._voters
+        why, cure = _named(facts.why_no_leader, facts), f"If this lasts, read its log. {_CHECK_LINK}"
+        if not facts.votings:
+            cure = "Its log says what it has found at each address"
+        elif self._leader_id in facts.unreachable:
+            why, cure = f"it cannot reach server {self._leader_id}, which leads", "Restore that connection"
+        elif _lacks_quorum(facts):
+            why = f"there is no quorum without {servers_text(facts.unreachable or self._voters)}"
+            cure = "Cure the missing servers' faults. Only if they are lost for good: `zkstore manual recovery`"
+        elif self._leader_id is None and _lacks_quorum(facts, voteless):
+            why = f"an empty or damaged data directory leaves {servers_text(voteless)} without a vote"
+            cure = "Start all voters. If that does not help: `zkstore manual recovery`"
+        state = "it has no leader" + (", and serves only reads, which may be stale" if facts.mode != "looking" else "")
+        return FaultKind.NO_LEADER, _because(state, why), cure
+
+    def _of_resources(self, facts: Facts) -> Iterator[_Finding]:
+        if facts.memory:
+            is_heeded = facts.mode in ("standalone", "leader", "follower")
+            effect = ", so writes that grow the tree are refused" if is_heeded else ""
+            yield FaultKind.MEMORY, f"it is at its memory limit ({facts.memory}){effect}", _MORE_MEMORY
+        if facts.refusal:
+            cure = "Raise that limit, or find the client that leaks connections: `zkstore top`, or the page's sessions"
+            yield FaultKind.CONNECTIONS, f"it refuses new clients: {facts.refusal}", cure
+        for sentence in facts.expired:
+            yield FaultKind.CERTIFICATE, sentence, _RENEW
+
+    def _of_links(self, facts: Facts) -> Iterator[_Finding]:
+        """Yield the broken connections to servers that are known to run. Each pair is named once."""
+        for other_id, why in facts.unreachable.items():
+            other = self._facts.get(other_id)
+            if other is None or other_id in facts.forked_ids:
+                continue
+            reverse = other.unreachable.get(facts.server_id)
+            if reverse is None or (len(why), other_id) > (len(reverse), facts.server_id):
+                yield FaultKind.NETWORK, _because(f"it cannot reach server {other_id}", why), _cure_of_link(why)
+
+    def _of_ensemble(self) -> Iterator[Fault]:
+        if self._best.refuses_growth and not any(each.memory for each in self._facts.values()):
+            cause = "writes that grow the tree are refused: a voter is at its memory limit; the leader's log names it"
+            yield Fault(None, FaultKind.MEMORY, cause, _MORE_MEMORY)
+        for target in self._best.refused_addresses:
+            if target.endswith("/0"):
+                cure = f"Run `zkstore lift {target}` on a server's machine"
+                yield Fault(None, FaultKind.CONNECTIONS, f"an operator has refused all clients ({target})", cure)
+
+    def _notes(self) -> Iterator[str]:
+        if refused := [each for each in self._best.refused_addresses if not each.endswith("/0")]:
+            yield f"clients are refused from {', '.join(refused)}; `zkstore limits` lists all"
+        most = max(self._facts.values(), key=lambda each: each.elections)
+        if most.elections >= _ELECTIONS_MIN:
+            last = most.election_reason and f"; the last reason: {_named(most.election_reason, most)}"
+            minutes = ELECTIONS_WINDOW_MS // 60_000
+            yield f"server {most.server_id} has lost its leader {most.elections} times in {minutes} minutes{last}"
+
+
+_Finding = tuple[FaultKind, str, str]
+
+_WITHOUT_VOTE: Final = (FaultKind.CATCHING_UP, "it began without data, and has no vote yet", "Wait for it")
+
+
+def _of_progress(facts: Facts) -> _Finding | None:
+    """Say what keeps a server from storing or committing txns."""
+    if facts.is_stopping:
+        return FaultKind.MISSING, "it is shutting down", "Start it again"
+    if facts.disk_error:
+        cure = "Free space on that disk, or repair it. The fault ends with the next write that succeeds"
+        return FaultKind.DISK, f"its disk refuses writes: {facts.disk_error}", cure
+    # A catch-up gives the disk long tasks.
+    if facts.disk_wait_ms >= (facts.sync_ms if facts.is_catching_up else min(LATE_MS, facts.sync_ms)):
+        return FaultKind.DISK, f"its disk has stored nothing for {_seconds(facts.disk_wait_ms)}", _REPLACE_DISK
+    if _lacks_quorum(facts) and not facts.has_leader:
+        return None  # That explains the rest.
+    if facts.commit_wait_ms:
+        cause = f"it has committed nothing for {_seconds(facts.commit_wait_ms)}, and has stepped down as the leader"
+        return FaultKind.NO_COMMITS, cause, f"{_CHECK_LINK}. Check the followers' disks too"
+    return _lag(facts.lag_ms, facts.catch_up) if facts.lag_ms else None
+
+
+def _lacks_quorum(facts: Facts, without: Set[int] = frozenset()) -> bool:
+    reached = {*facts.member_ids} - {*facts.unreachable} - without
+    return any(voting.failures_tolerated(reached) < 0 for voting in facts.votings)
+
+
+def _why_unready(facts: Facts, faults: Sequence[Fault]) -> str:
+    """A server at a limit stays ready, because only clients can delete znodes, or show that a disk has space again."""
+    if facts.mode == "read-only":
+        return "there is no leader: only reads are served"
+    cause = faults[0].cause if faults else ""
+    if not facts.has_leader:
+        return _because("this server is not in sync with a leader", cause.removeprefix("it has no leader").lstrip(": "))
+    is_stalled = max(facts.disk_wait_ms, facts.lag_ms, facts.commit_wait_ms) >= facts.sync_ms
+    has_just_failed = bool(facts.disk_error) and facts.disk_error_age_ms < facts.sync_ms
+    return cause if facts.is_stopping or is_stalled or has_just_failed else ""
+
+
+def _lag(lag_ms: int, catch_up: str = "") -> _Finding:
+    cure = "Check its disk, its processor, and its link to the leader: the speed, and that large packets pass (MTU)"
+    return (
+        FaultKind.LAG,
+        f"it is {_seconds(lag_ms)} behind the leader" + (catch_up and f", and has got {catch_up}"),
+        cure,
+    )
+
+
+def _catching_up(catch_up: str) -> _Finding:
+    cause = "it is catching up with the leader" + (catch_up and f", and has got {catch_up}")
+    cure = "Wait for it. If it gets no further, check its link to the leader: the speed, and large packets (MTU)"
+    return FaultKind.CATCHING_UP, cause, cure
+
+
+def _cure_of(failure: str) -> str:
+    return next(cure for pattern, cure in _CURES_BY_FAILURE if re.search(pattern, failure))
+
+
+def _cure_of_link(failure: str) -> str:
+    """Return the cure for a connection between two servers that both run."""
+    cure = _cure_of(failure)
+    is_for_the_dead = cure.startswith(("Start it", "Check that it runs"))
+    return "Check their server.N lines, and the firewalls and proxies between them" if is_for_the_dead else cure
+
+
+def _because(cause: str, why: str) -> str:
+    return f"{cause}: {why}" if why else cause
+
+
+def _named(text: str, facts: Facts) -> str:
+    """Reword a line of a server's log, because it is shown on other machines too."""
+    return text.replace("this server", f"server {facts.server_id}").replace("This server", f"Server {facts.server_id}")
+
+
+def _seconds(duration_ms: int) -> str:
+    return f"{max(1, round(duration_ms / 1000))} s"

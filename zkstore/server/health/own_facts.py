@@ -1,0 +1,95 @@
+"""Reads the facts about its own health from a running server. This is cheap, and waits for no disk and no peer."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from typing import Final
+
+from zkstore.consensus.peer import LearnerStatus, Peer
+from zkstore.consensus.progress import StallKind
+from zkstore.model.client_limits import Action
+from zkstore.replica.member import StateMachine
+from zkstore.server.config.config import Config
+from zkstore.server.health.facts import Facts, Learner, Voting
+from zkstore.server.health.warnings import Warnings
+
+_REFUSED_MAX: Final = 5
+_RETRY_MS_MAX: Final = 30_000
+
+
+class OwnFacts:
+    """The facts of one server. The service sets the attributes, which tell what the member does not know.
+
+    Attributes:
+        add_peers: adds what is known about the connections to the other members.
+        refusal: returns why the client port takes no connection at all.
+        disk_failure: returns why and when the disk's last write has failed.
+        memory_bytes: the memory in use, and its limit.
+    """
+
+    def __init__(self, member: StateMachine, config: Callable[[], Config], warnings: Warnings) -> None:
+        self._member, self._config, self._warnings = member, config, warnings
+        self._run_id = secrets.token_hex(4)
+        self.add_peers: Callable[[Facts], Facts] = lambda facts: facts
+        self.refusal: Callable[[], str | None] = lambda: None
+        self.disk_failure: Callable[[], tuple[str, int] | None] = lambda: None
+        self.memory_bytes = (0, 0)
+        self.is_stopping = False
+
+    def read(self, mode: str) -> Facts:
+        """Return the facts of this moment."""
+        peer, replica, ensemble = self._member.peer, self._member.replica, self._config().ensemble
+        refused = (target.text for action, target in replica.limiter.buckets if action is Action.REFUSE)
+        used_bytes, limit_bytes = self.memory_bytes
+        facts = Facts(
+            peer.settings.server_id,
+            mode,
+            run_id=self._run_id,
+            is_stopping=self.is_stopping,
+            epoch=peer.epoch,
+            leader_id=peer.leader_id,
+            stored_zxid=peer.logged_zxid,
+            sync_ms=peer.settings.sync_ms,
+            disk_wait_ms=peer.disk_wait_ms,
+            is_catching_up=peer.is_catching_up,
+            memory=f"{used_bytes >> 20} of {limit_bytes >> 20} MiB" if replica.is_memory_tight else "",
+            refuses_growth=mode == "leader" and replica.refuses_growth,
+            refusal=self.refusal() or "",
+            refused_addresses=sorted(refused, key=lambda text: not text.endswith("/0"))[:_REFUSED_MAX],
+            expired=self._warnings.expired(),
+        )
+        if (stall := peer.stall()) is not None:
+            facts = facts._replace(
+                lag_ms=stall.duration_ms if stall.kind is StallKind.LAG else 0,
+                commit_wait_ms=stall.duration_ms if stall.kind is StallKind.NO_COMMITS else 0,
+            )
+        if (catch_up := peer.catch_up()) is not None:
+            left_bytes = max(0, (catch_up.total_bytes or 0) - catch_up.done_bytes)
+            facts = facts._replace(catch_up=str(catch_up), catch_up_left_bytes=left_bytes)
+        if failure := self.disk_failure():
+            # Only a sole voter serves while its disk fails. Any other member keeps trying, until it gets over it.
+            age_ms = max(0, replica.now_ms - failure[1])
+            if peer.config.voters == {facts.server_id} or (not facts.has_leader and age_ms < _RETRY_MS_MAX):
+                facts = facts._replace(disk_error=failure[0], disk_error_age_ms=age_ms)
+        if ensemble is None or ensemble.is_apaches:
+            return facts
+        expiry = self._warnings.expiries().get("quorum")
+        configs = [each for each in (peer.config, peer.pending_config) if each is not None]
+        if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
+            del configs[1:]
+        return self.add_peers(
+            facts._replace(
+                member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
+                votings=[Voting.of(each) for each in configs],
+                learners=[_learner(peer, each) for each in peer.learners()],
+                is_enrolled=peer.is_enrolled,
+                is_quorum_tls_expired=expiry is not None and expiry.time_ms < replica.time_ms,
+            )
+        )
+
+
+def _learner(peer: Peer, status: LearnerStatus) -> Learner:
+    txn_wait_ms = status.latency_ms if status.acked_zxid < peer.logged_zxid else 0
+    lag_ms = max(txn_wait_ms, status.ping_wait_ms) if status.is_up_to_date else 0
+    return Learner(status.server_id, status.is_up_to_date, status.is_enrolled, status.acked_zxid, lag_ms)

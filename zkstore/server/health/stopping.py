@@ -1,0 +1,44 @@
+"""Decides whether servers may be stopped: only if the others are known to go on writing. This is pure."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from typing import NamedTuple
+
+from zkstore.server.health.judgement import Health, servers_text
+from zkstore.server.health.kinds import FaultKind
+
+
+class Verdict(NamedTuple):
+    """Whether the servers may be stopped, and why."""
+
+    is_ok: bool
+    reason: str
+
+
+def ok_to_stop(health: Health, ids: Set[int]) -> Verdict:
+    """Return whether the ensemble would go on writing without these members."""
+    if not health.votings:
+        return Verdict(False, "it is no member of a zkstore ensemble, so no other server is known to go on")
+    if health.leader_id is None:
+        return Verdict(False, "no server is known to lead")
+    if sum(each.mode == "leader" for each in health.facts.values()) > 1:
+        return Verdict(False, "several servers lead")
+    others = health.voters - ids
+    sound, unknown = others & health.sound, others & health.unknown
+    if expired := {key for key, each in health.facts.items() if each.is_quorum_tls_expired} & sound:
+        return Verdict(False, f"no server can connect to {servers_text(expired)} again: a certificate has expired")
+    if health.would_write(sound):
+        if any(each.kind is FaultKind.MEMORY and each.server_id in (None, *sound) for each in health.faults):
+            return Verdict(False, "the others would keep a quorum, but refuse writes at their memory limit")
+        return Verdict(True, f"{servers_text(sound)} would go on writing")
+    if health.would_write(sound | unknown):
+        reason = f"{servers_text(unknown)} could not be checked"
+        if (leader := health.facts.get(health.leader_id)) is not None and leader.is_old:
+            reason += ", because the leader runs an older release. Let an upgraded server lead: `zkstore lead SERVER`"
+        return Verdict(False, reason)
+    if all(voting.failures_tolerated(sound) >= 0 for voting in health.votings):
+        return Verdict(False, f"{servers_text(sound)} cannot all reach each other, so they would elect no leader")
+    left = f"only {servers_text(sound)} would be left in sync" if sound else "no voter would be left in sync"
+    of_both = " of both the old and the new members" if len(health.votings) > 1 else ""
+    return Verdict(False, f"{left}, which is no quorum{of_both}")
