@@ -351,8 +351,10 @@ class _ServerThread:
                 if self._stop_requested:
                     self._ending.set()
                 self._listens.set()
-                nursery.start_soon(self._signal_when_serving, service)
-                await self._ending.wait()
+                async with trio.open_nursery() as waiting:  # A member may be stopped before it has ever served.
+                    waiting.start_soon(self._signal_when_serving, service)
+                    await self._ending.wait()
+                    waiting.cancel_scope.cancel()
                 if self._is_crash:
                     nursery.cancel_scope.cancel()
                 else:
