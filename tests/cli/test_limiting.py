@@ -78,7 +78,8 @@ def test_an_operator_who_refuses_everybody_has_a_way_back(server: Server, capsys
     assert limit["until_ms"] - limit["since_ms"] == 3_600_000
     with pytest.raises(ClientError), connect_blocking(server.address, connect_timeout_ms=200):
         pass
-    assert main(["status", server.address]) == 0
+    assert main(["status", server.address]) == 1
+    assert "`zkstore lift 0.0.0.0/0`" in capsys.readouterr().out
     run(capsys, server, "lift", "0.0.0.0/0")
     with connect_blocking(server.address) as client:
         assert client.exists("/")

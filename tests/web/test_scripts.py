@@ -668,7 +668,8 @@ def test_a_flood_that_has_stopped_is_pointed_out_and_its_minute_can_be_shown(pag
           time_ms: 670_000, minute_ms: isPast ? 60_000 : null, minutes, servers: [], paths: [], slow: [],
           total: {{ ...minutes[isPast ? 0 : 1], writes: 0 }}, clients: isPast ? [flood, ...others] : others,
         }};
-        return new Response(JSON.stringify({{ load, warnings: [], txns: [], data_bytes: 0, disk_bytes: 0 }}));
+        const health = {{ faults: [], notes: [] }};
+        return new Response(JSON.stringify({{ load, health, warnings: [], txns: [], data_bytes: 0, disk_bytes: 0 }}));
       }};
       $about.about.is_live = true;
       const view = new $overview.OverviewView();
