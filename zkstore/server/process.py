@@ -103,7 +103,7 @@ async def serve(
             if leave is not None:
                 with suppress(RuntimeError):  # The system may refuse to create another thread.
                     threading.Thread(
-                        target=_exit_after_timeout, args=(leave,), name="shutdown timer", daemon=True
+                        target=_exit_after_timeout, args=(service, leave), name="shutdown timer", daemon=True
                     ).start()
             service.stop()
         logger.info("stopped")
@@ -120,12 +120,17 @@ def _log_stacks(*_: object) -> None:
         logger.info("%s:\n%s", names.get(ident, ident), "".join(traceback.format_stack(frame)).rstrip())
 
 
-def _exit_after_timeout(leave: Callable[[], None]) -> None:
+def _exit_after_timeout(service: Service, leave: Callable[[], None]) -> None:
     """Exit if the shutdown takes too long. Every acknowledged write is already in the log.
 
-    Docker allows ten seconds for a stop, and some setups allow less.
+    Docker allows ten seconds for a stop, and some setups allow less. A session's end that has begun is waited for, as
+    long as it advances.
     """
+    zxid = service.replica.tree.zxid
     time.sleep(_SHUTDOWN_TIMEOUT_S)
+    while service.is_closing_sessions and service.replica.tree.zxid > zxid:
+        zxid = service.replica.tree.zxid
+        time.sleep(_SHUTDOWN_TIMEOUT_S)
     logger.warning("the shutdown did not finish within %g s; the next start replays the log", _SHUTDOWN_TIMEOUT_S)
     leave()
 

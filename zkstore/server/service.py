@@ -97,6 +97,7 @@ class Service:
         self.shutdown_marker: ShutdownMarker | None = None
         self.token = owner_token.new()
         self._store = store
+        self.is_closing_sessions = False  # True while a stop waits for the sessions that have begun to close.
         self._stopping = trio.Event()
         self._tick_s = longest_sleep_s(config)
         self._next_limit_check_ms = self._next_trim_ms = 0
@@ -224,7 +225,9 @@ class Service:
                 await self._stopping.wait()
                 self.checkpoints.begin_shutdown()
                 self.port.stop_accepting()
+                self.is_closing_sessions = True
                 await finish_closing_sessions(self.replica, self._dispatch)
+                self.is_closing_sessions = False
                 await self.cluster.peers.resign()
                 nursery.cancel_scope.cancel()
             await self._finish()
