@@ -22,15 +22,15 @@ def in_sync(world: World) -> set[int]:
     return {learner.server_id for learner in world.leader().peer.learners() if learner.is_up_to_date}
 
 
-def stall_leader(world: World) -> None:
+def stall_leader(world: World, leader: int = 3) -> None:
     """Lose all Acks until the leader has stepped down."""
     world.held = [messages.Ack]
-    world[3].propose()
+    world[leader].propose()
     world.run(SYNC_MS)
-    assert world[3].peer.role == LEADING
+    assert world[leader].peer.role == LEADING
     world.run(TICK_MS // 2 + 100)
     world.held = []
-    assert "nothing was committed" in warnings(world[3])[0]
+    assert "nothing was committed" in warnings(world[leader])[0]
 
 
 def test_a_follower_whose_disk_hangs_counts_as_missing_until_it_has_caught_up() -> None:
@@ -67,6 +67,17 @@ def test_a_leader_that_commits_nothing_steps_down_and_others_are_preferred_from_
     world.crash(2)
     world.run(500)
     assert world.leader() is world[1]
+
+
+def test_a_failed_leader_is_not_chosen_as_a_successor() -> None:
+    world = ensemble()
+    world[3].call("hand_over")
+    world.run(500)
+    stall_leader(world, 1)
+    world.run(500)
+    world[3].call("hand_over")
+    world.run(500)
+    assert world.leader() is world[2]
 
 
 def test_a_failed_leader_votes_again_if_the_others_cannot_do_without_it() -> None:
@@ -106,13 +117,13 @@ def test_a_message_that_takes_longer_than_the_timeout_ends_no_link() -> None:
     assert (world.leader().peer.epoch, in_sync(world)) == (1, {1, 2})
 
 
-@pytest.mark.parametrize(("stuck", "leader"), [((1,), 3), ((1, 1), 3), ((1, 2), 2)])
-def test_a_leader_steps_down_if_the_links_from_both_followers_get_stuck(stuck: tuple[int, ...], leader: int) -> None:
+@pytest.mark.parametrize(("stuck", "leader"), [([{1}], 3), ([{1}, {1}], 3), ([{1}, {2}], 2), ([{1, 2}], 2)])
+def test_a_leader_steps_down_if_the_links_from_both_followers_get_stuck(stuck: list[set[int]], leader: int) -> None:
     world = ensemble()
     send, lost = world.send, set()
     world.send = lambda me, link, message: (me, link) in lost or send(me, link, message)
-    for server_id in stuck:
-        lost |= {end for end in world.ends if end[0] == server_id}
+    for server_ids in stuck:
+        lost |= {end for end in world.ends if end[0] in server_ids}
         world.run(SYNC_MS + TICK_MS)
     world.check_agreement()
     assert world.leader() is world[leader]

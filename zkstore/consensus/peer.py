@@ -103,6 +103,7 @@ class Peer:
         self._failures = 0
         self._retry_at_ms = self._leaderless_since_ms = now_ms
         self._first_choice: int | None = None
+        self._last_leader: int | None = None
         self._gone: frozenset[int] = frozenset()
         self._new_leader: Vote | None = None  # the announcement of a leader that this server does not follow yet
         self.time_ms = 0
@@ -455,6 +456,8 @@ class Peer:
             return
         if self._learner is not None:
             self._learner.on_vote(vote, leads=is_established)
+        if vote.sender == self._last_leader and vote.state == LOOKING and vote.adopted_epoch < 0:
+            core.failed_leader = vote.sender  # It abstains.
         vote = vote._replace(lineage=None)
         if is_established and vote.adopted_epoch > self.epoch and core.is_voter(vote.sender):
             self._new_leader = vote
@@ -732,7 +735,7 @@ class Peer:
             role = self._leader or self._learner
             if role is not None and role.is_established:
                 self._is_established = True
-                self._failures, core.last_stall = 0, None
+                self._failures, core.last_stall, self._last_leader = 0, None, self.leader_id
                 if core.failed_leader == self.leader_id:
                     core.failed_leader = None
                 self._abstention.end()

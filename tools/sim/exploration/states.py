@@ -34,6 +34,7 @@ _IGNORED: Final = frozenset(
         "_meter",
         "_lacking",
         "failed_leader",
+        "_last_leader",
         "last_stall",
         "out",
     }

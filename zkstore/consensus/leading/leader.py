@@ -526,7 +526,8 @@ class Leader:
             return False
         if self.phase == DISCOVERING:  # Its votes got through, so the others may be unable to dial it.
             return waited_ms >= core.settings.ping_ms and not self._discovery.had_participants
-        return core.first_choice is None and (waited_ms >= core.settings.sync_ms // 2 or self._stall() is not None)
+        is_stalled = waited_ms >= core.settings.sync_ms // 2 or self._stall() is not None
+        return core.first_choice is None and (is_stalled or self._watchdog.has_just_lost_silent_link)
 
     def _resume_learners(self) -> None:
         """Go on with the learners that wait for this server's log to be read, or for a Commit."""

@@ -64,6 +64,12 @@ class Watchdog:
         if silent_ms is not None and core.now_ms - silent_ms <= core.settings.tick_ms:
             self._stuck_ms[server_id] = core.now_ms
 
+    @property
+    def has_just_lost_silent_link(self) -> bool:
+        """Whether a follower's link has ended in silence, so lately that it may still be back at once."""
+        core = self._core
+        return any(core.now_ms - silent_ms <= core.settings.tick_ms for silent_ms in self._silent_ms.values())
+
     def stuck_links(self) -> set[int]:
         """Return the servers whose links have got stuck lately. If they are many, the fault is likely to be here."""
         since_ms = self._core.now_ms - _REMEMBERED_TIMEOUTS * self._core.settings.silence_ms
