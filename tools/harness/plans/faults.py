@@ -290,6 +290,15 @@ class TakeCheckpoint(NamedTuple):
     kept: int
 
 
+class Middlebox(NamedTuple):
+    """Name servers, a proxy or a firewall fail. `kind` is one of `middleboxes.KINDS`; some hit only `server`."""
+
+    at_ms: int
+    server: int
+    for_ms: int
+    kind: str
+
+
 class Slip(NamedTuple):
     """An operator makes a mistake with a server's directory or settings. `kind` is one of `slips.KINDS`."""
 
@@ -326,6 +335,7 @@ Fault: TypeAlias = (
     | SlowLinks
     | LossyGossip
     | Ghost
+    | Middlebox
     | Reconfigure
     | NewLines
     | Replace

@@ -7,6 +7,7 @@ from random import Random
 from typing import Final
 
 from tools.harness.plans import faults as fx
+from tools.harness.plans import middleboxes
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault
 from tools.harness.plans.typical import typical
@@ -35,14 +36,16 @@ _SYNC_LIMITS: Final = 8  # how long a fault lasts
 
 def lasting_fault(case: Case, random: Random, kind: str | None = None) -> Case:
     """Return a case with one such fault. Often an election falls into it, or it begins during one."""
-    kind = kind or random.choice(KINDS)
+    kind = kind or random.choice((*KINDS, *middleboxes.KINDS))
     voters = tuple(range(1, random.choice((3, 3, 3, 5)) + 1))
     tick_ms = random.choice((1_000, 2_000))
     sync_limit = 5 if kind == LONG_CATCH_UP else random.choice((3, 5, 5))
     sync_ms, at_ms = tick_ms * sync_limit, random.randrange(2 * tick_ms, 3 * tick_ms)
     server = -1 if kind == LONG_CATCH_UP else random.choice((LEADER, LEADER, *voters))
     planned: list[Fault] = [fx.Lasting(at_ms, server, kind)]
-    if kind not in (LONG_CATCH_UP, SHORT_OUTAGE):
+    if kind in middleboxes.KINDS:
+        planned = middleboxes.with_elections(fx.Middlebox(at_ms, server, _SYNC_LIMITS * sync_ms, kind), sync_ms, random)
+    elif kind not in (LONG_CATCH_UP, SHORT_OUTAGE):
         for election_ms in (at_ms + random.randrange(-30, 30), at_ms + random.randrange(3 * sync_ms, 4 * sync_ms)):
             crash = fx.Crash(election_ms, LEADER, random.randrange(10, 200), 1000, False)
             planned += random.choice(([], [fx.Resign(election_ms)], [crash]))

@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from tools.harness.plans import faults as fx
-from tools.harness.plans import mixed_versions
+from tools.harness.plans import middleboxes, mixed_versions
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 from tools.harness.plans.schedules import SCHEDULES, members_replaced
@@ -97,6 +97,11 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
     if random.random() < 0.08 and not case.has_operator:
         planned.append(fx.Move(random.randrange(1_500, calm_ms), random.choice((0, 50, 300, 2_000))))
     case = replace(case, loses_servers=Random(f"losses of case {seed}").random() < 0.3)
+    dice = _Dice(case, Random(f"middleboxes of case {seed}"))
+    # A dead connection hides for a while that a server is lost, and a reconfig could then make it indispensable.
+    if len(voters) > 1 and not case.loses_servers and dice.random.random() < 0.12:
+        kinds = dice.random.sample(middleboxes.KINDS, 2)
+        planned += [fx.Middlebox(dice.at_ms(), dice.server(), dice.for_ms(), kind) for kind in kinds]
     random = Random(f"peace of case {seed}")
     if not is_bare and random.random() < 0.03:
         return mixed_versions.rolling_only(case, random)

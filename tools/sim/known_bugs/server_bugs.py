@@ -6,6 +6,7 @@ from itertools import pairwise
 from typing import Any
 
 from tools.sim.known_bugs import biased_plans
+from tools.sim.known_bugs.dialling_bugs import DIALLING_MUTANTS
 from tools.sim.known_bugs.fork_bugs import FORK_MUTANTS
 from tools.sim.known_bugs.mutant import Patches, mutant
 from tools.sim.known_bugs.progress_bugs import PROGRESS_MUTANTS
@@ -470,6 +471,7 @@ SERVER_MUTANTS = (
     index_ahead_of_the_state,
     empty_disk_votes,
     *FORK_MUTANTS,
+    *DIALLING_MUTANTS,
     *PROGRESS_MUTANTS,
     half_commits,
     two_of_five_commit,

@@ -10,6 +10,7 @@ from tools.harness.clients.reconfig import regrouped, spec
 from tools.harness.plans import faults as fx
 from tools.harness.plans.faults import CrashAt, Fault
 from tools.sim.world import file_rot
+from tools.sim.world.dialling import DiallingNetwork
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.network import SimulatedLink
 from tools.sim.world.node import Node, NodeWorld
@@ -82,7 +83,7 @@ def inject(world: NodeWorld, fault: Fault) -> bool:
         return _inject_disk_fault(world, node, fault)
     if isinstance(fault, fx.FileRot):
         return file_rot.inject(world, node, fault)
-    if isinstance(fault, fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost):
+    if isinstance(fault, fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost | fx.Middlebox):
         return _inject_link_fault(world, node, fault)
     if isinstance(fault, fx.Resign):
         return node.do(_hand_over)
@@ -282,7 +283,7 @@ def _lossy(world: NodeWorld, fault: fx.LossyGossip) -> bool:
 
 
 def _inject_link_fault(
-    world: NodeWorld, node: Node, fault: fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost
+    world: NodeWorld, node: Node, fault: fx.Mute | fx.Flap | fx.Reset | fx.SlowLinks | fx.Ghost | fx.Middlebox
 ) -> bool:
     me = node.server_id
     others = [server_id for server_id in world.nodes if server_id != me]
@@ -292,6 +293,10 @@ def _inject_link_fault(
         pairs = [(me, other) for other in others] + [(other, me) for other in others]
         for start_ms in range(0, fault.for_ms, 2 * fault.period_ms):
             world.later(start_ms, lambda: _block(world, pairs, fault.period_ms))
+    elif isinstance(fault, fx.Middlebox):
+        assert isinstance(world.network, DiallingNetwork), "the case has this fault"
+        world.network.inject(aimed := fault._replace(server=me))
+        world.later(fault.for_ms, partial(world.network.middleboxes.faults.remove, aimed))
     elif isinstance(fault, fx.Reset):
         return sum([world.network.reset(me, other) for other in others]) > 0
     elif isinstance(fault, fx.SlowLinks):

@@ -127,21 +127,24 @@ class Network:
 
     def gossip(self, sender: int, receiver: int, data: bytes) -> int:
         """Send a vote, which may be lost or duplicated. Return how many were sent on this route in this second."""
-        route = self.routes.get((sender, receiver))
         self.counts["gossip"] += 1
         second = self._scheduler.now_us // 1_000_000
         since, sent = self._gossiped.get((sender, receiver), (second, 0))
         sent = sent + 1 if since == second else 1
         self._gossiped[sender, receiver] = (second, sent)
+        self._send_gossip(sender, receiver, data)
+        return sent
+
+    def _send_gossip(self, sender: int, receiver: int, data: bytes) -> None:
+        route = self.routes.get((sender, receiver))
         if route is None or route.blocked or self._random.random() < route.lossy:
             self.counts["gossip lost"] += 1
-            return sent
+            return
         copies = 2 if route.lossy and self._random.random() < route.lossy else 1
         for _ in range(copies):
             spread_us = route.jitter_us * (50 if route.lossy else 1)
             delay_us = route.latency_us * route.slow + self._random.randrange(spread_us + 1)
             self._scheduler.call_in(delay_us, self._deliver_gossip, sender, receiver, data)
-        return sent
 
     def _deliver_gossip(self, sender: int, receiver: int, data: bytes) -> None:
         endpoint = self.endpoints[receiver]
@@ -156,18 +159,27 @@ class Network:
         if server_id not in self.endpoints:
             self._scheduler.call_in(_RETRY_US, endpoint.on_link_broken, endpoint.life, link)
             return
-        wire = SimulatedLink(endpoint, link, self.endpoints[server_id])
+        self.connect(endpoint, link, self.endpoints[server_id])
+
+    def answers_dial(self, dialler: Endpoint, acceptor: Endpoint) -> bool:
+        """Return whether the acceptor's machine would accept or refuse a connection now."""
+        there = self.routes[dialler.server_id, acceptor.server_id]
+        back = self.routes[acceptor.server_id, dialler.server_id]
+        return acceptor.has_power and not (there.blocked or there.drops_dials or back.blocked)
+
+    def connect(self, endpoint: Endpoint, link: int, acceptor: Endpoint) -> None:
+        """Like `dial`, once the other end is found."""
+        wire = SimulatedLink(endpoint, link, acceptor)
         self.wires[endpoint.server_id, endpoint.life, link] = (wire, 0)
         self._scheduler.call_in(
-            self._delay(endpoint.server_id, server_id), self._try_connect, wire, self._scheduler.now_us
+            self._delay(endpoint.server_id, acceptor.server_id), self._try_connect, wire, self._scheduler.now_us
         )
 
     def _try_connect(self, wire: SimulatedLink, since_us: int) -> None:
         dialler, acceptor = wire.endpoints
-        there, back = self._pair(wire)
         if not wire.is_open[0] or dialler.life != wire.lives[0]:
             return
-        if there.blocked or there.drops_dials or back.blocked or not acceptor.has_power:
+        if not self.answers_dial(dialler, acceptor):
             if self._scheduler.now_us - since_us >= _DIAL_TIMEOUT_US:
                 self._lose(wire, 0)
             else:
@@ -263,10 +275,6 @@ class Network:
     def _delay(self, sender: int, receiver: int) -> int:
         route = self.routes[sender, receiver]
         return (route.latency_us + self._random.randrange(route.jitter_us + 1)) * route.slow
-
-    def _pair(self, wire: SimulatedLink) -> tuple[Route, Route]:
-        one, other = (endpoint.server_id for endpoint in wire.endpoints)
-        return self.routes[one, other], self.routes[other, one]
 
     def _put(self, half: HalfLink, data: bytes | None) -> None:
         sender, receiver = half.wire.endpoints[half.sender], half.wire.endpoints[1 - half.sender]

@@ -14,9 +14,11 @@ from typing import Final
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.clients.reconfig import spec
 from tools.harness.plans.case import Case, LeaderRequest
-from tools.harness.plans.faults import LEADER, ClientsBlocked, ClientsCut, CrashAt, Fault, Replace, Roll
+from tools.harness.plans.faults import LEADER, ClientsBlocked, ClientsCut, CrashAt, Fault, Middlebox, Replace, Roll
+from tools.harness.plans.lasting import LASTING
 from tools.sim.world import fault_injection
 from tools.sim.world.clock import Clock, Scheduler
+from tools.sim.world.dialling import DiallingNetwork
 from tools.sim.world.disk import DiskCondition, SimulatedDisk
 from tools.sim.world.host import HostImages, SimulatedHost
 from tools.sim.world.network import Network, Route
@@ -57,7 +59,9 @@ class World:
         self.config = _membership(case, case.observers)
         self.observer = InvariantChecker(self.config)
         self.images = self.make_images()
-        self.network = Network(self.scheduler, Random(f"network {case.seed}"), 2_000 * case.tick_ms * case.sync_limit)
+        dials = case.plan == LASTING or any(isinstance(fault, Middlebox) for fault in case.faults)
+        network = DiallingNetwork if dials else Network
+        self.network = network(self.scheduler, Random(f"network {case.seed}"), 2_000 * case.tick_ms * case.sync_limit)
         self.nodes: dict[int, Node] = {}
         self.counts: Counter[str] = Counter()
         self.served_us = -1
