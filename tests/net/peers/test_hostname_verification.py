@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -166,3 +167,14 @@ async def test_a_server_is_told_why_its_certificate_is_refused_however_many_host
 )
 async def test_a_certificate_matches_the_hosts_that_it_names(certificate: Any, host: str, fits: bool) -> None:
     assert CertificateNames.of(certificate).matches(host) is fits
+
+
+async def test_an_expiry_is_put_down_to_the_certificate_or_its_authority(
+    authority: Authority, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    good = authority.server("good", "127.0.0.1")
+    old = authority.server("old", "127.0.0.1", not_after=datetime.now(UTC) - timedelta(hours=1))
+    async with ensemble_of(server(authority, 1, good), server(authority, 2, old)) as ensemble:
+        await ensemble._settle_until(lambda: "our certificate has expired" in caplog.text)
+        assert "or that of its authority" in caplog.text
+        assert "keyStore.location there, or its authority's" in ensemble[1].port.problem_with(2)
