@@ -61,6 +61,7 @@ class ReplicaSettings:
         required_schemes: a client must authenticate by one of these before any request. If it is empty, none has to.
         sasl: the SASL settings, or None if SASL is disabled.
         any_sasl_user: the ACL id that matches every client authenticated by SASL.
+        close_root: whether a leader makes the initial znodes read-only, if their ACL has never been set.
         requests: the limits of the request throttle, or None if it is disabled.
         turn_ns, window_ns, output_bytes_max, deferred_bytes_max: the limits of flow control; see `limits`.
         keeper_features_off: the features of ClickHouse Keeper that are neither announced nor served.
@@ -93,6 +94,7 @@ class ReplicaSettings:
     sasl: SaslSettings | None = None
     any_sasl_user: str | None = None
     skip_acl: bool = False
+    close_root: bool = False
     extended_types: bool = True
     enforce_quota: bool = False
     keeper_features_off: frozenset[Feature] = frozenset()

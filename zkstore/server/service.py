@@ -410,6 +410,7 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         sasl=auth.sasl,
         any_sasl_user=config.sasl_any_user,
         skip_acl=config.skip_acl,
+        close_root=config.close_root,
         extended_types=config.extended_types,
         keeper_features_off=config.keeper_features_off,
         availability_zone=config.availability_zone or "",

@@ -16,6 +16,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, final
 
+from zkstore.model.acl import OPEN_ACL, READ_ACL
+from zkstore.model.paths import ROOT, parent_of
+from zkstore.model.quota_paths import QUOTA_ROOT
 from zkstore.model.txns import (
     ReconfigTxn,
     Txn,
@@ -28,6 +31,7 @@ from zkstore.protocol.messages import (
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import (
     ConnectRequest,
+    SetAclRequest,
 )
 from zkstore.protocol.segment import Segment
 from zkstore.replica.connection import ClientConnection
@@ -56,8 +60,8 @@ class LeaderRole:
     """The role of the leader of `epoch`. A standalone server needs no epochs, and uses 0."""
 
     __slots__ = (
-        "_downgrade", "_ensemble", "_learners", "_reaper", "_reconfig_retry_ms", "_replica", "_syncs", "_writes",
-        "queue", "sessions",
+        "_downgrade", "_ensemble", "_learners", "_must_close_root", "_reaper", "_reconfig_retry_ms", "_replica",
+        "_syncs", "_writes", "queue", "sessions",
     )  # fmt: skip
 
     is_serving = True
@@ -78,6 +82,8 @@ class LeaderRole:
         self._reaper = Reaper(replica, self._reap, self._start_job)
         self._propose_members(reconfiguration.store_initial_members(self.queue.proposed_zxid + 1, replica.time_ms))
         self._downgrade = Downgrade(replica, reconfiguration, self.propose_own)
+        self._must_close_root = replica.settings.close_root
+        self._close_root()
 
     # --- load -------------------------------------------------------------------------------------
 
@@ -115,6 +121,7 @@ class LeaderRole:
     def abort_proposals(self) -> None:
         """Fail all outstanding proposals because the disk was full, and send their clients errors."""
         self._writes.abort_all()
+        self._must_close_root = self._replica.settings.close_root
         self._reconfig_retry_ms = self._replica.now_ms + _RECONFIG_RETRY_MS
 
     def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
@@ -146,6 +153,7 @@ class LeaderRole:
 
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
+        self._close_root()
         self.sessions.open(connection, timeout_ms)
 
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
@@ -201,9 +209,19 @@ class LeaderRole:
             self._propose_members(
                 change.store_initial_members(*at) or change.adopt_configured_members(*at) or change.change_version(*at)
             )
+            self._close_root()
         self._downgrade.tick()
         self.sessions.tick(self._ensemble.report_delays_ms())
         self._reaper.tick()
+
+    def _close_root(self) -> None:
+        """Carry out `close_root`. Its txns precede the first session's, also after a full disk has failed them."""
+        if self._must_close_root:
+            self._must_close_root = False
+            tree = self._replica.tree
+            for path in (ROOT, parent_of(QUOTA_ROOT), QUOTA_ROOT):
+                if path in tree.records and tree.stat(path).aversion == 0 and tree.acl(path) == OPEN_ACL:
+                    self.propose_own(Opcode.SET_ACL, SetAclRequest(path, READ_ACL, 0).encode())
 
     def _propose_members(self, txn: ReconfigTxn | None) -> None:
         """Propose a membership change that the server itself initiated, if there is one."""

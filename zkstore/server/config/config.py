@@ -190,6 +190,8 @@ class Config:
     reconfig_enabled: bool = setting(False, "reconfigEnabled", parse.boolean,
         "let clients change the ensemble's members with reconfig")
     skip_acl: bool = setting(False, "skipACL", parse.yes_or_no, "do not check ACLs")
+    close_root: bool = setting(False, "zkstore.closeRoot", parse.boolean,
+        "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, until it gives them another ACL")
     digest_enabled: bool = setting(True, "DigestAuthenticationProvider.enabled", parse.boolean,
         "allow log-ins and ACLs of the scheme digest")
     # The value is hashlib's name for the algorithm.
