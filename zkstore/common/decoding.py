@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import codecs
 import re
+from pathlib import Path
 from typing import Final
 
 UTF_8: Final = "utf-8-sig"
@@ -49,6 +50,12 @@ def lines(text: str) -> list[str]:
     `str.splitlines` also splits at other characters, which may occur in passwords.
     """
     return re.split(_LINE_END, text)
+
+
+def why_unreadable(path: Path, error: OSError) -> str:
+    """Say why a file that the user has named cannot be read, and what to do."""
+    advice = "make it readable for this user" if isinstance(error, PermissionError) else "correct the path"
+    return f"cannot be read ({error.strerror}); {advice}" + ("" if path.is_absolute() else f" ({path.absolute()})")
 
 
 def _without_mark(content: bytes) -> str:

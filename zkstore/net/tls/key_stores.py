@@ -165,7 +165,7 @@ def _open(file: KeyFile, kind: PemKind) -> Sequence[Block]:
     except FileNotFoundError:
         raise ConfigError(f"{file.label}: no such file; give the path of a store in PEM, PKCS12 or JKS") from None
     except OSError as error:
-        raise ConfigError(f"{file.label}: cannot be read ({error.strerror}); make it readable for this user") from None
+        raise ConfigError(f"{file.label}: {decoding.why_unreadable(file.path, error)}") from None
     if not content.strip():
         raise ConfigError(f"{file.label}: there is nothing in this file; export it again")
     if content.startswith(_JAVA_STORES):

@@ -143,9 +143,7 @@ def _read(path: Path) -> str:
     except FileNotFoundError:
         raise ConfigError(f"{_SETTING}={path}: no such file; give the path of a users file") from None
     except OSError as error:
-        raise ConfigError(
-            f"{_SETTING}={path}: cannot be read ({error.strerror}); make it readable for this user"
-        ) from None
+        raise ConfigError(f"{_SETTING}={path}: {decoding.why_unreadable(path, error)}") from None
 
 
 # --- plain lines ----------------------------------------------------------------------------------

@@ -174,7 +174,7 @@ def _read_secrets(path: Path) -> tuple[str, ...]:
     except ValueError as error:
         raise ConfigError(f"{label}: write into it {error}") from None
     except OSError as error:
-        raise ConfigError(f"{label}: cannot be read ({error.strerror}); make it readable for this user") from None
+        raise ConfigError(f"{label}: {decoding.why_unreadable(path, error)}") from None
 
 
 def tls_settings(settings: EnsembleSettings) -> TlsSettings:
