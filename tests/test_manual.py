@@ -81,6 +81,11 @@ def test_a_terminal_shows_every_name_whole(topic: str, width: int) -> None:
         assert name in (shown if len(name) < width - 12 else "".join(shown.split()))
 
 
+def test_a_terminal_shows_the_command_for_a_linked_page() -> None:
+    shown = re.sub(r"\x1b\[[\d;]*m", "", laid_out("See [profiles](service.md#log-in).", 80))
+    assert shown.strip() == "See profiles (zkstore manual service)."
+
+
 def test_code_can_be_copied_from_a_terminal() -> None:
     code = "curl \\\n  localhost\nif a:\n    b"
     assert re.sub(r"\x1b\[[\d;]*m", "", laid_out(f"```sh\n{code}\n```", 80)).strip("\n") == code

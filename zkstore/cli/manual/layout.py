@@ -19,10 +19,12 @@ _PROSE_MIN: Final = 28
 """Sentences in a narrower column are harder to read than a list."""
 
 _FILLING: Final = re.compile(r" +((?:\x1b\[[\d;]*m)*)$", re.MULTILINE)
+_PAGE_LINK: Final = re.compile(r"\[([^][]++)\]\((\w++)\.md(?:#[\w-]++)?\)")
 
 
 def laid_out(markdown: str, width: int) -> str:
     """The text with a terminal's styles, in lines of at most `width` columns."""
+    markdown = _PAGE_LINK.sub(r"\1 (`zkstore manual \2`)", markdown)  # A terminal cannot follow a relative link.
     console = Console(width=width, force_terminal=True)
     with console.capture() as captured:
         console.print(_ManualPage(markdown, code_theme="ansi_dark"))
