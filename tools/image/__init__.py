@@ -7,7 +7,7 @@ zkCli.sh              runs the shell
 gosu.sh, java.sh      `gosu` and `java`, for scripts that were written for the official image
 bitnami.sh            the commands that charts for Bitnami's image call
 confluent.sh          the commands that compose files and charts for Confluent's image call
-local.sh              lets the server recognize root's curl, wget and `zkstore link` as local callers
+local.sh              lets the server recognize root's curl and wget as local callers
 names.txt             the paths at which those images have these commands
 compose.yaml          three servers, and Prometheus
 kubernetes.yaml       three servers on Kubernetes

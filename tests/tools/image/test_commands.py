@@ -333,13 +333,10 @@ def test_confluents_names_call_the_images_own_commands(tmp_path: Path, line: str
         ("curl -s -m 2 http://localhost:8080/commands/stat", True),
         ("curl -fso /dev/null 127.0.0.1:8080/commands/leader", True),
         ("wget -q -O - localhost:8080/commands/stats", True),
-        ("zkstore link --token", True),
-        ("zkstore status --ok-to-stop 2 --wait 5m", True),
         ("curl -so /backup/snapshot localhost:8080/commands/snapshot", False),
         ("curl --data-binary @snapshot localhost:8080/commands/restore", False),
         ("curl http://zk2:8080/commands/stat", False),
         ("wget localhost:8080/commands/stats", False),
-        ("zkstore shell create /link status", False),
     ],
 )
 def test_root_queries_the_server_as_the_servers_user_unless_files_are_involved(

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import socket
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -40,22 +41,40 @@ class RunningServer(NamedTuple):
 def running() -> list[RunningServer]:
     """Find the processes that listen in this network namespace and have a data directory's lock file open."""
     listening = {each.name: (each.host, each.port) for each in local_sockets.tcp_sockets() if each.is_listening}
-    servers = []
+    servers: list[RunningServer] = []
     for _, process in local_sockets.processes():
-        files = local_sockets.open_files(process)
-        listeners = frozenset(listening[name] for name in files & listening.keys())
-        for data_dir in (Path(name).parent for name in files if listeners and name.endswith("/lock")):
-            seen_from_here = process / "root" / data_dir.relative_to(data_dir.anchor)
-            token = link = addresses = ""
-            with suppress(OSError):
-                user = process.stat().st_uid
-                token = owner_token.read(seen_from_here / owner_token.TOKEN_FILE, user=user)
-                with suppress(FileNotFoundError):  # A server without an HTTP port has no link.
-                    link = owner_token.read(seen_from_here / owner_token.LINK_FILE, user=user)
-                addresses = owner_token.read(seen_from_here / addresses_file.NAME, user=user)
-            if token:
-                servers.append(RunningServer(data_dir, listeners, token, link, addresses_file.parse(addresses)))
+        with suppress(OSError), _rights_to_inspect(process):
+            servers += _servers_of(process, listening)
     return sorted(servers, key=lambda server: server.data_dir)
+
+
+@contextmanager
+def _rights_to_inspect(process: Path) -> Iterator[None]:
+    """Let root act as a process's user, if only that user may inspect it. In a container, root lacks CAP_SYS_PTRACE."""
+    with ExitStack() as stack:
+        if os.geteuid() == 0 and not os.access(process / "root", os.F_OK):
+            owner = process.stat()
+            stack.callback(os.setegid, os.getegid())
+            os.setegid(owner.st_gid)
+            stack.callback(os.seteuid, 0)
+            os.seteuid(owner.st_uid)
+        yield
+
+
+def _servers_of(process: Path, listening: Mapping[str, tuple[str, int]]) -> Iterator[RunningServer]:
+    files = local_sockets.open_files(process)
+    listeners = frozenset(listening[name] for name in files & listening.keys())
+    for data_dir in (Path(name).parent for name in files if listeners and name.endswith("/lock")):
+        seen_from_here = process / "root" / data_dir.relative_to(data_dir.anchor)
+        token = link = addresses = ""
+        with suppress(OSError):
+            user = process.stat().st_uid
+            token = owner_token.read(seen_from_here / owner_token.TOKEN_FILE, user=user)
+            with suppress(FileNotFoundError):  # A server without an HTTP port has no link.
+                link = owner_token.read(seen_from_here / owner_token.LINK_FILE, user=user)
+            addresses = owner_token.read(seen_from_here / addresses_file.NAME, user=user)
+        if token:
+            yield RunningServer(data_dir, listeners, token, link, addresses_file.parse(addresses))
 
 
 def by_ensemble(servers: Iterable[RunningServer]) -> list[list[RunningServer]]:
