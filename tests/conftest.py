@@ -42,6 +42,10 @@ settings.load_profile("steady")
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# The commands that tests run must never reach the developer's own ensemble.
+for _name in ("SERVER", "PROFILE", "AUTH", "CA", "CERT", "KEY"):
+    os.environ.pop(f"ZKSTORE_{_name}", None)
+
 
 def pytest_configure(config: pytest.Config) -> None:
     if config.option.hypothesis_seed is not None:

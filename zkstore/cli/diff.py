@@ -12,13 +12,14 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
+from zkstore.cli.common import connect_errors, credentials, server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import Screen, acl_text, acl_value, data_value, path_text, preview
 from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.history import data_difference
+from zkstore.client import connect_string
 from zkstore.client.client import connect
 from zkstore.client.restoring import subtrees
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
@@ -72,6 +73,13 @@ def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
     is_span = options.since is not None or options.until is not None
+    if options.is_server_named and (is_span or options.b is not None):
+        parser.error("--server takes the place of B, so name only A beside it")
+    if options.b is None and not is_span and options.server is not None:
+        try:
+            options.b = str(connect_string.parse(options.server))
+        except ConfigError as error:
+            parser.error(str(error))
     if is_span == (options.b is not None) or (is_span and options.since is None):
         parser.error("name two trees, A and B, or one directory with --from ZXID|TIME (and --to ZXID|TIME)")
     first = options.a if not is_span else _at(options.a, options.since, parser)
@@ -98,8 +106,16 @@ def main(arguments: list[str]) -> int:
         return 2
 
 
+def _is_online(options: argparse.Namespace) -> bool:
+    return options.since is None and (options.b is None or _is_server(options.a) or _is_server(options.b))
+
+
+def _is_server(place: str) -> bool:
+    return _SERVER.fullmatch(place) is not None and not Path(place).exists()
+
+
 def _at(place: str, moment: str | None, parser: argparse.ArgumentParser) -> tuple[str, str | None]:
-    if _SERVER.fullmatch(place) and not Path(place).exists():
+    if _is_server(place):
         parser.error("--from and --to need a directory or a backup; a live server is compared only as it is now")
     return place, moment
 
@@ -116,7 +132,7 @@ def _open(
         name, moment = _split(place)
     else:
         name, moment = place
-    if _SERVER.fullmatch(name) and not Path(name).exists():
+    if _is_server(name):
         if moment is not None:
             raise StorageError(
                 "a live server is compared as it is now",
@@ -239,7 +255,7 @@ def _parser() -> Parser:
     parser.add_argument(
         "a", metavar="A", help="the first tree: DIR, BACKUP or SNAPSHOT, optionally with @ZXID or @TIME; or HOST:PORT"
     )
-    parser.add_argument("b", metavar="B", nargs="?", help="the second tree")
+    parser.add_argument("b", metavar="B", nargs="?", help="the second tree (default: that of --server)")
     parser.add_argument(
         "--from",
         dest="since",
@@ -259,7 +275,6 @@ def _parser() -> Parser:
         "--stat", action="store_true", help="compare Stats, too (zxids, times, versions), and ephemerals"
     )
     parser.add_argument("--all", action="store_true", help="compare /zookeeper, too")
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
+    server_options.add_arguments(parser, is_online=_is_online)
     parser.add_argument("--json", action="store_true", help="print JSON, one object on each line")
     return parser

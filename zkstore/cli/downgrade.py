@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from zkstore.cli.common import connect_errors, credentials, parsing, terminal, tls_flags
+from zkstore.cli.common import connect_errors, server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.cli.forget.program import local_user
@@ -48,7 +48,7 @@ def main(arguments: list[str]) -> int:
     try:
         tls = tls_context(options)
         wait_s = None if options.cancel else options.timeout / 1000
-        outcome, hindrances = trio.run(_run, options.servers, options.auth, tls, wait_s)
+        outcome, hindrances = trio.run(_run, options.server, options.auth, tls, wait_s)
     except (ZkStoreError, OSError) as error:
         terminal.print_error(f"zkstore downgrade: {error}")
         return 1
@@ -105,23 +105,8 @@ async def _cancel(client: Client) -> tuple[str, tuple[str, ...]]:
 def _parser() -> Parser:
     parser = Parser("downgrade", "Prepare a running ensemble for going back to release 0.1.0.", epilog=_EPILOG)
     parser.add_argument(
-        "servers",
-        nargs="?",
-        default="localhost:2181",
-        metavar="HOST:PORT,...",
-        help="client addresses of the ensemble's servers (default: %(default)s)",
-    )
-    parser.add_argument(
         "--cancel", action="store_true", help="cancel the downgrade: the ensemble moves to its newest version again"
     )
-    parser.add_argument(
-        "-timeout",
-        "--timeout",
-        metavar="MS",
-        type=parsing.positive,
-        default=10_000,
-        help="how long to wait for the downgrade to become possible (default: %(default)s)",
-    )
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
+    parser.add_timeout("-timeout", "--timeout", default_ms=10_000, text="how long to wait until it becomes possible")
+    server_options.add_arguments(parser, server_options.LOCALHOST, is_positional=True)
     return parser

@@ -35,7 +35,7 @@ def main(arguments: list[str]) -> int:
 
 def _move(client: AdminClient, options: argparse.Namespace) -> Outcome:
     """Have the leader hand over, and wait for the next one. Raises AdminError and ConfigError."""
-    ensemble, server_id = _find(client, options.server, options.servers)
+    ensemble, server_id = _find(client, options.leader, options.servers)
     began_s = time.monotonic()
     fields = ensemble.run("hand_over", {"server_id": server_id})
     took_ms = 0 if fields["former_leader_id"] == server_id else round((time.monotonic() - began_s) * 1000)
@@ -74,10 +74,7 @@ def _as_text(outcome: dict[str, Any]) -> str:
 
 def _parser() -> Parser:
     parser = Parser("lead", "Make a server the leader of its ensemble, without losing a session.", epilog=_EPILOG)
-    parser.add_argument("server", metavar="SERVER", help="the next leader: its id, or its client address")
-    parser.add_argument(
-        "servers", nargs="*", metavar="HOST:PORT,...", help="servers of the ensemble (default: those of this machine)"
-    )
+    parser.add_argument("leader", metavar="SERVER", help="the next leader: its id, or its client address")
     parser.add_json()
     admin_ports.add_arguments(parser, _TIMEOUT_MS)
     return parser

@@ -55,7 +55,7 @@ def _run(client: AdminClient, options: argparse.Namespace) -> Outcome:
     """Raises AdminError and ConfigError."""
     ports = members.ports_of_one(client, options.servers)
     ensemble = Ensemble(client, ports)
-    rows, findings = _survey(ensemble, ports if options.servers else {})
+    rows, findings = _survey(ensemble, ports if options.is_server_named else {})
     if len(rows) < 2:
         raise AdminError("; ".join(["this needs two servers or more", *findings]))
     if options.dry_run:
@@ -173,12 +173,6 @@ def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) 
 def _parser() -> Parser:
     parser = Parser(
         "rebalance", "Even out the clients over an ensemble's servers, moving as few as possible.", epilog=_EPILOG
-    )
-    parser.add_argument(
-        "servers",
-        nargs="*",
-        metavar="HOST:PORT,...",
-        help="the servers' client addresses (default: the ensemble of this machine's servers)",
     )
     parser.add_argument("--dry-run", action="store_true", help="only show how many clients would move")
     parser.add_json()

@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
+from zkstore.cli.common import connect_errors, server_options, terminal
 from zkstore.cli.common.committed import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
@@ -67,23 +67,23 @@ _PROGRESS_INTERVAL: Final = 1_000
 def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
-    if (options.directory is None) == (options.to is None):
+    if (options.directory is None) == (options.server is None):
         parser.error("name a new directory, or a live server with --to HOST:PORT and --subtree PATH")
-    if (options.to is None) != (options.subtree is None):
+    if (options.server is None) != (options.subtree is None):
         parser.error("--subtree PATH and --to HOST:PORT go together")
-    if options.to is None and (options.dry_run or options.overwrite or options.target is not None):
+    if options.server is None and (options.dry_run or options.overwrite or options.target is not None):
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
     progress = progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS)
     try:
         with open_for_copy("restore", options) as (source, zxid, _):
-            if options.to is None:
+            if options.server is None:
                 return _into_directory(options, source, zxid, progress)
             return _into_server(options, source, zxid, progress)
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
         print_failure("restore", error)
         return 1
     except KeyboardInterrupt:
-        writes = options.to is not None and not options.dry_run
+        writes = options.server is not None and not options.dry_run
         rest = "; the writes made so far stay. Run the same command again to finish"
         terminal.print_error(f"zkstore restore: stopped{rest if writes else ''}")
         return 1
@@ -193,8 +193,8 @@ async def _restore_subtree(
         f"{target} is on the server already" if target != "/" else "there are znodes on the server already",
         advice="Restore to another path with --as PATH, or replace it with --overwrite (try --dry-run first)",
     )
-    connect_errors.warn_if_nothing_listens(options.to)
-    async with connect(options.to, auth=options.auth, dial=dialler(options)) as client:
+    connect_errors.warn_if_nothing_listens(options.server)
+    async with connect(options.server, auth=options.auth, dial=dialler(options)) as client:
         await client.sync()
         parent = paths.parent_of(target.encode()).decode()
         if await client.exists(parent) is None:
@@ -227,7 +227,6 @@ def _parser() -> Parser:
     parser.add_argument("source", type=Path, metavar="SOURCE", help="a backup, a data directory or a snapshot folder")
     parser.add_argument("directory", type=Path, nargs="?", metavar="DIR", help="the new data directory; must be empty")
     parser.add_argument("--at", metavar="ZXID|TIME", help="restore the tree as of this zxid or time (default: now)")
-    parser.add_argument("--to", metavar="HOST:PORT,...", help="a live server, or the servers of an ensemble")
     parser.add_argument("--subtree", metavar="PATH", help="the subtree to restore into the live server")
     parser.add_argument(
         "--as", dest="target", metavar="PATH", help="the path that the subtree gets (default: its old path)"
@@ -235,8 +234,7 @@ def _parser() -> Parser:
     parser.add_argument("--overwrite", action="store_true", help="change and delete what is there already")
     parser.add_argument("--dry-run", action="store_true", help="show what would be written, and write nothing")
     add_advance_max(parser)
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
+    server_options.add_arguments(parser, aliases=["--to"], is_online=lambda options: options.directory is None)
     add_allow_stale(parser)
     parser.add_log_directory()
     parser.add_json()

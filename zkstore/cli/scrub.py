@@ -78,9 +78,6 @@ def _as_text(report: dict[str, Any]) -> str:
 
 def _parser() -> Parser:
     parser = Parser("scrub", "Have running servers check their files now, and repair them.", epilog=_EPILOG)
-    parser.add_argument(
-        "servers", nargs="*", metavar="HOST:PORT,...", help="the servers to scrub (default: those of this machine)"
-    )
     parser.add_json()
     admin_ports.add_arguments(parser, _TIMEOUT_MS)
     return parser

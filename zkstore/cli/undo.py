@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from zkstore.cli.common import connect_errors, credentials, terminal, tls_flags
+from zkstore.cli.common import connect_errors, server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
 from zkstore.cli.common.progress import progress_to_stderr
@@ -52,7 +52,7 @@ def main(arguments: list[str]) -> int:
     options = parser.parse(arguments)
     if (options.txn is None) == (options.since is None) or (options.since is None) != (options.subtree is None):
         parser.error("say what to undo: --txn ZXID, or --subtree PATH with --since ZXID|TIME")
-    if options.apply and options.to is None:
+    if options.apply and options.server is None:
         parser.error("--apply needs a live server: --to HOST:PORT")
     try:
         with open_source(options.source, log_directory=options.log_directory) as source:
@@ -64,7 +64,7 @@ def main(arguments: list[str]) -> int:
                 raise source.damage[0]
         plan = reverted.plan
         warnings: list[str] = []
-        if options.to is not None:
+        if options.server is not None:
             plan, warnings = trio.run(_run_on_server, options, plan)
         _print(options, zxids.text(reverted.back_to_zxid), plan, warnings)
         return 0
@@ -79,8 +79,8 @@ def main(arguments: list[str]) -> int:
 
 async def _run_on_server(options: argparse.Namespace, plan: Plan) -> tuple[Plan, list[str]]:
     """Update the plan from the live server, and execute it if --apply is given. Return it with any warnings."""
-    connect_errors.warn_if_nothing_listens(options.to)
-    async with connect(options.to, auth=options.auth, dial=dialler(options)) as client:
+    connect_errors.warn_if_nothing_listens(options.server)
+    async with connect(options.server, auth=options.auth, dial=dialler(options)) as client:
         by_path = {each.path: each for each in await executor.verify_unchanged(client, plan.written, _CHANGED_ADVICE)}
         plan = planner.plan(by_path.get(each.path, each) for each in plan.changes)._replace(ephemerals=plan.ephemerals)
         planner.check_childless(plan.changes)
@@ -125,11 +125,9 @@ def _parser() -> Parser:
     parser.add_argument("--txn", metavar="ZXID", help="revert the txn with this zxid")
     parser.add_argument("--subtree", metavar="PATH", help="revert the changes at and below PATH; needs --since")
     parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time that the subtree goes back to")
-    parser.add_argument("--to", metavar="HOST:PORT,...", help="the live server; without --apply it is only compared")
-    parser.add_argument("--apply", action="store_true", help="make the writes at the server that --to names")
+    parser.add_argument("--apply", action="store_true", help="make the writes; without it, the server is only compared")
     add_advance_max(parser)
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
+    server_options.add_arguments(parser, aliases=["--to"], is_online=lambda options: options.apply or options.profile)
     parser.add_log_directory()
     parser.add_json()
     return parser

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from zkstore.client.acls import CREATOR_ACL, digest_acl
 from zkstore.client.connect_string import Address
+from zkstore.client.profile import read_profile
 from zkstore.client.session.state import SessionState
 from zkstore.client.transaction import Transaction
 from zkstore.client.watch_table import WatchEvent
@@ -280,4 +281,5 @@ __all__ = [
     "dial_tcp",
     "dial_tls",
     "digest_acl",
+    "read_profile",
 ]

@@ -53,7 +53,7 @@ def test_a_mistyped_option_is_told_from_a_missing_one(capsys: pytest.CaptureFixt
         ("serve --port 5", "did you mean --client-port?"),
         ("serve -v", "did you mean --log-level?"),
         ("serve --config zoo.cfg", "name the file without an option"),
-        ("status --server a:1", "name HOST:PORT without an option"),
+        ("status --host a", "did you mean --server?"),
         ("status -json", "did you mean --json?"),
         ("link -V", "`zkstore --version` prints the version"),
     ],

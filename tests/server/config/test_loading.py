@@ -178,8 +178,8 @@ def test_toml_takes_either_name_and_its_own_types(tmp_path: Path) -> None:
         ("clientPort=", "clientPort=: give a whole number from 0 to 65535"),
         ("clientPort=1_0", "clientPort=1_0: give a whole number from 0 to 65535"),
         (
-            "minSessionTimeout=2s",
-            "minSessionTimeout=2s: give a whole number from 1 to 2147483647, or -1 for the default",
+            "minSessionTimeout=2x",
+            "minSessionTimeout=2x: give a whole number from 1 to 2147483647, or -1 for the default",
         ),
         ("extendedTypesEnabled=maybe", "extendedTypesEnabled=maybe: give true or false"),
         ("skipACL=maybe", "skipACL=maybe: give yes or no"),

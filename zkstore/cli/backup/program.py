@@ -11,11 +11,12 @@ from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
-from zkstore.cli.common import credentials, terminal, tls_flags, tls_options
+from zkstore.cli.common import server_options, terminal, tls_flags, tls_options
 from zkstore.cli.common.committed import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.tls_flags import tls_context
+from zkstore.client import connect_string
 from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError, ZkStoreError
 from zkstore.storage import backup_markers
 from zkstore.storage.backup import backup_writer
@@ -26,7 +27,7 @@ _EPILOG: Final = """\
 SOURCE is one of these:
   - a data directory; its server may be running, and is not disturbed
   - a folder below its snapshots/, or another backup
-  - HOST:PORT of a running server
+  - HOST:PORT of a running server; or leave it out, and give --server or a profile
 
 Over the network, the user super gets everything. Other users need a server with --history-enabled. They get a backup
 only if the ACLs, then and now, let them read the whole tree, and none of it has been deleted since. Their backup lacks
@@ -63,7 +64,12 @@ Output = AbstractContextManager[BinaryIO]
 
 
 def main(arguments: list[str]) -> int:
-    options = _parser().parse(arguments)
+    parser = _parser()
+    options = parser.parse(arguments)
+    if options.source is None and (options.server is None or options.file.is_dir()):
+        parser.error("name a SOURCE or a --server, and then the new FILE")
+    if options.source is not None and options.is_server_named:
+        parser.error("--server takes the place of SOURCE, so name only the new FILE beside it")
     progress = progress_to_stderr("zkstore backup")
     is_piped = str(options.file) == "-"
     try:
@@ -89,6 +95,10 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
+def _is_online(options: argparse.Namespace) -> bool:
+    return options.source is None or (not options.source.exists() and bool(_ADDRESSES.fullmatch(str(options.source))))
+
+
 def _note(text: str, prefix: str = "zkstore backup: ") -> None:
     terminal.clear_status()
     print(prefix + text, file=sys.stderr)
@@ -102,7 +112,7 @@ def _write(
     options: argparse.Namespace, output: Output, progress: Callable[[str], None]
 ) -> tuple[BackupSummary, str | None]:
     """Write the backup. Return its summary, and why it is stale, if it is."""
-    if not options.source.exists() and _ADDRESSES.fullmatch(str(options.source)):
+    if _is_online(options):
         return _write_remote(options, output, progress)
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
@@ -124,7 +134,9 @@ def _write_remote(
     if options.log_directory is not None:
         raise StorageError("--log-directory is for a data directory, not for a running server", advice="Leave it out")
     tls = tls_context(options)
-    servers, with_history = str(options.source), options.history
+    servers, with_history = str(options.source or options.server), options.history
+    if chroot := connect_string.parse(servers).chroot:
+        raise ConfigError(f"a backup has the whole tree; name the servers without {chroot}")
     job = remote.RemoteBackup(
         servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls, allows_stale=options.allow_stale
     )
@@ -162,9 +174,12 @@ def _as_text(report: dict[str, Any]) -> str:
 def _parser() -> Parser:
     parser = Parser("backup", "Write the tree as of one exact zxid into a file, while the server runs.", epilog=_EPILOG)
     parser.add_argument(
-        "source", type=Path, metavar="SOURCE", help="a data directory, a snapshot folder, a backup, or HOST:PORT"
+        "source",
+        type=Path,
+        nargs="?",
+        metavar="SOURCE",
+        help="a data directory, a snapshot folder, a backup, or HOST:PORT",
     )
-    credentials.add_argument(parser)
     parser.add_argument("file", type=Path, metavar="FILE", help="the new file, or - for standard output")
     parser.add_argument("--at", metavar="ZXID|TIME", help="back up the tree as of this zxid or time (default: now)")
     parser.add_argument(
@@ -174,5 +189,5 @@ def _parser() -> Parser:
     add_allow_stale(parser)
     parser.add_log_directory()
     parser.add_json()
-    tls_flags.add_arguments(parser)
+    server_options.add_arguments(parser, is_online=_is_online)
     return parser

@@ -17,7 +17,7 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from zkstore.cli.common import connect_errors, credentials, local_servers, parsing, tls_flags
+from zkstore.cli.common import connect_errors, local_servers, parsing, server_options, tls_flags
 from zkstore.cli.common.local_servers import RunningServer
 from zkstore.client import connect_string
 from zkstore.client.connect_string import Address
@@ -89,30 +89,23 @@ def port_of(server: RunningServer) -> AdminPort | None:
     return AdminPort(address, server.token, link.scheme == "https") if is_its_own else None
 
 
-def add_arguments(parser: argparse.ArgumentParser, timeout_ms: int = 3_000) -> None:
-    """Add the options that `AdminClient` reads. The command itself adds the servers' names."""
+def add_arguments(parser: parsing.Parser, timeout_ms: int = 3_000, *, is_positional: bool = True) -> None:
+    """Add the options that name the servers, and those that `AdminClient` reads."""
     parser.add_argument(
         "--admin-port",
         metavar="PORT",
         type=parsing.positive,
-        help=f"the HTTP port of servers on other machines (default: {DEFAULT_PORT})",
+        help=f"the HTTP port of servers on other machines (default: {DEFAULT_PORT}); or name them as http://HOST:PORT",
     )
-    parser.add_argument(
-        "--timeout-ms",
-        metavar="MS",
-        type=parsing.positive,
-        default=timeout_ms,
-        help="how long to wait for each server (default: %(default)s)",
-    )
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
+    parser.add_timeout("--timeout-ms", "--timeout", default_ms=timeout_ms, text="how long to wait for each server")
+    server_options.add_arguments(parser, server_options.THIS_MACHINE, is_positional=is_positional)
 
 
 class AdminClient:
     """Runs admin commands with the options of `add_arguments`. Raises ConfigError."""
 
-    def __init__(self, options: argparse.Namespace) -> None:
-        self._tls = tls_flags.tls_context(options)
+    def __init__(self, options: argparse.Namespace, tls: ssl.SSLContext | None = None) -> None:
+        self._tls = tls or tls_flags.tls_context(options)
         self._timeout_s: float = options.timeout_ms / 1000
         self._usual_port: int = options.admin_port or DEFAULT_PORT
         self._login = next((scheme.encode() + b" " + credential for scheme, credential in options.auth), None)

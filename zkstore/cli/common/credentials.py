@@ -60,7 +60,7 @@ class Identities(list[tuple[str, bytes]]):
         return self._is_from_flag and len(self) > 0
 
 
-def add_argument(parser: argparse.ArgumentParser) -> None:
+def add_argument(parser: argparse._ActionsContainer) -> None:
     """Add --auth-file and --auth, which store `Identities` in `options.auth`."""
     parser.add_argument(
         "--auth-file",
@@ -133,7 +133,7 @@ def _from_stream(file: BinaryIO, name: str) -> list[tuple[str, bytes]]:
     identities = _read(decoding.lines(decoding.decode(content)), name)
     if not identities:
         raise argparse.ArgumentTypeError(f"{name}: there is no credential in it; give lines of {_FORM}")
-    _warn_if_readable_by_others(file, name)
+    warn_if_readable_by_others(os.fstat(file.fileno()), name)
     return identities
 
 
@@ -154,7 +154,7 @@ def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
     return identities
 
 
-def _warn_if_readable_by_others(file: BinaryIO, name: str) -> None:
-    status = os.fstat(file.fileno())
+def warn_if_readable_by_others(status: os.stat_result, name: str) -> None:
+    """Warn if other users may read a file that holds a password."""
     if stat.S_ISREG(status.st_mode) and status.st_mode & 0o044:
         terminal.print_error(f"warning: {name} can be read by other users; run chmod 600 on it")

@@ -6,11 +6,16 @@ A usage error prints two lines: the usage and the error. Everything else is left
 from __future__ import annotations
 
 import argparse
-from collections.abc import Sequence
+import math
+import sys
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
+
+from zkstore.common import durations
 
 _SIMILARITY_MIN: Final = 0.7
+_PLAUSIBLE_MS_MIN: Final = 100
 
 _EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("p", "port"), ("--client-port", "--server")),
@@ -29,7 +34,6 @@ _EQUIVALENT_OPTIONS: Final = {
 _HINTS: Final = {
     **dict.fromkeys(("V", "v", "version"), ("", "`zkstore --version` prints the version")),
     **dict.fromkeys(("c", "f", "conf", "config"), ("config", "name the file without an option")),
-    **dict.fromkeys(("s", "p", "server", "host", "port"), ("servers", "name HOST:PORT without an option")),
     **dict.fromkeys(
         ("daemon", "detach"), ("config", "it stays in the foreground; use systemd, or end the line with &")
     ),
@@ -55,6 +59,14 @@ class Parser(argparse.ArgumentParser):
         self._short_usage = usage
         self.options_by_key = {"dataLogDir": "--log-directory"}
         """The option to suggest when the user types a zoo.cfg key as an option."""
+        self.after_parsing: list[Callable[[argparse.Namespace], None]] = []
+        """Functions that check and complete the parsed options."""
+
+    def add_timeout(self, *flags: str, default_ms: int | None, text: str) -> None:
+        """Add an option that stores a duration in milliseconds."""
+        default = "" if default_ms is None else f" (default: {default_ms / 1000:g}s)"
+        text = f"{text}; give a unit, or a number of ms{default}"
+        self.add_argument(*flags, action=_StoreMilliseconds, default=default_ms, metavar="DURATION", help=text)
 
     def add_log_directory(self) -> None:
         """Add `--log-directory`, for a txn log that is on a separate disk."""
@@ -73,10 +85,13 @@ class Parser(argparse.ArgumentParser):
         self._short_usage = self._short_usage or self._needed()
         arity = [action.nargs for action in self._actions if not action.option_strings]
         # Plain parsing treats an optional argument as omitted if an option precedes it.
-        known = self.parse_known_intermixed_args if arity[1:] == ["?"] or arity == ["*"] else self.parse_known_args
+        is_mixed = arity in ([None, "?"], ["*"]) or (arity in (["?", None], [None, "*"]) and "--" not in arguments)
+        known = self.parse_known_intermixed_args if is_mixed else self.parse_known_args
         options, unknown = known(arguments)
         if unknown:
             self.error(self._unknown(unknown[0]))
+        for complete in self.after_parsing:
+            complete(options)
         return options
 
     def error(self, message: str) -> NoReturn:
@@ -121,6 +136,38 @@ def _usage_word(action: argparse.Action) -> str | None:
 
 
 # --- numbers ------------------------------------------------------------------------------------------
+
+
+class _StoreMilliseconds(argparse.Action):
+    """Stores a duration. A bare number means milliseconds, as in zkCli.sh; most other programs take it for seconds."""
+
+    def __call__(
+        self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, values: Any, option: str | None = None
+    ) -> None:
+        try:
+            duration_ms = int(values)
+        except ValueError:
+            try:
+                duration_ms = math.ceil(duration(values))
+            except argparse.ArgumentTypeError as error:
+                raise argparse.ArgumentError(self, str(error)) from None
+        else:
+            if 0 < duration_ms < _PLAUSIBLE_MS_MIN:
+                meaning = f"{option} {duration_ms} means {duration_ms} milliseconds; for seconds, write {duration_ms}s"
+                print(f"{parser.prog}: warning: {meaning}", file=sys.stderr)
+        if duration_ms < 1:
+            raise argparse.ArgumentError(self, f"{values!r} is too short; give at least 1ms")
+        setattr(namespace, self.dest, duration_ms)
+
+
+def duration(word: str, unit: str = "ms") -> float:
+    """Parse a duration that has a unit, and return it in `unit`. Raises ArgumentTypeError."""
+    try:
+        return durations.parse(word, unit)
+    except ValueError:
+        raise argparse.ArgumentTypeError(
+            f"{word!r} is no duration; write a number with its unit, such as 500ms, 90s, 10m, 2h or 1d"
+        ) from None
 
 
 def positive(word: str) -> int:

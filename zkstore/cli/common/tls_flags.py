@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from zkstore.client.session.connection import StreamDialler
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
+def add_arguments(parser: argparse._ActionsContainer) -> None:
     """Add the flags that `tls_options.from_arguments` reads."""
     parser.add_argument("--tls", action="store_true", help="connect by TLS; --ca, --cert and --key imply it")
     parser.add_argument("--ca", metavar="FILE", type=Path, help="authorities to trust: PEM, PKCS12 or JKS")

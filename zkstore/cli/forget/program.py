@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.cli.common import credentials, parsing, terminal, tls_flags
+from zkstore.cli.common import server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.errors import BadArgumentsError, ConfigError, ZkStoreError
@@ -104,7 +104,7 @@ def _online(options: argparse.Namespace, path: bytes) -> ForgetResult:
 
     tls = tls_context(options)
     wanted = ForgetTarget(path, options.recursive)
-    servers = options.server or "localhost:2181"
+    servers = options.server or server_options.LOCALHOST
     return ForgetResult(*remote.forget(servers, options.auth, tls, wanted, local_user(), options.timeout / 1000))
 
 
@@ -156,23 +156,11 @@ def _parser() -> Parser:
     parser.add_argument(
         "-R", "--recursive", action="store_true", help="also forget the earlier data of all znodes below PATH"
     )
-    parser.add_argument(
-        "-server",
-        "--server",
-        metavar="HOST:PORT[,...][/chroot]",
-        help="client addresses of a running ensemble; all its servers forget (default: localhost:2181)",
-    )
     parser.add_argument("--data-dir", type=Path, metavar="DIR", help="a data directory that no server uses")
     parser.add_log_directory()
-    parser.add_argument(
-        "-timeout",
-        "--timeout",
-        metavar="MS",
-        type=parsing.positive,
-        default=60_000,
-        help="how long to wait for all servers (default: %(default)s)",
-    )
+    parser.add_timeout("-timeout", "--timeout", default_ms=60_000, text="how long to wait for all servers")
     parser.add_json()
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
+    server_options.add_arguments(
+        parser, server_options.LOCALHOST, has_chroot=True, is_online=lambda options: options.data_dir is None
+    )
     return parser

@@ -10,10 +10,9 @@ from typing import Any, Final
 
 from zkstore.cli.common import admin_ports, local_servers, terminal
 from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
-from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.parsing import Parser, duration
 from zkstore.cli.common.screen import time_text
 from zkstore.errors import ConfigError
-from zkstore.storage.inspection.time_parsing import duration_s_of
 
 Fields = Mapping[str, Any]
 
@@ -30,14 +29,8 @@ def new_parser(command: str, description: str, notes: str, *examples: str) -> Pa
     """Return a parser with the options that all of these commands have."""
     epilog = notes + _EPILOG + "".join(f"  zkstore {command} {example}".rstrip() + "\n" for example in examples)
     parser = Parser(command, description, epilog=epilog)
-    parser.add_argument(
-        "-server",
-        "--server",
-        metavar="HOST:PORT,...",
-        help="client addresses, or HTTP ports as http://HOST:PORT (default: the servers on this machine)",
-    )
     parser.add_json()
-    admin_ports.add_arguments(parser, _TIMEOUT_MS)
+    admin_ports.add_arguments(parser, _TIMEOUT_MS, is_positional=False)
     return parser
 
 
@@ -46,7 +39,7 @@ def add_duration(parser: Parser, default: str) -> None:
     parser.add_argument(
         "--for",
         dest="duration_s",
-        metavar="TIME",
+        metavar="DURATION",
         type=_duration_s,
         default=default,
         help="how long it lasts, such as 90s, 10m, 2h, 1d or forever (default: %(default)s)",
@@ -54,12 +47,7 @@ def add_duration(parser: Parser, default: str) -> None:
 
 
 def _duration_s(text: str) -> int | None:
-    if text == "forever":
-        return None
-    try:
-        return math.ceil(duration_s_of(text))
-    except (ValueError, OverflowError):
-        raise argparse.ArgumentTypeError(f"{text!r} is no duration; write 90s, 10m, 2h, 1d or forever") from None
+    return None if text == "forever" else math.ceil(duration(text, "s"))
 
 
 def find_servers(parser: Parser, options: argparse.Namespace) -> tuple[AdminClient, dict[str, AdminPort | str]]:

@@ -58,7 +58,7 @@ The exit status is COMMAND's, or {SIGNAL_STATUS_BASE} plus the signal that ended
 examples:
   zkstore lock /locks/migrate -- ./manage.py migrate
   zkstore lock -server zk1,zk2,zk3 --try-once -E 0 /locks/nightly -- ./report.sh     (in each machine's crontab)
-  zkstore lock --holders 2 --wait 600 /locks/restart -- systemctl restart shop
+  zkstore lock --holders 2 --wait 10m /locks/restart -- systemctl restart shop
 """
 
 
@@ -214,7 +214,12 @@ def _parser() -> Parser:
     parser.add_argument("misplaced", nargs="*", help=argparse.SUPPRESS)
     waiting = parser.add_mutually_exclusive_group()
     waiting.add_argument(
-        "-w", "--wait", dest="wait_ms", type=_ms_of, metavar="SECONDS", help="give up after this long (default: never)"
+        "-w",
+        "--wait",
+        dest="wait_ms",
+        type=_ms_of,
+        metavar="DURATION",
+        help="give up after this long; give a unit, or a number of seconds (default: never)",
     )
     waiting.add_argument(
         "-n", "--try-once", "--nonblock", dest="wait_ms", action="store_const", const=0, help="give up if it is taken"
@@ -241,8 +246,6 @@ def _parser() -> Parser:
         action="store_true",
         help="try to connect for longer than -timeout",
     )
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
     return parser
 
 
@@ -250,7 +253,7 @@ def _ms_of(word: str) -> float:
     try:
         seconds = float(word)
     except ValueError:
-        seconds = math.nan
+        return parsing.duration(word)
     if not 0 <= seconds * 1000 < math.inf:
         raise argparse.ArgumentTypeError(f"{word!r} is not a number of seconds, such as 30 or 0.5")
     return seconds * 1000

@@ -5,9 +5,9 @@ from __future__ import annotations
 import argparse
 import os
 
-from zkstore.cli.common import credentials, parsing, terminal
+from zkstore.cli.common import credentials, server_options, terminal
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.tls_flags import add_arguments, tls_context
+from zkstore.cli.common.tls_flags import tls_context
 from zkstore.cli.shell import java_login
 from zkstore.cli.shell.commands import execute, is_offline, is_one_shot
 from zkstore.cli.shell.shell import INTERRUPTED, Settings, Shell
@@ -91,21 +91,10 @@ def identities_of(options: argparse.Namespace) -> credentials.Identities:
 
 
 def add_server_arguments(parser: Parser) -> None:
-    """Add zkCli.sh's `-server` and `-timeout` options."""
-    parser.add_argument(
-        "-server",
-        "--server",
-        metavar="HOST:PORT[,...][/chroot]",
-        default="localhost:2181",
-        help="servers to try, and the znode to take as root (default: %(default)s)",
-    )
-    parser.add_argument(
-        "-timeout",
-        "--timeout",
-        metavar="MS",
-        type=parsing.positive,
-        default=30_000,
-        help="session timeout, and how long to try to connect (default: %(default)s)",
+    """Add zkCli.sh's `-server` and `-timeout` options, and those to log in."""
+    server_options.add_arguments(parser, server_options.LOCALHOST, has_chroot=True)
+    parser.add_timeout(
+        "-timeout", "--timeout", default_ms=30_000, text="session timeout, and how long to try to connect"
     )
 
 
@@ -130,8 +119,6 @@ def _parser() -> Parser:
     parser.add_argument(
         "--json", dest="as_json", action="store_true", help="one line of JSON for each result and event"
     )
-    credentials.add_argument(parser)
-    add_arguments(parser)
     parser.add_argument(
         "command",
         metavar="COMMAND ARGUMENTS",

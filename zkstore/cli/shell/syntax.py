@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkstore.cli.shell.formatting import CommandResult
+from zkstore.common import durations
 from zkstore.errors import ZkStoreError
 from zkstore.model import paths
 from zkstore.model.acl import Acl
@@ -49,6 +51,13 @@ class CommandLine(NamedTuple):
     values: dict[str, str]
     words: tuple[str, ...]
     note: str = ""
+
+    def duration_ms(self, option: str) -> int:
+        """Return the value of an option that was given: a duration with its unit, or a number of ms."""
+        with suppress(ValueError):
+            if (duration_ms := round(durations.parse(self.values[option]))) < 1 << 63:
+                return duration_ms
+        return self.number(option, -1, bits=64)
 
     def number(self, option: str, default: int, bits: int = 32) -> int:
         """Return an option's value as a signed integer that fits in `bits` bits. Raises UsageError."""

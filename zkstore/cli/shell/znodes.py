@@ -30,7 +30,7 @@ def join(parent: str, name: str) -> str:
 
 async def _create(shell: Shell, line: CommandLine) -> CommandResult:
     container, ephemeral, sequential = (flag in line.flags for flag in ("-c", "-e", "-s"))
-    ttl_ms = line.number("-t", -1, bits=64) if "-t" in line.values else None
+    ttl_ms = line.duration_ms("-t") if "-t" in line.values else None
     if container and (ephemeral or sequential):
         raise UsageError("-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.")
     if ttl_ms is not None and (ephemeral or container):

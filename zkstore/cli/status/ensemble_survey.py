@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 import trio
 
 from zkstore.cli.common import connect_errors
-from zkstore.cli.common.admin_ports import AdminPort, hosts_of
+from zkstore.cli.common.admin_ports import AdminClient, AdminPort, hosts_of
 from zkstore.cli.status import member_reports
 from zkstore.cli.status.member_reports import FAILURES, RecoveringError, Report, admin_command, send_command
 from zkstore.cli.status.word_responses import (
@@ -80,14 +80,15 @@ async def survey(
     shows_all: bool = False,
     tls_ports: Collection[Address] = (),
     probes: bool = False,
+    login: AdminClient | None = None,
 ) -> Survey:
     """Query all servers concurrently. Those with `http_ports` run on this machine.
 
     `shows_all` adds a row for each other member. `tls_ports` speak only TLS, so without `tls` their servers are
-    queried by HTTP alone. For `probes`, see `facts.PROBE`.
+    queried by HTTP alone. For `probes`, see `facts.PROBE`. `login` asks servers elsewhere for their details.
     """
     queries = [
-        _Query(each, tls, timeout_s, (http_ports or {}).get(each), tls is None and each in tls_ports, probes)
+        _Query(each, tls, timeout_s, (http_ports or {}).get(each), tls is None and each in tls_ports, probes, login)
         for each in addresses
     ]
     await _run_all(queries)
@@ -133,6 +134,7 @@ class _Query:
     http: AdminPort | None = None
     is_closed: bool = False
     probes: bool = False
+    login: AdminClient | None = None
 
     def __post_init__(self) -> None:
         self.server = SurveyedServer(str(self.address), ONLY_TLS)
@@ -151,6 +153,10 @@ class _Query:
             self.reports = await member_reports.by_word(self.address, self.tls, self.timeout_s, probes=self.probes)
             if is_current and not self.reports:
                 self.server.symptoms.append("it has not reported on its health; try again, or raise --timeout-ms")
+            if self.reports and self.login is not None:
+                self.reports = await trio.to_thread.run_sync(
+                    member_reports.with_details, self.reports, self.address, self.login
+                )
         for own in (each for each in self.reports if each["is_own"]):
             if self.server.trouble or "warnings" in own:
                 self.server = _from_report(str(self.address), own)

@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from zkstore.cli.common import local_servers
-from zkstore.cli.common.admin_ports import AdminPort, is_local
+from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort, is_local
 from zkstore.client.connect_string import Address
 from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.server.health.facts import PROBE, PROBE_S_MAX, WORD
@@ -49,6 +49,17 @@ async def by_word(address: Address, tls: ssl.SSLContext | None, timeout_s: float
     with trio.move_on_after(timeout_s + _RELAY_S + probes * PROBE_S_MAX), suppress(*FAILURES):
         return _checked(json.loads(await send_command(address, tls, f"{line}\n"))["servers"])
     return []
+
+
+def with_details(reports: list[Report], address: Address, login: AdminClient) -> list[Report]:
+    """Return what the same server tells the user at its HTTP port, or `reports` if it tells nothing there."""
+    (port,) = login.find([str(address)]).values()
+    with suppress(AdminError, *FAILURES):
+        if isinstance(port, AdminPort):
+            detailed = _checked(login.run(port, "health")["servers"])
+            if len({each["facts"].get("run_id") for each in (*reports, *detailed) if each["is_own"]}) == 1:
+                return detailed
+    return reports
 
 
 def _checked(reports: list[Report]) -> list[Report]:

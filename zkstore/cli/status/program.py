@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from zkstore import native
-from zkstore.cli.common import local_servers, parsing, terminal, tls_flags
+from zkstore.cli.common import admin_ports, local_servers, parsing, terminal
 from zkstore.cli.common.admin_ports import port_of, server_at
 from zkstore.cli.common.local_servers import RunningServer
 from zkstore.cli.common.parsing import Parser
@@ -34,7 +34,6 @@ from zkstore.net import local_sockets
 from zkstore.protocol.versions import Versions
 from zkstore.server.health.kinds import FaultKind, WarningKind
 from zkstore.server.health.stopping import Verdict
-from zkstore.storage.inspection.time_parsing import duration_s_of
 from zkstore.version import VERSION
 
 _EPILOG: Final = """\
@@ -51,7 +50,8 @@ A dash means that the server did not report the value. From another machine, the
 4lw.commands.whitelist. A narrow terminal gets fewer columns.
 
 Warnings follow the table: of large znodes, certificates that expire, and a backup that is too old. They do not change
-the exit code. Only a server on this machine names the znodes; see `zkstore manual monitoring`.
+the exit code. A server names the znodes only on its machine, or to a login that its HTTP port accepts; see
+`zkstore manual monitoring`.
 
 exit codes:
   0  one server leads, all members are in sync with it, and writes are taken; with --ok-to-stop, the others would go on
@@ -77,11 +77,7 @@ _WAIT_PAUSE_S: Final = 1.0
 def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
     try:
-        named = (
-            connect_string.parse(",".join(each.strip(",") for each in options.servers)).addresses
-            if options.servers
-            else ()
-        )
+        named = connect_string.parse(options.server).addresses if options.servers else ()
         surveys, verdict = _wait(named, options)
     except ConfigError as error:
         terminal.print_error(f"zkstore status: {error}")
@@ -121,9 +117,10 @@ def _objection(surveys: Sequence[Survey], verdict: Verdict | None) -> str:
 def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[Survey], Verdict | None]:
     """Survey the servers until nothing is wrong, or the time of --wait is over. Raises ConfigError."""
     tls, wanted = tls_context(options), options.ok_to_stop
+    login = admin_ports.AdminClient(options, tls) if len(options.auth) and wanted is None else None
     deadline_s = time.monotonic() + options.wait_s
     while True:
-        surveys, verdict = _survey(named, tls, options.timeout_ms / 1000, probes=wanted is not None), None
+        surveys, verdict = _survey(named, tls, options.timeout_ms / 1000, login, probes=wanted is not None), None
         if wanted is not None:
             if len(surveys) > 1:
                 raise ConfigError("servers of several ensembles run on this machine; name one of them as HOST:PORT")
@@ -136,7 +133,14 @@ def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[S
         time.sleep(min(left_s, _WAIT_PAUSE_S))
 
 
-def _survey(named: Sequence[Address], tls: ssl.SSLContext | None, timeout_s: float, *, probes: bool) -> list[Survey]:
+def _survey(
+    named: Sequence[Address],
+    tls: ssl.SSLContext | None,
+    timeout_s: float,
+    login: admin_ports.AdminClient | None,
+    *,
+    probes: bool,
+) -> list[Survey]:
     here = local_servers.running()
     groups = (
         [{address: server_at(address, here) for address in named}] if named else _local_groups(here, tls is not None)
@@ -145,7 +149,7 @@ def _survey(named: Sequence[Address], tls: ssl.SSLContext | None, timeout_s: flo
     for group in groups or [{_DEFAULT_ADDRESS: None}]:
         http_ports = {address: port for address, server in group.items() if server and (port := port_of(server))}
         tls_ports = [address for address, server in group.items() if server and _is_tls_port(server, address.port)]
-        found = trio.run(survey, list(group), tls, timeout_s, http_ports, not named, tls_ports, probes)
+        found = trio.run(survey, list(group), tls, timeout_s, http_ports, not named, tls_ports, probes, login)
         for surveyed, server in zip(found.servers, group.values(), strict=False):
             surveyed.data_dir = server and str(server.data_dir)
         surveys.append(found)
@@ -209,7 +213,7 @@ def _findings(surveyed: Survey) -> Iterator[str]:
         if cure:
             yield f"  -> {cure}."
     if faults and not any("warnings" in each for each in surveyed.reports.values()):
-        yield "for details, run `zkstore status` on a server's machine, as its user or as root"
+        yield "for details, run `zkstore status` on a server's machine, as its user or as root, or log in as super"
 
 
 def _wrapped(lines: Iterable[str], columns: int | None) -> Iterator[str]:
@@ -387,10 +391,7 @@ def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
 
 
 def _duration_s(text: str) -> float:
-    try:
-        return duration_s_of(f"{text}s" if text.isdecimal() else text)
-    except (ValueError, OverflowError):
-        raise argparse.ArgumentTypeError(f"{text!r} is no duration; write 90s, 5m or 1h") from None
+    return parsing.duration(f"{text}s" if text.isdecimal() else text, "s")
 
 
 def _parser() -> Parser:
@@ -398,12 +399,6 @@ def _parser() -> Parser:
         "status",
         "Show which server leads, what is wrong and what cures it, and how many more servers may fail.",
         epilog=_EPILOG,
-    )
-    parser.add_argument(
-        "servers",
-        nargs="*",
-        metavar="HOST:PORT,...",
-        help="the servers' client addresses, separated by commas or spaces (default: the servers of this machine)",
     )
     parser.add_argument(
         "--versions", action="store_true", help="always show the ensemble's version, and whether it can be downgraded"
@@ -417,18 +412,11 @@ def _parser() -> Parser:
     parser.add_argument(
         "--wait",
         dest="wait_s",
-        metavar="TIME",
+        metavar="DURATION",
         type=_duration_s,
         default=0.0,
-        help="ask again until the exit code would be 0, for at most this long, such as 90s or 5m",
+        help="ask again until the exit code would be 0, for at most this long; give a unit, or a number of seconds",
     )
     parser.add_json()
-    parser.add_argument(
-        "--timeout-ms",
-        metavar="MS",
-        type=parsing.positive,
-        default=3_000,
-        help="how long to wait for each server (default: 3000)",
-    )
-    tls_flags.add_arguments(parser)
+    admin_ports.add_arguments(parser)
     return parser

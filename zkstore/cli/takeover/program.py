@@ -9,7 +9,7 @@ from typing import Final
 
 import trio
 
-from zkstore.cli.common import credentials, parsing, terminal, tls_flags
+from zkstore.cli.common import server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.cli.takeover import old_machines, plan, remote_script
@@ -67,13 +67,15 @@ def main(arguments: list[str]) -> int:
     actions = {"plan": _plan, "start": _start, "status": _status, "abort": _abort}
     if options.action not in actions:
         parser.error(f"{options.action!r} is none of {', '.join(actions)}")
+    if options.server is None:
+        parser.error("name the new servers by their client addresses: --server HOST:PORT,...")
     if options.action == "start" and (options.run is None) is (options.listen is None):
         parser.error("start has to reach the old machines: give --run 'ssh {host}', or --listen HOST:PORT")
     if options.run is not None and not _is_command(options.run):
         parser.error(f"--run {options.run!r} is empty or has an open quote; give a command such as 'ssh {{host}}'")
     try:
         servers = NewServers(
-            connect_string.parse(options.servers).addresses,
+            connect_string.parse(options.server).addresses,
             options.auth,
             tls_context(options),
         )
@@ -246,7 +248,6 @@ def _parser() -> Parser:
         epilog=_EPILOG,
     )
     parser.add_argument("action", metavar="plan|start|status|abort", help="see below")
-    parser.add_argument("servers", metavar="SERVERS", help="the new servers, by their client addresses: HOST:PORT,...")
     parser.add_argument("--run", metavar="PREFIX", help="how to run a line on an old machine: 'ssh {host}'")
     parser.add_argument(
         "--listen", metavar="HOST:PORT", help="print lines to run by hand on the old machines, and wait for them"
@@ -255,12 +256,11 @@ def _parser() -> Parser:
     process.add_argument("--pid-file", metavar="FILE", help="the file on each old machine that holds ZooKeeper's pid")
     process.add_argument("--service", metavar="UNIT", help="ZooKeeper's systemd service on each old machine")
     process.add_argument("--container", metavar="NAME", help="ZooKeeper's container, as the command docker knows it")
-    parser.add_argument(
+    parser.add_timeout(
         "--hold-ms",
-        metavar="MS",
-        type=parsing.positive,
-        help="how long old servers may be suspended; by default two fifths of their syncLimit, and 5000 at most",
+        "--hold",
+        default_ms=None,
+        text="how long old servers may be suspended (default: two fifths of their syncLimit, and 5s at most)",
     )
-    credentials.add_argument(parser)
-    tls_flags.add_arguments(parser)
+    server_options.add_arguments(parser, is_positional=True)
     return parser

@@ -17,6 +17,7 @@ from zkstore.cli.top import layout
 from zkstore.cli.top.collecting import Collector
 from zkstore.cli.top.layout import GROUPS, SORTS, Choices
 from zkstore.cli.top.live import KEYS, LiveView
+from zkstore.common import durations
 from zkstore.errors import ConfigError
 
 _EPILOG: Final = f"""\
@@ -87,10 +88,13 @@ def parse_minute(word: str) -> int:
     now = datetime.fromtimestamp(time.time()).astimezone().replace(second=0, microsecond=0)
     if match := re.fullmatch(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", word):
         minutes = (now.hour * 60 + now.minute - int(match[1]) * 60 - int(match[2])) % (24 * 60)
-    elif match := re.fullmatch(r"([0-9]{1,4})m?", word):
-        minutes = int(match[1])
     else:
-        raise argparse.ArgumentTypeError(f"{word!r} is neither a time such as 14:05, nor minutes ago such as 10m")
+        try:
+            minutes = int(durations.parse(f"{word}m" if word.isdecimal() else word.removesuffix(" ago"), "m"))
+        except ValueError:
+            raise argparse.ArgumentTypeError(
+                f"{word!r} is neither a time such as 14:05, nor minutes ago such as 10m"
+            ) from None
     if minutes > _MINUTES_MAX:
         raise argparse.ArgumentTypeError(f"servers keep only the last hour, and it is {now:%H:%M} now")
     return int((now - timedelta(minutes=minutes)).timestamp()) * 1000
@@ -98,12 +102,6 @@ def parse_minute(word: str) -> int:
 
 def _parser() -> Parser:
     parser = Parser("top", "Show which clients and paths cause load, and which requests are slow.", epilog=_EPILOG)
-    parser.add_argument(
-        "servers",
-        nargs="*",
-        metavar="HOST:PORT,...",
-        help="the servers' client addresses, or their HTTP ports as http://HOST:PORT (default: this machine's)",
-    )
     parser.add_argument("--once", action="store_true", help="print once and exit; the default without a terminal")
     parser.add_json()
     parser.add_argument(

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import field, fields
 from enum import Enum
 from ssl import TLSVersion
 from typing import Any, NamedTuple, TypeVar
 
+from zkstore.common import durations
 from zkstore.server.config.value_parsers import ValueParser
 
 _T = TypeVar("_T")
@@ -30,6 +32,13 @@ class Setting(NamedTuple):
     help: str
     secret: bool
     several: bool
+
+    def without_unit(self, text: str) -> str:
+        """Convert a duration such as `2s` to a number of the unit in the field's name. Return other text unchanged."""
+        for unit in {"ms", "hours", "days"}.intersection(self.field.split("_")):
+            with suppress(ValueError):
+                return f"{durations.parse(text, unit):.9f}".rstrip("0").rstrip(".")
+        return text
 
     @property
     def default_text(self) -> str:

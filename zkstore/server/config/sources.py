@@ -47,8 +47,11 @@ _HEADINGS: Final = ("zkstore", "zookeeper", "server", "settings")
 _SHELL_WORDS: Final = ("export", "set", "declare")
 _ASSIGNMENT: Final = r"(?s)([\w.-]+)\s*=\s*(.*)"
 
-_NOT_SETTINGS: Final = (failpoints.VARIABLE, "ZKSTORE_AUTH", "ZKSTORE_FENCE", "ZKSTORE_LOCK_ZNODE")
-"""Variables with the prefix that are not settings: failpoints, the CLI's credentials, and what `zkstore lock` sets."""
+_NOT_SETTINGS: Final = (
+    failpoints.VARIABLE,
+    *(PREFIX + name for name in ("SERVER", "PROFILE", "AUTH", "CA", "CERT", "KEY", "FENCE", "LOCK_ZNODE")),
+)
+"""Variables with the prefix that are not settings: failpoints, the commands' options, and what `zkstore lock` sets."""
 
 
 def from_file(path: Path) -> list[RawSetting]:

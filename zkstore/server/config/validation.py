@@ -169,7 +169,7 @@ def parse_values(winners: Mapping[str, RawSetting], warnings: list[str]) -> dict
             warnings.append(f"{describe(given)}: {EMPTY}")
             continue
         try:
-            value = setting.parse(given.value)
+            value = setting.parse(setting.without_unit(given.value))
         except ValueError as error:
             raise ConfigError(f"{describe(given)}: give {error}") from None
         if isinstance(value, Adjusted):

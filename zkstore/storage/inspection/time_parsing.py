@@ -7,6 +7,7 @@ import time
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from typing import Final
 
+from zkstore.common import durations
 from zkstore.errors import StorageError
 from zkstore.model.escaping import quoted
 
@@ -17,7 +18,6 @@ SYNTAX_HELP: Final = (
 _ZXID: Final = re.compile(r"0[xX][0-9a-fA-F]{1,16}|0[0-9a-fA-F]{15}|[0-9]{1,19}")
 _NAME_DIGITS: Final = 16  # A snapshot's directory is named by its zxid, in this many hex digits.
 _AGO: Final = re.compile(r"((?:[0-9]+(?:\.[0-9]+)?\s*[a-z]+[\s,]*)+?)\s+ago")
-_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([a-z]+)")
 _CLOCK: Final = re.compile(
     r"(?:(today|yesterday)(?:\s+(?:at\s+)?)?)?([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]+)?)?)?"
     r"\s*(utc|gmt|z|[+-][0-9]{2}:?[0-9]{2})?"
@@ -26,10 +26,6 @@ _JAVA: Final = re.compile(r"[A-Z][a-z]{2} ([A-Z][a-z]{2}) ([0-9]{1,2}) ([0-9:]{8
 _TO_THE_SECOND: Final = re.compile(r"[0-9]:[0-9]{2}:[0-9]{2}(?![.,0-9])")
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _UTC: Final = re.compile(r"\s*(?:UTC|GMT)$", re.IGNORECASE)
-_UNITS_S: Final = {
-    "s": 1, "sec": 1, "second": 1, "m": 60, "min": 60, "minute": 60, "h": 3600, "hour": 3600, "d": 86400, "day": 86400,
-    "w": 604800, "week": 604800, "ms": 0.001, "millisecond": 0.001,
-}  # fmt: skip
 _CHARACTERS_MAX: Final = 200  # Some of the patterns take quadratic time.
 _ZXID_MAX: Final = (1 << 63) - 1
 
@@ -103,24 +99,7 @@ def _parse_ago(text: str, now_ms: int) -> datetime | None:
     match = _AGO.fullmatch(text)
     if match is None:
         return None
-    return datetime.fromtimestamp(now_ms / 1000, UTC) - timedelta(seconds=_seconds_of(match[1]))
-
-
-def duration_s_of(text: str) -> float:
-    """Parse a duration such as `90s`, `1h30m` or `2 days`. Raises ValueError."""
-    if len(text) > _CHARACTERS_MAX or (match := _AGO.fullmatch(f"{text.strip().lower()} ago")) is None:
-        raise ValueError(f"{text!r} is no duration")
-    return _seconds_of(match[1])
-
-
-def _seconds_of(parts: str) -> float:
-    seconds = 0.0
-    for number, unit in _PART.findall(parts):
-        known = _UNITS_S.get(unit) or _UNITS_S.get(unit.removesuffix("s"))
-        if known is None:
-            raise ValueError(f"unit {unit!r}")
-        seconds += float(number) * known
-    return seconds
+    return datetime.fromtimestamp(now_ms / 1000, UTC) - timedelta(milliseconds=durations.parse(match[1]))
 
 
 def _parse_clock(text: str, now_ms: int) -> datetime | None:

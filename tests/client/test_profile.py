@@ -1,0 +1,39 @@
+"""A profile is read as people save it, or refused with its flaw."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from zkstore.client import ConfigError, dial_tcp, read_profile
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
+def test_any_editors_file_gives_the_same_arguments(tmp_path: Path, encoding: str, newline: str) -> None:
+    (tmp_path / "profile.toml").write_text('server = ["a", "b:1"]\nauth = "digest:ü:p"\n', encoding, newline=newline)
+    assert read_profile(tmp_path) == {"servers": "a:2181,b:1", "auth": (("digest", "ü:p".encode()),), "dial": dial_tcp}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("", "it has no settings"),
+        ("digest:super:hunter2", "not a profile.*line 1"),
+        ('auth = "hunter2"', "auth: give a value such as"),
+        ("ssl = true", "no setting 'ssl'"),
+        ('tls = "false"', "tls: give a value such as true"),
+        ('server = "a:0"', "0 is not a port"),
+        ("admin_port = true", "such as 8080"),
+        ('ca = "gone.pem"', "/gone.pem is missing"),
+        ('ca = "profile.toml"', "give a PEM file"),
+        ('key = "profile.toml"', "needs its certificate"),
+        ('ca = "profile.toml"\ntls = false', "contradicts"),
+    ],
+)
+def test_a_flaw_is_named_without_the_password(tmp_path: Path, text: str, message: str) -> None:
+    (tmp_path / "profile.toml").write_text(text)
+    with pytest.raises(ConfigError, match=f"profile.toml: .*{message}") as error:
+        read_profile(tmp_path)
+    assert "hunter2" not in str(error.value)

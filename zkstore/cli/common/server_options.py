@@ -1,0 +1,122 @@
+"""The options by which every command names its servers and logs in.
+
+A flag wins over a variable, and a variable over the profile in ZKSTORE_PROFILE. With `--profile`, no variable counts:
+they may describe another ensemble.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from zkstore.cli.common import credentials, tls_flags
+from zkstore.cli.common.parsing import Parser
+from zkstore.client import connect_string
+from zkstore.client import profile as profiles
+from zkstore.client.profile import Profile
+from zkstore.errors import ConfigError
+
+VARIABLE: Final = "ZKSTORE_SERVER"
+
+LOCALHOST: Final = "localhost:2181"
+THIS_MACHINE: Final = "the servers on this machine"
+
+
+def add_arguments(
+    parser: Parser,
+    default: str = "",
+    *,
+    aliases: Sequence[str] = (),
+    is_positional: bool = False,
+    has_chroot: bool = False,
+    is_online: Callable[[argparse.Namespace], object] = lambda _: True,
+) -> None:
+    """Add `--server`, `--profile`, and the options of `credentials` and `tls_flags`.
+
+    After parsing, `options.server` is a connect string or None, `options.servers` is a list with that string or
+    nothing, and `options.is_server_named` says whether it comes from the command line.
+
+    Args:
+        default: LOCALHOST, THIS_MACHINE if the command then looks for servers itself, or nothing.
+        is_positional: the servers may also be the last arguments.
+        has_chroot: the command's paths are a client's, so the chroot of a variable or a profile applies to them.
+        is_online: whether a run without `--server` talks to servers. If not, variables and the profile are ignored.
+    """
+    if is_positional:
+        parser.add_argument("servers", nargs="*", default=[], metavar="HOST:PORT,...", help="the same as --server")
+    group = parser.add_argument_group("servers and login")
+    group.add_argument(
+        "-server",
+        "--server",
+        *aliases,
+        metavar="HOST:PORT,...",
+        help=f"client addresses{', and perhaps a /chroot' if has_chroot else ''}"
+        f" (default: {VARIABLE}, or the profile's{default and f', or {default}'})",
+    )
+    group.add_argument(
+        "--profile",
+        metavar="PATH",
+        help=f"a client's folder from `zkstore init`, with servers and login (default: {profiles.VARIABLE})",
+    )
+    credentials.add_argument(group)
+    tls_flags.add_arguments(group)
+
+    def complete(options: argparse.Namespace) -> None:
+        if is_positional and options.servers:
+            if options.server is not None:
+                parser.error(f"name the servers once: by --server, or as {options.servers[0]!r}; commas join them")
+            options.server = ",".join(each.strip(",") for each in options.servers)
+        options.is_server_named = options.server is not None
+        if options.is_server_named or is_online(options):
+            try:
+                _fill_in(options, default, has_chroot)
+            except ConfigError as error:
+                parser.exit(2, f"{parser.prog}: {error}\n")
+        options.servers = [] if options.server is None else [options.server]
+
+    parser.after_parsing.append(complete)
+
+
+def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> None:
+    """Take what the command line lacks from the variables and the profile. Raises ConfigError."""
+    if options.profile == "":  # An unset variable in a script must not select another ensemble.
+        raise ConfigError("--profile is empty; name a client's folder that `zkstore init` wrote")
+    variables: Mapping[str, str] = {} if options.profile else os.environ
+    name = options.profile or variables.get(profiles.VARIABLE)
+    profile = profiles.load(name) if name else Profile(Path())
+    if options.server is None:
+        options.server = variables.get(VARIABLE, "").strip() or profile.server
+        if options.server and not has_chroot and not options.server.startswith(("http://", "https://")):
+            parsed = connect_string.parse(options.server)
+            options.server = str(parsed._replace(chroot="")) if parsed.chroot else options.server
+    if options.server is None and default == LOCALHOST:
+        options.server = profile.local_server
+    if options.server and profile.server:
+        by_host = {each.host: str(each) for each in connect_string.parse(profile.server).addresses}
+        options.server = ",".join(by_host.get(each, each) for each in options.server.split(","))
+    if "admin_port" in options:
+        options.admin_port = options.admin_port or profile.admin_port
+    _fill_in_tls(options, variables, profile)
+    if not options.auth and (options.profile or not len(options.auth)):
+        options.auth = credentials.Identities(profile.auth, is_from_flag=False)
+        if profile.auth:
+            credentials.warn_if_readable_by_others(profile.path.stat(), str(profile.path))
+            if profile.tls and "http://" in (options.server or "").lower():
+                raise ConfigError(f"http:// would send the password of {profile.path} in the clear; write https://")
+
+
+def _fill_in_tls(options: argparse.Namespace, variables: Mapping[str, str], profile: Profile) -> None:
+    def file(name: str) -> Path | None:
+        return Path(variables[name]) if variables.get(name) else None
+
+    options.tls = options.tls or profile.tls
+    if options.properties is not None:
+        return
+    options.ca = options.ca or file("ZKSTORE_CA") or profile.ca
+    if options.cert is None:  # A key belongs to the certificate beside it.
+        cert = file("ZKSTORE_CERT")
+        options.cert = cert or profile.cert
+        options.key = options.key or file("ZKSTORE_KEY") or (None if cert else profile.key)

@@ -1,0 +1,137 @@
+"""A profile: a TOML file that names an ensemble's servers, and how to log in there. `zkstore init` writes them."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from zkstore.client import connect_string
+from zkstore.common import decoding
+from zkstore.errors import ConfigError
+
+VARIABLE: Final = "ZKSTORE_PROFILE"
+FILE_NAME: Final = "profile.toml"
+TLS_PORT: Final = 2281
+
+_BYTES_MAX: Final = 1 << 20
+_EXAMPLES: Final = {
+    "server": '"zk1:2281,zk2:2281"',
+    "auth": '"digest:user:password"',
+    "tls": "true",
+    "ca": '"ca.pem"',
+    "cert": '"client.pem"',
+    "key": '"client.key"',
+    "admin_port": "8080",
+}
+
+
+class Profile(NamedTuple):
+    """The content of the profile at `path`. The other fields are named after the commands' options."""
+
+    path: Path
+    server: str | None = None
+    auth: tuple[tuple[str, bytes], ...] = ()
+    tls: bool = False
+    ca: Path | None = None
+    cert: Path | None = None
+    key: Path | None = None
+    admin_port: int | None = None
+
+    @property
+    def local_server(self) -> str:
+        """The address to use if nothing names a server."""
+        return f"localhost:{TLS_PORT if self.tls else connect_string.PORT}"
+
+
+def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
+    """Return the arguments `servers`, `auth` and `dial` of `connect`, from a profile that `zkstore init` wrote.
+
+        with connect_blocking(**read_profile("client-shop")) as client:
+            data, stat = client.get("/shop")
+
+    `path` is the profile or its folder; by default, the variable ZKSTORE_PROFILE names it. Raises ConfigError.
+    """
+    import ssl  # The commands import this module, and most of their runs need no TLS.
+
+    from zkstore.client.session.connection import dial_tcp, dial_tls
+
+    if not (path := path or os.environ.get(VARIABLE)):
+        raise ConfigError(f"no profile is named; pass its path, or set {VARIABLE}")
+    profile = load(path)
+    arguments = {"servers": profile.server or profile.local_server, "auth": profile.auth, "dial": dial_tcp}
+    if not profile.tls:
+        return arguments
+    file = profile.ca
+    try:
+        context = ssl.create_default_context(cafile=file)
+        if file := profile.cert:
+            context.load_cert_chain(file, profile.key, password="")  # Without a password, OpenSSL would prompt.
+    except OSError as error:
+        raise ConfigError(f"{file}: cannot be used ({error.strerror}); give a PEM file without a password") from None
+    return arguments | {"dial": dial_tls(context)}
+
+
+def load(name: str | os.PathLike[str]) -> Profile:
+    """Read a profile, or the one in a folder. Raises ConfigError, whose message never has a password."""
+    path = Path(os.path.expanduser(name))  # noqa: PTH111 - pathlib raises if it does not know the user
+    try:
+        path = path / FILE_NAME if path.is_dir() else path
+        with path.open("rb") as file:
+            content = file.read(_BYTES_MAX + 1)
+    except OSError as error:
+        advice = "name a client's folder that `zkstore init` wrote, or its profile"
+        if isinstance(error, PermissionError):
+            advice = "give its folder to this user with chown -R"
+        raise ConfigError(f"{path.absolute()}: cannot be read ({error.strerror}); {advice}") from None
+    fields = {}
+    for written, value in _table(content, path).items():
+        key = written.replace("-", "_")
+        if key not in _EXAMPLES:
+            raise ConfigError(f"{path}: there is no setting {written[:40]!r}; a profile has {', '.join(_EXAMPLES)}")
+        try:
+            fields[key] = _value(key, value, path.parent)
+        except ConfigError as error:
+            raise ConfigError(f"{path}: {written}: {error}") from None
+    if "key" in fields and "cert" not in fields:
+        raise ConfigError(f"{path}: a key needs its certificate; add cert = {_EXAMPLES['cert']}")
+    if fields.keys() & {"ca", "cert"} and not fields.setdefault("tls", True):
+        raise ConfigError(f"{path}: tls = false contradicts ca and cert; remove one or the other")
+    return Profile(path, **fields)
+
+
+def _table(content: bytes, path: Path) -> dict[str, Any]:
+    import tomllib
+
+    why = "it has no settings"
+    try:
+        if len(content) > _BYTES_MAX:
+            why = "it is too long"
+        elif table := tomllib.loads("\n".join(decoding.lines(decoding.decode(content)))):
+            return table
+    except (ValueError, RecursionError) as error:
+        why = str(error)
+    raise ConfigError(f"{path}: not a profile: {why}; write TOML, with lines such as server = {_EXAMPLES['server']}")
+
+
+def _value(key: str, value: object, folder: Path) -> Any:
+    items = value if isinstance(value, list) else [value]
+    texts = [each for each in items if isinstance(each, str) and each and "\0" not in each]
+    if not all(map(decoding.is_valid, texts)):
+        raise ConfigError("this is not UTF-8; save the file as UTF-8 text")
+    match key, value:
+        case "server", _ if texts == items:
+            return str(connect_string.parse(",".join(texts)))
+        case "auth", _ if texts == items and all(re.match(r"[\w.+-]+:", each) for each in texts):
+            return tuple((scheme, rest.encode()) for scheme, _, rest in (each.partition(":") for each in texts))
+        case "ca" | "cert" | "key", str() if texts:
+            file = folder / os.path.expanduser(texts[0])  # noqa: PTH111
+            if not os.access(file, os.R_OK):
+                raise ConfigError(f"{file.absolute()} is missing, or this user may not read it; copy the whole folder")
+            return file
+        case "tls", bool():
+            return value
+        case "admin_port", int(port) if port is not True and 0 < port < 1 << 16:
+            return port
+    raise ConfigError(f"give a value such as {_EXAMPLES[key]}")

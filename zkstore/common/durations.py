@@ -1,0 +1,32 @@
+"""Parses durations with units, for flags, settings and relative times."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_PART: Final = r"([0-9]++(?:\.[0-9]++)?)\s*+([a-z]++)[\s,]*+"
+_UNITS_MS: Final = {
+    **dict.fromkeys(("ms", "millisecond"), 1),
+    **dict.fromkeys(("s", "sec", "second"), 1000),
+    **dict.fromkeys(("m", "min", "minute"), 60_000),
+    **dict.fromkeys(("h", "hour"), 3_600_000),
+    **dict.fromkeys(("d", "day"), 86_400_000),
+    **dict.fromkeys(("w", "week"), 604_800_000),
+}
+_CHARACTERS_MAX: Final = 200  # No number of this length overflows a float.
+
+
+def parse(text: str, unit: str = "ms") -> float:
+    """Return a duration such as `90s`, `1h30m` or `2 days` in `unit`. Raises ValueError, also for a bare number."""
+    lowered = text.strip().lower()
+    if len(lowered) > _CHARACTERS_MAX or not re.fullmatch(f"(?:{_PART})+", lowered):
+        raise ValueError(f"{text!r} is no duration")
+    total_ms = sum(float(number) * _ms_of(name) for number, name in re.findall(_PART, lowered))
+    return round(total_ms, 6) / _ms_of(unit)  # In binary, 1.1 times 1000 is not a whole number.
+
+
+def _ms_of(unit: str) -> int:
+    if (known := _UNITS_MS.get(unit) or _UNITS_MS.get(unit.removesuffix("s"))) is None:
+        raise ValueError(f"{unit!r} is no unit of time")
+    return known
