@@ -1,7 +1,9 @@
-# Three servers that clients find at zkstore:2181. Kubernetes 1.28 or later numbers them. Create a secret first;
-# without it, anybody who reaches the quorum port could join the ensemble:
-#   kubectl create secret generic zkstore --from-literal=ensemble-secret="$(openssl rand -hex 32)"
+# Three servers, which Kubernetes 1.28 or later numbers. Name your image below, and create the Secret first:
+#   zkstore init --kubernetes default
+#   kubectl create -f ensemble/kubernetes/secret.yaml
 #   kubectl apply -f tools/image/kubernetes.yaml
+# Clients then connect with TLS at zkstore:2281. With this Secret instead, anybody connects without TLS at zkstore:2181:
+#   kubectl create secret generic zkstore --from-literal=ensemble-secret="$(openssl rand -hex 32)"
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,6 +13,7 @@ spec:
   selector: {app: zkstore}
   ports:
     - {name: client, port: 2181}
+    - {name: client-tls, port: 2281}
 ---
 apiVersion: v1
 kind: Service
@@ -23,6 +26,7 @@ spec:
   selector: {app: zkstore}
   ports:
     - {name: client, port: 2181}
+    - {name: client-tls, port: 2281}
     - {name: server, port: 2888}
     - {name: http, port: 8080}
 ---
@@ -45,6 +49,7 @@ spec:
   replicas: 3
   ordinals: {start: 1}
   podManagementPolicy: Parallel
+  minReadySeconds: 10  # In an upgrade, clients settle before the next server stops.
   selector:
     matchLabels: {app: zkstore}
   template:
@@ -74,6 +79,9 @@ spec:
             - name: ZOO_MY_ID
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            # The next two count only if the Secret has no zoo.cfg.
+            - name: ZOO_4LW_COMMANDS_WHITELIST
+              value: srvr,mntr,hash,dirs,ruok
             - name: ZOO_SERVERS
               value: >-
                 server.1=zkstore-1.zkstore-headless:2888:3888;2181
@@ -82,8 +90,12 @@ spec:
             - name: ZKSTORE_ENSEMBLE_SECRET
               valueFrom:
                 secretKeyRef: {name: zkstore, key: ensemble-secret}
+            - name: ZKSTORE_PROFILE
+              valueFrom:
+                secretKeyRef: {name: zkstore, key: profile-path, optional: true}
           ports:
             - {name: client, containerPort: 2181}
+            - {name: client-tls, containerPort: 2281}
             - {name: server, containerPort: 2888}
             - {name: http, containerPort: 8080}
           startupProbe:
@@ -108,6 +120,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: conf, mountPath: /conf, readOnly: true}
+      volumes:
+        - name: conf
+          secret: {secretName: zkstore, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

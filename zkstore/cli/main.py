@@ -16,6 +16,7 @@ from zkstore.version import VERSION
 _BY_TASK: Final = {
     "Run servers": {
         "serve": ("zkstore.cli.serve.program", "run a server, or a whole ensemble on this machine"),
+        "init": ("zkstore.cli.init", "write the files of a secured ensemble: settings, certificates, systemd units"),
         "status": ("zkstore.cli.status.program", "show which server leads, which lag, and whether their trees agree"),
         "top": ("zkstore.cli.top.program", "show which clients and paths cause load, and slow requests"),
         "lead": ("zkstore.cli.lead", "make a server the leader, without losing a session"),
@@ -79,6 +80,7 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("kill", "expire", "kick"), "end"),
     **dict.fromkeys(("ban", "block", "deny"), "refuse"),
     **dict.fromkeys(("unban", "unblock", "unlimit", "allow"), "lift"),
+    **dict.fromkeys(("setup", "install", "bootstrap", "cert", "certs"), "init"),
     "throttle": "limit",
     **dict.fromkeys(("leader", "move-leader", "transfer", "handover"), "lead"),
     **dict.fromkeys(("balance", "shed"), "rebalance"),

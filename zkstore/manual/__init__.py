@@ -25,6 +25,7 @@ PARTS: Final = {
         "history": "read old values, see who changed what, undo a change",
     },
     "If you run servers": {
+        "service": "run it as a service: a secured ensemble under systemd, with `zkstore init`; profiles for clients",
         "ensemble": "run three servers; add, remove or replace a server",
         "sizing": "how many servers, and how many cores, how much memory and disk each needs",
         "container": "run the image with Docker, Podman, Compose or Kubernetes",

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import sys
-import textwrap
+from importlib import resources
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -16,7 +15,6 @@ import pytest
 
 from tests.trials import require
 from tests.waiting import wait_until
-from zkstore import manual
 from zkstore.admin.commands import transfers
 from zkstore.cli.backup import program
 from zkstore.cli.common import committed
@@ -196,13 +194,13 @@ def test_a_stale_snapshot_is_sent_only_on_request_and_does_not_count(
     assert backup_markers.read_last_backup(tmp_path / "data") is None
 
 
-# --- the manual's schedule ------------------------------------------------------------------------
+# --- the timer's script ---------------------------------------------------------------------------
 
 
 @pytest.mark.thorough
-def test_the_manuals_script_drops_old_backups_only_after_a_good_one(tmp_path: Path) -> None:
+def test_the_timers_script_drops_old_backups_only_after_a_good_one(tmp_path: Path) -> None:
     require("rclone")
-    script = textwrap.dedent(re.findall(r"<<'EOF'\n(.*?\n) *EOF", manual.page("backup"), re.DOTALL)[0])
+    script = resources.files("zkstore.provisioning").joinpath("files/zkstore-backup").read_text()
     here, bucket = tmp_path / "my backups", tmp_path / "bucket"
     old = [f"zkstore-2020{number:04d}.zkb" for number in range(50)]
     for file in [*(here / name for name in (*old, "other")), bucket / "zkstore-2019.zkb", bucket / "other"]:
@@ -226,16 +224,3 @@ def test_the_manuals_script_drops_old_backups_only_after_a_good_one(tmp_path: Pa
     assert kept == ["other", *old[3:]]
     assert sorted(file.name for file in bucket.iterdir()) == [*kept, new]
     assert holds(bucket / new, b"/app")
-
-
-def test_systemd_accepts_the_manuals_units(tmp_path: Path) -> None:
-    if shutil.which("systemd-analyze") is None:
-        pytest.skip("needs systemd-analyze, of Debian's package systemd")
-    units = dict(re.findall(r"```ini\n *# (\S+)\n(.*?)```", manual.page("backup"), re.DOTALL))
-    assert list(units) == ["zkstore-backup.service", "zkstore-backup.timer"]
-    for name, text in units.items():
-        (tmp_path / name).write_text(textwrap.dedent(text).replace("/usr/local/bin/zkstore-backup", "/bin/true"))
-    command = ["systemd-analyze", "verify", *(str(tmp_path / name) for name in units)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    assert "zkstore-backup" not in done.stderr

@@ -52,6 +52,11 @@ HEALTH_CHECKS_OF_OTHERS: Final = (
     "/opt/bitnami/zookeeper/bin/zkCli.sh ls /",
     'curl -fs -H "Authorization: Bearer $(zkstore link --token)" localhost:8080/commands/connections',
 )
+OF_OPERATORS: Final = (
+    *("status --versions", "top --once", "scrub", "limit /app 5 --for 1m", "limits --server localhost:2181"),
+    *("refuse 10.0.0.9", "lift 10.0.0.9", "lock /lock -- true", "backup /data /now.zkb", "inspect /data ls /"),
+    "init --dir /ensemble zk1",
+)
 STARTS_OF_OTHERS: Final = (
     "/etc/confluent/docker/run",
     "zookeeper-server-start /etc/kafka/zookeeper.properties",
@@ -188,6 +193,8 @@ def give_it_a_folder_of_the_hosts(podman: Podman, folder: Path) -> None:
     assert "Mode: standalone" in podman("exec", "my-zk", "sh", "-c", "echo srvr | nc localhost 2181")
     for check in HEALTH_CHECKS_OF_OTHERS:
         podman("exec", "my-zk", "bash", "-c", check)
+    for command in OF_OPERATORS:
+        podman("exec", "my-zk", "sh", "-c", f"zkstore {command}")
     podman("healthcheck", "run", "my-zk")
     # Without root, the files belong to a subordinate user, and pytest could not remove them.
     podman("exec", "my-zk", "chown", "-R", "0:0", "/data")

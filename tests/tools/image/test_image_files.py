@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import base64
 import re
 from pathlib import Path
 from typing import Any, cast
 
+import pytest
 import yaml
 
 import tools.image
 from zkstore.admin import probes
+from zkstore.cli import init
 from zkstore.server.config import loading
 from zkstore.server.view import ServerView
 
@@ -26,8 +29,10 @@ def test_composed_servers_make_one_ensemble_that_prometheus_watches(tmp_path: Pa
     targets = yaml.safe_load((MONITORING / "prometheus.yml").read_text())["scrape_configs"][0]["static_configs"]
     servers = {name: service for name, service in services.items() if name != "prometheus"}
     for number, (name, service) in enumerate(servers.items(), 1):
-        config, warnings = loading.load(None, {}, {**service["environment"], "ZOO_DATA_DIR": str(tmp_path)})
+        variables = service["environment"] | {"ZOO_DATA_DIR": str(tmp_path), "ZKSTORE_SUPER_DIGEST": ""}
+        config, warnings = loading.load(None, {}, variables)
         assert warnings == []
+        assert service["ports"] == [f"127.0.0.1:{2180 + number}:2181", f"127.0.0.1:{8079 + number}:8080"]
         assert config.ensemble is not None
         assert [(me := config.ensemble.me).server_id, me.addresses[0].host] == [number, name]
         assert f"{name}:{config.metrics_port}" in targets[0]["targets"]
@@ -42,6 +47,26 @@ def test_pods_are_the_servers_that_their_settings_name() -> None:
     assert re.findall(r"server\.(\d)=([\w.-]+):2888:3888;2181", variables["ZOO_SERVERS"]) == [
         (str(number), f"{name}-{number}.{spec['serviceName']}") for number in numbers
     ]
+
+
+@pytest.mark.parametrize("is_from_init", [True, False])
+def test_a_pod_takes_either_kind_of_secret(tmp_path: Path, *, is_from_init: bool) -> None:
+    secret = {"ensemble-secret": "0123456789abcdef"}
+    if is_from_init:
+        assert init.main(["--kubernetes", "shop", "--dir", str(tmp_path / "ensemble")]) == 0
+        written = yaml.safe_load((tmp_path / "ensemble/kubernetes/secret.yaml").read_text())
+        assert written["metadata"] == {"name": "zkstore", "namespace": "shop"}
+        secret = {name: base64.b64decode(value).decode() for name, value in written["data"].items()}
+    for name, text in secret.items():
+        (tmp_path / name).write_text(text.replace("=/conf", f"={tmp_path}"))
+    variables = {"ZOO_CONF_DIR": str(tmp_path), "ZKSTORE_DATA_DIR": str(tmp_path / "data"), "ZOO_MY_ID": "2"}
+    for each in by_kind()["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]["env"][1:]:
+        variables[each["name"]] = each.get("value") or secret.get(each["valueFrom"]["secretKeyRef"]["key"], "")
+    config, _ = loading.load(None, {}, variables)
+    assert (config.client_port, config.secure_client_port) == ((None, 2281) if is_from_init else (2181, None))
+    assert config.four_letter_words >= {"mntr", "hash", "dirs"}
+    assert config.ensemble is not None and config.ensemble.secret is not None
+    assert (config.ensemble.me.addresses[0].host, config.close_root) == ("zkstore-2.zkstore-headless", is_from_init)
 
 
 def test_kubernetes_probes_use_routes_that_the_server_has() -> None:

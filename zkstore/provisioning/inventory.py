@@ -1,0 +1,171 @@
+"""The servers and clients of an ensemble, as `zkstore init` remembers them between its runs."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Final
+
+from zkstore.client.connect_string import Address
+from zkstore.client.profile import TLS_PORT
+from zkstore.errors import ConfigError
+
+SUPER: Final = "super"
+PROGRAM: Final = "/opt/zkstore/bin/zkstore"
+PODS: Final = ("zkstore-1", "zkstore-2", "zkstore-3")
+"""The pods of tools/image/kubernetes.yaml, which also has these two services."""
+_SERVICE: Final = "zkstore"
+_HEADLESS_SERVICE: Final = "zkstore-headless"
+
+_LABEL: Final = r"(?!-)[a-z0-9-]{1,63}(?<!-)"
+_HOST_CHARACTERS_MAX: Final = 240  # It becomes part of a folder's name.
+_SERVER_ID_MAX: Final = 254  # Session ids have one byte for it.
+
+
+@dataclass(slots=True)
+class Inventory:
+    """What the operator has asked for. All methods raise ConfigError.
+
+    Attributes:
+        servers: each host's server id.
+        last_id: the highest id so far. A removed server's id is not given to another host.
+        clients: where each client's folder will be used, or "" for the place where it was written.
+        aliases: further names in the certificates of all servers.
+        namespace: the Kubernetes namespace, if the hosts are pods.
+    """
+
+    servers: dict[str, int] = field(default_factory=dict)
+    last_id: int = 0
+    clients: dict[str, str] = field(default_factory=lambda: {SUPER: ""})
+    aliases: list[str] = field(default_factory=list)
+    namespace: str | None = None
+    has_plain_port: bool = False
+    program: str = PROGRAM
+
+    def __post_init__(self) -> None:
+        if self.namespace is not None and not re.fullmatch(_LABEL, self.namespace):
+            raise ConfigError(f"{self.namespace!r} is no namespace; use lower-case letters, digits and hyphens")
+        if not re.fullmatch(r"(/[\w.+-]+)+/zkstore", self.program, re.ASCII):
+            raise ConfigError(f"{self.program!r}: give the command's absolute path without blanks, such as {PROGRAM}")
+        if self.program.startswith(("/home/", "/root/", "/tmp/", "/var/tmp/")):
+            raise ConfigError(f"{self.program}: the service cannot see home and temporary directories; install in /opt")
+
+    @classmethod
+    def from_json(cls, text: str) -> Inventory:
+        """The inverse of `to_json`."""
+        try:
+            found = cls(**json.loads(text))
+            numbers = list(found.servers.values())
+            if (
+                all(host == parse_host(host) for host in (*found.servers, *found.aliases))
+                and all(_client_name(name) and isinstance(place, str) for name, place in found.clients.items())
+                and all(type(number) is int and 0 < number <= found.last_id for number in (*numbers, found.last_id))
+                and len(set(numbers)) == len(numbers) > 0
+                and isinstance(found.has_plain_port, bool)
+                and isinstance(found.aliases, list)
+            ):
+                found.servers = dict(sorted(found.servers.items(), key=lambda item: item[1]))
+                return found
+        except (ValueError, TypeError, AttributeError, RecursionError) as error:
+            raise ConfigError(str(error)) from None
+        raise ConfigError("a value is not as `zkstore init` writes it")
+
+    def to_json(self) -> str:
+        """Return the text of the inventory's file."""
+        return json.dumps(asdict(self), indent=2) + "\n"
+
+    def add_servers(self, hosts: Sequence[str]) -> None:
+        """Give each host the next id."""
+        for host in hosts:
+            if host in self.servers:
+                raise ConfigError(f"{host} is server {self.servers[host]} already; each server needs a host of its own")
+            self.last_id = self.servers[host] = (len(self.servers) if self.namespace else self.last_id) + 1
+            if self.last_id > _SERVER_ID_MAX:
+                raise ConfigError(f"{host}: all {_SERVER_ID_MAX} server ids are taken; three or five servers are usual")
+        self._check_servers()
+
+    def remove_servers(self, hosts: Sequence[str]) -> None:
+        """Drop these hosts."""
+        for host in hosts:
+            if self.servers.pop(host, None) is None:
+                raise ConfigError(f"{host} is no server of this ensemble, which has {', '.join(self.servers)}")
+        self._check_servers()
+
+    def check_step_from(self, former: Inventory) -> None:
+        """Refuse a change of pods that leaves no majority with data. Kubernetes starts or stops them all at once."""
+        fewer, more = sorted((len(self.servers), len(former.servers)))
+        pods_max = fewer if len(self.servers) == more else fewer - 2  # One more is down while the pods restart.
+        if self.namespace and more - fewer > max(pods_max, 0):
+            raise ConfigError(
+                f"from {len(former.servers)} pods to {len(self.servers)}, the ensemble would lose its majority;"
+                " change one pod at a time, and do not shrink below three"
+            )
+
+    def _check_servers(self) -> None:
+        if not self.servers:
+            raise ConfigError("an ensemble needs at least one server")
+        for number, host in enumerate(self.servers, 1):
+            if self.namespace and host != f"{_SERVICE}-{number}":
+                raise ConfigError(f"{host}: Kubernetes numbers the pods, so server {number} is {_SERVICE}-{number}")
+            if len(self.servers) > 1 and re.fullmatch(r"localhost|127\.[\d.]+|::1", host):
+                raise ConfigError(
+                    f"{host}: other machines cannot reach a server by this name. To try several servers on one"
+                    " machine, use `zkstore serve --ensemble 3`"
+                )
+
+    def add_client(self, name: str, place: str) -> None:
+        """Remember a client, whose folder will be used at `place`."""
+        if place and not (place.startswith("/") and place.isprintable()):
+            raise ConfigError(f"{place!r}: give the absolute path that the folder will have on the client's machine")
+        self.clients[_client_name(name)] = place
+
+    def peer_host(self, host: str) -> str:
+        """Return the name by which the other servers reach this one."""
+        return f"{host}.{_HEADLESS_SERVICE}" if self.namespace else host
+
+    def certificate_names(self, hosts: Sequence[str]) -> list[str]:
+        """Return the names in the certificate of these servers. Tunnels and local commands use the loopback ones."""
+        names = list(map(self.peer_host, hosts))
+        if namespace := self.namespace:
+            domains = ("", f".{namespace}", f".{namespace}.svc", f".{namespace}.svc.cluster.local")
+            names = [name + domain for name in (_SERVICE, _HEADLESS_SERVICE, *names) for domain in domains]
+        return list(dict.fromkeys([*names, *self.aliases, "localhost", "127.0.0.1", "::1"]))
+
+    @property
+    def connect_string(self) -> str:
+        """The TLS addresses of all servers."""
+        domain = f".{self.namespace}.svc" if self.namespace else ""
+        return ",".join(str(Address(self.peer_host(host) + domain, TLS_PORT)) for host in self.servers)
+
+
+def parse_host(text: str) -> str:
+    """Return a host name or an IP address in its usual spelling. Raises ConfigError."""
+    with suppress(ValueError):
+        address = ipaddress.ip_address(text[1:-1] if text[:1] + text[-1:] == "[]" else text)
+        if not (address.is_unspecified or address.is_multicast or "%" in text):
+            return str(address)
+    name = text.lower().removesuffix(".")
+    labels = name.split(".")
+    if "@" in name or "/" in name:
+        advice = "give the host alone, without a user, a scheme or a path"
+    elif re.fullmatch(r"(\[.*\]|[\w.-]+)(:\d+){1,2}(;.*)?", name):
+        advice = f"leave out the port: every server uses {TLS_PORT} for clients"
+    elif ":" in name or labels[-1].isdecimal():
+        advice = "give the name or the IP address by which other machines reach it"
+    elif len(name) > _HOST_CHARACTERS_MAX:
+        advice = f"it may have {_HOST_CHARACTERS_MAX} characters"
+    elif all(re.fullmatch(_LABEL, label) for label in labels):
+        return name
+    else:
+        advice = "a certificate takes up to 63 ASCII letters, digits and inner hyphens between two dots"
+    raise ConfigError(f"{text!r} is not a host; {advice}")
+
+
+def _client_name(text: str) -> str:
+    if not re.fullmatch(r"\w[\w.@-]{0,63}", text, re.ASCII):
+        raise ConfigError(f"{text!r} is no name for a client; use up to 64 ASCII letters, digits and any of . _ @ -")
+    return text
