@@ -283,6 +283,13 @@ def goes_back_on_another_server(story: Story, one: StoryClient, two: StoryClient
     one.answer(one.ask(Opcode.PING, None), story.tree.zxid - 1)
 
 
+@breaks("own writes")
+def overtakes_its_write_after_a_reconnect(story: Story, one: StoryClient, two: StoryClient) -> None:
+    one.set_data(b"/x", b"1", answered=False)
+    one.come_back()
+    one.sync(story.tree.zxid - 1)
+
+
 @breaks("sync")
 def sync_is_stale(story: Story, one: StoryClient, two: StoryClient) -> None:
     one.set_data(b"/x", b"1")
