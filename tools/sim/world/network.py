@@ -88,13 +88,14 @@ class HalfLink:
 class SimulatedLink:
     """One connection, dialled by side 0. `links` holds each side's number for it."""
 
-    __slots__ = ("endpoints", "halves", "is_open", "links", "lives")
+    __slots__ = ("endpoints", "halves", "is_open", "is_reset", "links", "lives")
 
     def __init__(self, dialler: Endpoint, link: int, acceptor: Endpoint) -> None:
         self.endpoints = (dialler, acceptor)
         self.lives = (dialler.life, acceptor.life)
         self.links = [link, 0]
         self.is_open = [True, True]
+        self.is_reset = False
         self.halves = (HalfLink(self, 0), HalfLink(self, 1))
 
 
@@ -247,6 +248,7 @@ class Network:
             if side == 0 and {wire.endpoints[0].server_id, wire.endpoints[1].server_id} == {one, other}
         ]  # fmt: skip
         for wire in wires:
+            wire.is_reset = bool(wire.links[1])
             for side in (0, 1):
                 wire.halves[side].data.clear()
                 wire.halves[side].queued_bytes = 0
@@ -277,6 +279,8 @@ class Network:
         return (route.latency_us + self._random.randrange(route.jitter_us + 1)) * route.slow
 
     def _put(self, half: HalfLink, data: bytes | None) -> None:
+        if half.wire.is_reset:
+            return  # Until its ends notice, it must not deliver what follows the data that was lost.
         sender, receiver = half.wire.endpoints[half.sender], half.wire.endpoints[1 - half.sender]
         route = self.routes[sender.server_id, receiver.server_id]
         size = len(data) if data is not None else 0
