@@ -137,7 +137,7 @@ def test_one_command_starts_an_ensemble_and_ctrl_c_stops_it(ensemble: LocalEnsem
     assert run_zkstore("shell", "-server", third, "sync", "/a").returncode == 0
     assert run_zkstore("shell", "-server", third, "get", "/a").stdout == "1\n"
 
-    shown = run_zkstore("status", ensemble.hosts)
+    shown = run_zkstore("status", ensemble.hosts, "--wait", "1m")
     assert shown.returncode == 0, shown.stdout
     assert "2 of 2 others compared, and they agree" in shown.stdout
     assert sorted(line.split()[1] for line in shown.stdout.splitlines()[1:4]) == ["follower", "follower", "leader"]

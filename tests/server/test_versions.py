@@ -23,7 +23,7 @@ pytestmark = pytest.mark.heavy
 def status(ensemble: Ensemble, capsys: pytest.CaptureFixture[str]) -> dict[str, object]:
     capsys.readouterr()
     addresses = ",".join(server.address for server in ensemble.servers.values())
-    assert zkstore(["status", addresses, "--json"]) == 0
+    assert zkstore(["status", addresses, "--json", "--wait", "1m"]) == 0
     said: dict[str, object] = json.loads(capsys.readouterr().out)
     return said
 

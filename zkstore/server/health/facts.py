@@ -67,7 +67,7 @@ class Facts(NamedTuple):
             are empty unless it is a member of a zkstore ensemble.
         is_enrolled: see `consensus.enrolment`.
         sync_ms: syncLimit.
-        disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how far it is behind the leader, and
+        disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how long it has been far behind, and
             how long it has committed nothing as a leader.
         disk_error, disk_error_age_ms: why its last write has failed, and how long ago.
         catch_up, catch_up_left_bytes: how far it has got with catching up, in words, and what has yet to arrive.

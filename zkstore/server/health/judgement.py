@@ -342,7 +342,7 @@ def _lag(lag_ms: int, catch_up: str = "") -> _Finding:
     cure = "Check its disk, its processor, and its link to the leader: the speed, and that large packets pass (MTU)"
     return (
         FaultKind.LAG,
-        f"it is {_seconds(lag_ms)} behind the leader" + (catch_up and f", and has got {catch_up}"),
+        f"it has been behind the leader for {_seconds(lag_ms)}" + (catch_up and f", and has got {catch_up}"),
         cure,
     )
 
