@@ -118,6 +118,18 @@ def test_a_survivor_says_what_it_lacks_for_a_quorum() -> None:
     assert "leaves server 2 without a vote" in with_empty.faults[-1].cause
 
 
+def test_nobody_is_told_to_start_the_servers_that_a_survivor_has_left_out() -> None:
+    refused = dict.fromkeys((1, 2), "connection refused")
+    first, _, survivor = judged({1: "", 2: "", 3: {**LOOKING, "unreachable": refused, "omitted_ids": [1, 2]}}).faults
+    assert first.cure.endswith("keep it off") and survivor.cure.startswith("Wait")
+
+
+def test_a_removed_server_does_not_blame_the_members_for_their_silence() -> None:
+    health = judge([healthy()[2]._replace(server_id=4)], dict.fromkeys((1, 2, 3), "answers only its members"))
+    assert [fault[:2] for fault in health.faults] == [(4, FaultKind.NO_MEMBER)]
+    assert (health.unready, stoppable(health)) == ({}, set())
+
+
 def test_a_server_is_unready_only_for_its_own_lasting_trouble() -> None:
     def is_ready(**fields: Any) -> bool:
         return not judge([healthy()[1]._replace(**fields)]).unready

@@ -191,9 +191,11 @@ def _as_text_of_local(surveyed: Survey, *, with_versions: bool, columns: int | N
 
 def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | None = None) -> str:
     """Format a survey as a table, followed by findings, warnings, versions and the state of the C extension."""
-    health = surveyed.health
+    health, leaders = surveyed.health, sum(each.mode == "leader" for each in surveyed.servers)
+    is_led = health is not None and leaders == 1 and not surveyed.contradictions
     lines = [
-        *(_findings(surveyed) if surveyed.findings else [_healthy_summary(surveyed.servers)]),
+        *_findings(surveyed),
+        *([_healthy_summary(surveyed.servers)] if is_led or not surveyed.findings else []),
         *([health.summary] if health is not None and health.summary else []),
         *_whitelist_advice(surveyed.servers),
         *(f"warning: {note}" for note in (() if health is None else health.notes)),

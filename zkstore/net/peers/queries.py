@@ -29,7 +29,7 @@ _OLD: Final = "runs an older release"
 _NOT_UNDERSTOOD: Final = "has not understood the query"  # Release 0.4.0 sends these words too.
 
 _TIMEOUT_S: Final = 2.0
-_ANSWERING_MAX: Final = 8
+_ANSWERING_MAX: Final = 32  # `zkstore status` may ask through every member at once.
 
 
 class QueryError(Exception):

@@ -65,6 +65,7 @@ class Facts(NamedTuple):
         has_missed_probe: set by the server that has asked, if this one was not seen to store the txn of a `PROBE`.
         member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
             are empty unless it is a member of a zkstore ensemble.
+        omitted_ids: the members that an operator has removed from its server.N lines.
         is_enrolled: see `consensus.enrolment`.
         sync_ms: syncLimit.
         disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how long it has been far behind, and
@@ -90,6 +91,7 @@ class Facts(NamedTuple):
     epoch: int = 0
     leader_id: int | None = None
     member_ids: Sequence[int] = ()
+    omitted_ids: Sequence[int] = ()
     votings: Sequence[Voting] = ()
     learners: Sequence[Learner] = ()
     is_enrolled: bool = True
@@ -121,6 +123,11 @@ class Facts(NamedTuple):
     def has_leader(self) -> bool:
         """Whether it leads, or is in sync with a leader."""
         return self.mode in ("standalone", "leader", "follower", "observer")
+
+    @property
+    def is_outsider(self) -> bool:
+        """Whether it knows an ensemble of which it is no member."""
+        return bool(self.member_ids) and self.server_id not in self.member_ids
 
     def public(self) -> Facts:
         """Return what anybody may know: nothing that can name a host, a file or a certificate."""

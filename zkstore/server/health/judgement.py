@@ -150,7 +150,8 @@ class _Judge:
     """Weighs what each server says of itself against what the others say of it."""
 
     def __init__(self, facts: Mapping[int, Facts], silent: Mapping[int, str]) -> None:
-        self._facts, self._silent = facts, silent
+        self._facts = facts
+        self._silent = {} if all(each.is_outsider for each in facts.values()) else silent  # Members answer no others.
         # A deposed leader may not have noticed yet, and a server without a leader may have outdated members.
         self._best = best = max(
             facts.values(), key=lambda each: (not each.is_old, each.has_leader, each.epoch, each.mode == "leader")
@@ -211,7 +212,10 @@ class _Judge:
         if (follows or server_id == self._leader_id) and self._best.server_id not in failures:
             cause = f"it {'follows the leader' if follows else 'leads'}, but {servers_text(failures)} cannot reach it"
             return FaultKind.NETWORK, _because(cause, why), _cure_of_link(why)
-        return FaultKind.MISSING, _because(f"it cannot be reached from {servers_text(failures)}", why), _cure_of(why)
+        cure = _cure_of(why)
+        if omitting := [key for key, each in self._facts.items() if server_id in each.omitted_ids]:
+            cure = f"The server.N lines of {servers_text(omitting)} leave it out. If that is meant, keep it off"
+        return FaultKind.MISSING, _because(f"it cannot be reached from {servers_text(failures)}", why), cure
 
     def _by_leader(self, server_id: int) -> _Finding | None:
         if self._learners is None or server_id == self._leader_id:
@@ -230,6 +234,9 @@ class _Judge:
             return None if facts.has_leader or not facts.mode else (FaultKind.NO_LEADER, "it has no leader", _ASK_THERE)
         if not facts.has_leader:
             return self._of_search(facts)
+        if facts.is_outsider:
+            cause = f"it follows server {facts.leader_id} without a vote, and is no member"
+            return FaultKind.NO_MEMBER, cause, "Add it (`zkstore manual ensemble`), or stop it"
         if (facts.leader_id, facts.epoch) != (self._best.leader_id, self._best.epoch):
             cause = f"its leader is server {facts.leader_id} in epoch {facts.epoch}, but server {self._leader_id} leads"
             return FaultKind.NO_LEADER, cause, "If this outlasts syncLimit, see Forks in `zkstore manual recovery`"
@@ -252,6 +259,8 @@ class _Judge:
         elif _lacks_quorum(facts):
             why = f"there is no quorum without {servers_text(facts.unreachable or self._voters)}"
             cure = "Cure the missing servers' faults. Only if they are lost for good: `zkstore manual recovery`"
+            if facts.omitted_ids and {*facts.unreachable} <= {*facts.omitted_ids}:
+                cure = "Wait: its server.N lines leave them out, so it goes on without them after initLimit"
         elif self._leader_id is None and _lacks_quorum(facts, voteless):
             why = f"an empty or damaged data directory leaves {servers_text(voteless)} without a vote"
             cure = "Start all voters. If that does not help: `zkstore manual recovery`"
@@ -291,6 +300,8 @@ class _Judge:
     def _notes(self) -> Iterator[str]:
         if refused := [each for each in self._best.refused_addresses if not each.endswith("/0")]:
             yield f"clients are refused from {', '.join(refused)}; `zkstore limits` lists all"
+        if outsiders := {*(self._learners or ())} - self._ids:
+            yield f"the leader is followed by {servers_text(outsiders)}, which its members do not include"
         most = max(self._facts.values(), key=lambda each: each.elections)
         if most.elections >= _ELECTIONS_MIN:
             last = most.election_reason and f"; the last reason: {_named(most.election_reason, most)}"

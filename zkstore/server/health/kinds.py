@@ -20,6 +20,7 @@ class FaultKind(StrEnum):
     """What a fault is about. The values appear in JSON and as a metric's label."""
 
     MISSING = "missing"
+    NO_MEMBER = "no_member"
     NO_LEADER = "no_leader"
     CATCHING_UP = "catching_up"
     LAG = "lag"

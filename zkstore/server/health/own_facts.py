@@ -81,6 +81,7 @@ class OwnFacts:
         return self.add_peers(
             facts._replace(
                 member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
+                omitted_ids=sorted(peer.config.by_id.keys() - (peer.local_members or peer.config).by_id.keys()),
                 votings=[Voting.of(each) for each in configs],
                 learners=[_learner(peer, each) for each in peer.learners()],
                 is_enrolled=peer.is_enrolled,
