@@ -17,6 +17,7 @@ from zkstore.cli.status.ensemble_survey import Survey
 from zkstore.cli.status.word_responses import NOT_SERVING, SurveyedServer, compare, read
 from zkstore.client.connect_string import Address
 from zkstore.server.addresses_file import ServerAddresses
+from zkstore.server.health.stopping import Verdict
 from zkstore.testing.servers import Server
 from zkstore.version import VERSION
 
@@ -380,6 +381,15 @@ def test_local_standalone_servers_are_found_and_checked_separately(
     [by_http] = [server for server in shown["servers"] if server["data_dir"] == str(tmp_path / "a")]
     assert by_http["sessions"] == 0
     assert by_http["disk_bytes"] > 0
+
+
+def test_a_second_ensemble_is_waited_out_but_never_guessed_past(monkeypatch: pytest.MonkeyPatch) -> None:
+    counts = iter([2, 2, 1])
+    monkeypatch.setattr(program, "_survey", lambda *_, **__: [Survey(trio_of(), [])] * next(counts))
+    monkeypatch.setattr(program.ok_to_stop, "verdict", lambda *_: Verdict(True, "ok"))
+    monkeypatch.setattr(program, "_WAIT_PAUSE_S", 0)
+    assert program.main(["--ok-to-stop", "1"]) == 2
+    assert program.main(["--ok-to-stop", "1", "--wait", "1h"]) == 0
 
 
 def test_servers_that_know_a_member_in_common_are_one_ensemble() -> None:

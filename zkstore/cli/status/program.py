@@ -121,11 +121,13 @@ def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[S
     deadline_s = time.monotonic() + options.wait_s
     while True:
         surveys, verdict = _survey(named, tls, options.timeout_ms / 1000, login, probes=wanted is not None), None
-        if wanted is not None:
-            if len(surveys) > 1:
-                raise ConfigError("servers of several ensembles run on this machine; name one of them as HOST:PORT")
-            verdict = ok_to_stop.verdict(surveys[0], wanted)
         left_s = deadline_s - time.monotonic()
+        if wanted is not None and len(surveys) == 1:
+            verdict = ok_to_stop.verdict(surveys[0], wanted)
+        elif wanted is not None:  # For a moment, a member that starts looks like another program's server.
+            verdict = Verdict(False, "servers of several ensembles run on this machine; name one of them as HOST:PORT")
+            if left_s <= 0:
+                raise ConfigError(verdict.reason)
         if not (objection := _objection(surveys, verdict)) or left_s <= 0:
             return surveys, verdict
         if terminal.can_redraw(sys.stderr):
