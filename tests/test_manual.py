@@ -62,12 +62,38 @@ def test_all_commands_of_the_readme_work_one_after_the_other(tmp_path: Path) -> 
     documented.run(README.read_text(), tmp_path)
 
 
-def test_the_readme_is_short_and_its_links_lead_to_files() -> None:
+def test_the_readme_is_short_and_leads_to_the_index() -> None:
     text = README.read_text()
     assert len(text.splitlines()) <= 100
-    targets = re.findall(r"\]\(([^)#]+)", text)
-    assert "zkstore/manual/concepts.md" in targets
-    assert [target for target in targets if not (README.parent / target).exists()] == []
+    assert "](zkstore/manual/README.md)" in text
+
+
+def prose(path: Path) -> str:
+    return re.sub(r"(?ms)^ *```.*?^ *```$", "", path.read_text())
+
+
+def broken_links(path: Path) -> list[str]:
+    broken = []
+    for link in re.findall(r"\]\((?!https?:)([^)]+)\)", re.sub(r"`[^`]*`", "", prose(path))):
+        name, _, anchor = link.partition("#")
+        target = path.parent / (name or path.name)
+        if not target.is_file() or (anchor and anchor not in anchors(target)):
+            broken.append(link)
+    return broken
+
+
+def anchors(path: Path) -> list[str]:
+    return [re.sub(r"[^\w -]", "", each).lower().replace(" ", "-") for each in re.findall("(?m)^#+ (.+)", prose(path))]
+
+
+def test_every_link_leads_to_a_file_and_to_its_section() -> None:
+    paths = [README, README.parent / "tools/README.md", *Path(manual.__file__).parent.glob("*.md")]
+    assert [(path.name, link) for path in paths for link in broken_links(path)] == []
+
+
+def test_a_link_to_a_missing_file_or_section_is_noticed(tmp_path: Path) -> None:
+    (path := tmp_path / "a.md").write_text("## 1. It's here\n[a](#1-its-here) [b](b.md) [c](a.md#gone) `[d](code)`")
+    assert broken_links(path) == ["b.md", "a.md#gone"]
 
 
 @pytest.mark.thorough
@@ -81,9 +107,18 @@ def test_a_terminal_shows_every_name_whole(topic: str, width: int) -> None:
         assert name in (shown if len(name) < width - 12 else "".join(shown.split()))
 
 
-def test_a_terminal_shows_the_command_for_a_linked_page() -> None:
-    shown = re.sub(r"\x1b\[[\d;]*m", "", laid_out("See [profiles](service.md#log-in).", 80))
-    assert shown.strip() == "See profiles (zkstore manual service)."
+@pytest.mark.parametrize(
+    ("link", "shown"),
+    [
+        ("[profiles](service.md#log-in)", "profiles (zkstore manual service)"),
+        ("[sweeps](crash-testing.md)", "sweeps (zkstore manual crash-testing)"),
+        ("[Sizing](sizing.md)", "zkstore manual sizing"),
+        ("[Forks](#forks)", "Forks"),
+        ("`list[int]()`", "list[int]()"),
+    ],
+)
+def test_a_terminal_shows_the_command_for_a_linked_page(link: str, shown: str) -> None:
+    assert re.sub(r"\x1b\[[\d;]*m", "", laid_out(link, 80)).strip() == shown
 
 
 def test_code_can_be_copied_from_a_terminal() -> None:
@@ -91,7 +126,22 @@ def test_code_can_be_copied_from_a_terminal() -> None:
     assert re.sub(r"\x1b\[[\d;]*m", "", laid_out(f"```sh\n{code}\n```", 80)).strip("\n") == code
 
 
-@pytest.mark.parametrize(("word", "topic"), [("lock", "concepts"), ("restore", "backup"), ("syncLimit", "ensemble")])
+@pytest.mark.parametrize(
+    ("word", "topic"),
+    [("snapshot", "history"), ("TLS", "security"), ("watches", "basics"), ("limit", "limits"), ("load.md#top", "load")],
+)
+def test_a_keyword_shows_its_page(word: str, topic: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([word]) == 0
+    assert capsys.readouterr().out == manual.page(topic)
+
+
+def test_every_keyword_belongs_to_one_page() -> None:
+    words = " ".join(manual.KEYWORDS.values()).split()
+    assert len(words) == len(set(words))
+    assert manual.KEYWORDS.keys() <= manual.TOPICS.keys()
+
+
+@pytest.mark.parametrize(("word", "topic"), [("nginx", "proxy"), ("syncLimit", "ensemble")])
 def test_a_word_that_is_no_topic_leads_to_its_page(word: str, topic: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([word]) == 2
     assert f"did you mean {topic}" in capsys.readouterr().err
@@ -159,7 +209,7 @@ def test_the_source_files_that_a_page_names_are_there(topic: str) -> None:
     assert [path for path in named if not any((root / path).exists() for root in roots)] == []
 
 
-@pytest.mark.parametrize("topic", manual.TOPICS)
+@pytest.mark.parametrize("topic", [manual.INDEX, *manual.TOPICS])
 def test_the_generated_tables_of_a_page_are_current(topic: str) -> None:
     source = manual.source(topic)
     assert manual_tables.refreshed(source) == source, "run: python -m tools.release.manual_tables"
@@ -174,7 +224,7 @@ def test_a_stale_table_is_replaced_and_the_text_around_it_is_kept() -> None:
 
 def test_all_files_are_pages_and_all_pages_are_files() -> None:
     files = {path.stem for path in Path(manual.__file__).parent.glob("*.md")}
-    assert files == set(manual.TOPICS)
+    assert files == {manual.INDEX, *manual.TOPICS}
 
 
 @pytest.mark.parametrize("topic", manual.TOPICS)

@@ -118,7 +118,7 @@ def owner(follower: ServerProcess) -> HttpClient:
     return HttpClient(follower, is_owner=True)
 
 
-# --- log-ins --------------------------------------------------------------------------------------
+# --- logins --------------------------------------------------------------------------------------
 
 
 def test_a_user_that_the_client_port_refuses_is_refused_over_http(follower: ServerProcess) -> None:

@@ -79,7 +79,7 @@ async def test_the_python_client_uses_its_users_ticket(
     server = serve("--kerberos-no-realm", "true")
     monkeypatch.setenv("KRB5_CONFIG", str(realm.config_file))
     monkeypatch.setenv("KRB5CCNAME", str(tmp_path / "tickets"))
-    with pytest.raises(TicketError, match=f"no log-in by Kerberos at {SERVER}: No Kerberos credentials"):
+    with pytest.raises(TicketError, match=f"no login by Kerberos at {SERVER}: No Kerberos credentials"):
         async with connect(server.hosts, auth=[("sasl", SERVER.encode())]) as client:
             await client.get("/")
     realm.kinit("alice", alice)

@@ -127,7 +127,7 @@ async def test_a_silent_server_may_not_expect_this_servers_settings(monkeypatch:
     assert reasons.endswith("has not answered within 0.01 s: it hangs")
     link, reasons = await ask(hang, proof=QuorumCredentials(login=lambda: QuorumAuth("zk", "secret", "nonce")))
     assert link is None
-    assert reasons.endswith("it hangs, or expects no log-in (zkstore.observeUser)")
+    assert reasons.endswith("it hangs, or expects no login (zkstore.observeUser)")
 
 
 async def test_the_successor_of_a_hung_leader_is_found_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:

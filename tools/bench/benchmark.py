@@ -79,7 +79,7 @@ def parser(servers: int) -> argparse.ArgumentParser:
     chosen.add_argument(
         "--summary",
         action="store_true",
-        help="measure the workloads on one server and on three, and end with the README's table;"
+        help="measure the workloads on one server and on three, and end with a short table;"
         " with --quick, only that table's rows on one server",
     )
     arguments.add_argument("--seconds", type=float, help="duration of each load (default 5, quick 2, summary 1.5)")

@@ -17,7 +17,7 @@ from tools.release import command_tables
 from tools.release.client_reference import reference
 from zkstore import manual
 from zkstore.admin.metrics import FILES
-from zkstore.manual.differences import CONFIGURATION, DIFFERENCES
+from zkstore.manual.differences import CONFIGURATION, DIFFERENCES, KnownDifference
 from zkstore.server.config import settings
 from zkstore.server.config.declaration import Setting
 from zkstore.server.config.unsupported_settings import UNSUPPORTED, UNSUPPORTED_ON_MEMBERS, Handling, Unsupported
@@ -34,7 +34,7 @@ def refreshed(source: str) -> str:
 
 
 def main() -> None:
-    for topic in manual.TOPICS:
+    for topic in (manual.INDEX, *manual.TOPICS):
         source = manual.source(topic)
         if (text := refreshed(source)) != source:
             path = Path(manual.__file__).with_name(f"{topic}.md")
@@ -49,8 +49,17 @@ def table(heading: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def _cell(text: str) -> str:
-    """Format as code any word that Markdown would read as a link, a tag or emphasis."""
-    return _MARKUP.sub(lambda word: word[0] if "`" in word[0] else f"`{word[0]}`", text).replace("|", "\\|")
+    """Format as code any word that Markdown would read as a link, a tag or emphasis, and link the pages named."""
+    text = _MARKUP.sub(lambda word: word[0] if "`" in word[0] else f"`{word[0]}`", text).replace("|", "\\|")
+    return re.sub(r"`?zkstore manual ([\w-]+)`?", r"[\1](\1.md)", text)
+
+
+def _index() -> str:
+    parts = []
+    for heading, pages in manual.PARTS.items():
+        rows = (f"| {_cell(tasks)} | [`{topic}`]({topic}.md) |" for topic, tasks in pages.items())
+        parts += [f"## {heading}", "\n".join([table(("what you want", "topic"), ()), *rows])]
+    return "\n\n".join(parts)
 
 
 def _settings() -> str:
@@ -85,12 +94,8 @@ _VERDICTS: Final = {
 }
 
 
-def _differences() -> str:
-    return table(("zkstore", "why"), DIFFERENCES.values())
-
-
-def _configuration_differences() -> str:
-    return table(("zkstore", "why"), CONFIGURATION)
+def _differences(known: Iterable[KnownDifference]) -> str:
+    return table(("zkstore", "why"), ((each.what, each.why) for each in known))
 
 
 def _metrics() -> str:
@@ -124,8 +129,10 @@ _PARTS: Final[dict[str, Callable[[], str]]] = {
     "client reference": reference,
     "settings": _settings,
     "foreign settings": _foreign_settings,
-    "differences": _differences,
-    "differences in configuration": _configuration_differences,
+    "index": _index,
+    "differences": lambda: _differences(each for each in DIFFERENCES.values() if not each.is_in_3_9),
+    "differences from older releases": lambda: _differences(each for each in DIFFERENCES.values() if each.is_in_3_9),
+    "differences in configuration": lambda: _differences(CONFIGURATION),
     "metrics": _metrics,
     "alerts": _alerts,
     "admin commands": _admin_commands,

@@ -44,7 +44,7 @@ class QuorumAuth:
         while not self.is_done and len(self._data) >= _HEAD.size:
             magic, status, length = _HEAD.unpack_from(self._data)
             if magic != _MAGIC or length > _TOKEN_BYTES_MAX:
-                raise PeerMessageError("the leader asks for no log-in: leave zkstore.observeUser out")
+                raise PeerMessageError("the leader asks for no login: leave zkstore.observeUser out")
             end = _HEAD.size + max(length, 0)
             if len(self._data) < end:
                 return

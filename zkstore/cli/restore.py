@@ -45,7 +45,7 @@ It does not get the members in /zookeeper/config: the configuration of the new s
 sessions or learn that they have expired, and their watches fire.
 
 To restore an ensemble, stop all members, restore each from the same backup, and start each with its myid and zoo.cfg.
-Never restore a single member: start it on a directory that has only its myid. `zkstore manual backup` has the steps.
+Never restore a single member: start it on a directory that has only its myid. See `zkstore manual recovery`.
 
 A live server (--to), which may be Apache's, gets one subtree: data, ACLs, containers, TTLs and the counters of
 sequential names. Ephemerals are left out, and Stats are reset. If the path is in use, you need --overwrite, which also

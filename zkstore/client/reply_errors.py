@@ -48,7 +48,7 @@ def _reason(code: int, path: str, opcode: int, chroot: str) -> str:
         return within and f"it does not exist{within}"
     if code == NoAuthError.code:
         whose = f"the ACL of its parent {parent}" if opcode in _CREATES or opcode == Opcode.DELETE else "its ACL"
-        return f"{whose} does not allow this to the client; check its log-in"
+        return f"{whose} does not allow this to the client; check its login"
     if code == UnimplementedError.code and opcode == Opcode.CREATE_TTL:
         return "a TTL needs a server from 3.5 on, with extendedTypesEnabled=true"
     return _REASONS.get(code, "")

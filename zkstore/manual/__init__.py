@@ -13,11 +13,11 @@ from typing import Final
 
 PARTS: Final = {
     "If you write programs": {
-        "concepts": "znodes, sessions, ephemerals, watches; shared settings, group membership, locks, leader election",
+        "concepts": "learn what znodes, sessions and watches are; take a first lock, elect a leader",
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
         "basics": "create, read, update, delete and watch znodes in Python; transactions, ACLs, chroot, errors",
-        "recipes": "locks, elections, queues and barriers in Python; locks for cron jobs; what each promises",
-        "sharing": "settings that several programs change; live copies of a subtree; groups and service discovery",
+        "recipes": "use locks, elections, queues and barriers in Python; run a cron job under a lock",
+        "sharing": "share settings between programs; keep a live copy of a subtree; discover services",
         "frameworks": "Django, FastAPI, Celery and gunicorn; forks, gevent, SIGTERM; a start without servers",
         "reference": "every public name of the Python client",
         "testing": "start a real server in your tests, and crash it",
@@ -27,31 +27,31 @@ PARTS: Final = {
     "If you run servers": {
         "service": "run it as a service: a secured ensemble under systemd, with `zkstore init`; profiles for clients",
         "ensemble": "run three servers; add, remove or replace a server",
-        "sizing": "how many servers, and how many cores, how much memory and disk each needs",
+        "sizing": "choose the number of servers, and their cores, memory and disk",
         "container": "run the image with Docker, Podman, Compose or Kubernetes",
-        "configuration": "every setting and its default; the limit of memory",
+        "configuration": "look up a setting; limit memory and disk; build the C extension",
         "security": "become super, add users and ACLs, make certificates, switch on TLS",
-        "access": "who may do what, at each port",
+        "access": "look up who may do what, at each port",
         "proxy": "put nginx, Caddy, HAProxy or a tunnel in front",
         "backup": "make a backup, also on a schedule; restore the state of an hour ago; export and import",
-        "monitoring": "check status and probes, set up Prometheus, understand a warning, alert or alarm",
+        "monitoring": "check status and probes, set up Prometheus, read the log, understand a warning, alert or alarm",
         "load": "find the cause of load: busy clients and paths, and slow requests, with `zkstore top`",
-        "limits": "slow a client down, refuse its address, or end its session",
-        "troubleshooting": "when something fails: error messages, their causes, what to do",
-        "recovery": "after a disaster: lost servers, data or password, a fork, expiry; copy an ensemble",
-        "metrics": "every metric for Prometheus",
-        "commands": "every admin command over HTTP, and every four-letter word",
+        "limits": "slow a client down, refuse its address, or end its session; set a quota",
+        "troubleshooting": "look up an error message, its cause and its cure",
+        "recovery": "recover from lost servers, data or passwords, a fork or expired certificates; copy an ensemble",
+        "metrics": "look up a metric for Prometheus",
+        "commands": "look up an admin command or a four-letter word",
         "upgrade": "upgrade or downgrade without a stop; what each release changed",
     },
     "If you run Apache ZooKeeper": {
         "observe": "add history, undo and backups to a running ZooKeeper",
         "migrate": "move from ZooKeeper to zkstore, with or without a stop",
         "clickhouse": "use zkstore for ClickHouse; Keeper's feature flags; move from ZooKeeper or Keeper",
-        "differences": "where zkstore behaves differently",
+        "differences": "see where zkstore behaves differently, and on which platforms it runs",
     },
     "How it works": {
         "durability": "what survives a crash or a power cut; the data directory",
-        "performance": "speed and memory beside Apache ZooKeeper",
+        "performance": "throughput and failover beside Apache ZooKeeper",
         "verification": "the simulator, crash tests and other fault tests",
         "architecture": "the packages of the source, and the path of a write",
         "consensus": "the protocol between servers: what is on disk, each message, each departure from Zab",
@@ -63,7 +63,50 @@ PARTS: Final = {
 
 TOPICS: Final = {topic: summary for pages in PARTS.values() for topic, summary in pages.items()}
 
+INDEX: Final = "README"
+"""The page that lists the others. Under this name, a repository's host shows it with the folder."""
+
+KEYWORDS: Final = {
+    "concepts": "znode session ephemeral zxid tutorial",
+    "clients": "shell zkcli kazoo java curator python asyncio trio addwatch",
+    "basics": "watch transaction multi chroot",
+    "recipes": "lock election queue barrier semaphore counter",
+    "sharing": "mirror discovery",
+    "frameworks": "django fastapi celery gunicorn gevent",
+    "testing": "test pytest fixture failpoint",
+    "page": "web ui browser link",
+    "history": "undo forget blame diff inspect snapshot",
+    "service": "init install systemd production profile",
+    "ensemble": "cluster quorum reconfig lead rebalance",
+    "sizing": "memory disk hardware",
+    "container": "docker podman compose kubernetes k8s image",
+    "configuration": "serve config setting zoo.cfg toml",
+    "security": "tls ssl certificate acl auth login password digest super sasl kerberos",
+    "backup": "restore export",
+    "monitoring": "status health alert prometheus grafana log logging audit",
+    "load": "top slow",
+    "limits": "refuse end lift quota",
+    "troubleshooting": "error",
+    "recovery": "reset disaster",
+    "commands": "admin 4lw",
+    "upgrade": "downgrade release changelog",
+    "migrate": "migration takeover import",
+    "differences": "macos windows",
+    "durability": "scrub verify repair fsync",
+    "performance": "benchmark speed failover",
+}
+"""The commands and other words for which `zkstore manual` shows a page, besides its topic."""
+
 _MONITORING_FILES: Final = "admin/metrics/files"
+
+
+def find(word: str) -> str | None:
+    """Return the topic for a topic, a keyword or a link's target, in the singular or the plural."""
+    word = word.lower().partition(".md")[0]
+    topics = {name: topic for topic, names in KEYWORDS.items() for name in names.split()}
+    topics |= {topic: topic for topic in TOPICS}
+    forms = word, word.removesuffix("s"), word.removesuffix("es"), f"{word}s"
+    return next((topics[form] for form in forms if form in topics), None)
 
 
 def source(topic: str) -> str:

@@ -10,20 +10,23 @@ from typing import Final, NamedTuple
 
 
 class KnownDifference(NamedTuple):
-    """One row of the manual's table: what differs, and why."""
+    """One row of the manual's table: what differs, and why. `is_in_3_9` if ZooKeeper 3.9 behaves as zkstore does."""
 
     what: str
     why: str
+    is_in_3_9: bool = False
 
 
 DIFFERENCES: Final = {
     "event zxid": KnownDifference(
         "A watch event's header has the zxid of the txn that fired it. Apache's has -1.",
         "Apache ZooKeeper 3.9 does the same. Clients need it to order events and reads.",
+        is_in_3_9=True,
     ),
     "exists needs read": KnownDifference(
         "exists needs READ, and events go only to connections that may read the znode, after setWatches, too.",
         "Apache ZooKeeper 3.8.4 and 3.9.2 closed this hole (CVE-2024-23944), and 3.9.6 did so for setWatches.",
+        is_in_3_9=True,
     ),
     "withheld events": KnownDifference(
         "If a client may not read a znode, its one-shot watch stays set, and fires when the client logs in as a "
@@ -39,10 +42,12 @@ DIFFERENCES: Final = {
         "checkWatches and removeWatches accept the watcher types 4 and 5. Apache's server answers -5 "
         "(MarshallingError).",
         "Apache ZooKeeper 3.9 accepts them, and its clients send them.",
+        is_in_3_9=True,
     ),
     "stats in a multi": KnownDifference(
         "In a multi, create2, createContainer and createTTL return a Stat. Apache's server returns only the path.",
         "Apache ZooKeeper 3.8.2 and 3.9 do the same, and clients that ask for the Stat expect it.",
+        is_in_3_9=True,
     ),
     "odd paths": KnownDifference(
         "A path that is not UTF-8, or has characters above U+FFFF, comes back unchanged. Apache's server mangles it.",
@@ -55,6 +60,7 @@ DIFFERENCES: Final = {
     "watch modes": KnownDifference(
         "A connection can have several watch modes on one path. In Apache's server the last one replaces the others.",
         "Apache ZooKeeper 3.9 keeps all; before, a getData with a watch made a persistent watch fire only once.",
+        is_in_3_9=True,
     ),
     "closed opcodes": KnownDifference(
         "check outside of a multi, deleteContainer and createSession are unknown opcodes.",
@@ -64,6 +70,7 @@ DIFFERENCES: Final = {
         "If a create in a multi has unknown flags, or a TTL flag without a TTL, the whole multi fails with -5 before "
         "it starts. createContainer always makes a container.",
         "Apache ZooKeeper 3.9 does the same. Earlier releases failed only at that operation, or made a plain znode.",
+        is_in_3_9=True,
     ),
     "pipelined setACL": KnownDifference(
         "A write after a setACL is checked against the new ACL, even before that is committed.",
@@ -78,11 +85,13 @@ DIFFERENCES: Final = {
     "others' watches": KnownDifference(
         "checkWatches finds only the connection's own watches.",
         "Apache's server also finds other clients' watches. Apache ZooKeeper 3.9 corrected that.",
+        is_in_3_9=True,
     ),
     "one-shot watches": KnownDifference(
         "removeWatches of the types 1 and 2 removes only one-shot watches. Apache's server removes persistent ones "
         "too.",
         "Apache ZooKeeper 3.9 tells them apart.",
+        is_in_3_9=True,
     ),
     "failed bodies": KnownDifference(
         "The reply to a failed request ends after its error code. Apache's multiRead may add partial results.",
@@ -121,7 +130,7 @@ DIFFERENCES: Final = {
         "The order is unspecified. One txn for a million znodes would hold up all clients for seconds.",
     ),
     "order of identities": KnownDifference(
-        "The ACL scheme auth expands to the connection's identities in the order of their log-ins. Apache's server "
+        "The ACL scheme auth expands to the connection's identities in the order of their logins. Apache's server "
         "uses any order.",
         "The order is unspecified and means nothing.",
     ),
@@ -140,6 +149,7 @@ DIFFERENCES: Final = {
     "IPv6 in ACLs": KnownDifference(
         "An ACL may name IPv6 addresses.",
         "Apache ZooKeeper 3.9.4 allows them too.",
+        is_in_3_9=True,
     ),
     "long ACLs": KnownDifference(
         "An ACL of more than 1,024 entries gets InvalidACL. Apache's server has no limit.",
@@ -190,13 +200,12 @@ CONFIGURATION: Final = (
         "People often write them there.",
     ),
     KnownDifference(
-        "The admin server listens on 127.0.0.1, unless you set admin.serverAddress. Apache's listens on every "
-        "interface.",
+        "The HTTP port listens on 127.0.0.1, unless you set admin.serverAddress. Apache's listens on every interface.",
         "It shows sessions and paths.",
     ),
     KnownDifference(
-        "Once / is closed, admin commands that show more than stats need a log-in. Until then, they leave out paths "
-        "below closed znodes. Apache's server requires a log-in only for snapshot and restore.",
+        "Once / is closed, admin commands that show more than stats need a login. Until then, they leave out paths "
+        "below closed znodes. Apache's server requires a login only for snapshot and restore.",
         "Sessions, addresses and names help an attacker.",
     ),
     KnownDifference(
@@ -214,7 +223,7 @@ CONFIGURATION: Final = (
         "The fault is the caller's, and 500 is for the server's own.",
     ),
     KnownDifference(
-        "The admin server uses ssl.keyStore if it is set, and otherwise ssl.quorum.keyStore. Apache's always uses the"
+        "The HTTP port uses ssl.keyStore if it is set, and otherwise ssl.quorum.keyStore. Apache's always uses the"
         " latter.",
         "Its callers are clients, not servers.",
     ),
@@ -235,7 +244,7 @@ CONFIGURATION: Final = (
         "It is unclear which line the other servers have.",
     ),
     KnownDifference(
-        "ZOO_ENABLE_AUTH=yes requires a log-in. In Bitnami's image it only allows one, and sets ACLs.",
+        "ZOO_ENABLE_AUTH=yes requires a login. In Bitnami's image it only allows one, and sets ACLs.",
         "The name suggests that protection.",
     ),
 )

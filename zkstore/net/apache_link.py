@@ -172,7 +172,7 @@ def _closed_reason(proof: QuorumCredentials) -> str:
         "it wants TLS (sslQuorum)"
         if proof.context is None
         else "it does not accept this server's certificate (ssl.quorum.keyStore.location)",
-        *([] if proof.login else ["it wants a log-in (quorum.auth.enableSasl, zkstore.observeUser)"]),
+        *([] if proof.login else ["it wants a login (quorum.auth.enableSasl, zkstore.observeUser)"]),
         "this is its client port or election port (use the first port of its server.N line)",
     ]
     return f"it closes the connection without an answer. Either {', or '.join(reasons)}"
@@ -192,7 +192,7 @@ def _wrong_protocol_reason(begin: bytes) -> str:
 def _timeout_reason(proof: QuorumCredentials) -> str:
     reasons = [
         *([] if proof.context is None else ["TLS (sslQuorum)"]),
-        *([] if proof.login is None else ["log-in (zkstore.observeUser)"]),
+        *([] if proof.login is None else ["login (zkstore.observeUser)"]),
     ]
     unexpected = f", or expects no {' and no '.join(reasons)}" if reasons else ""
     return f"it accepts the connection but has not answered within {_REPLY_TIMEOUT_S:g} s: it hangs{unexpected}"
@@ -224,6 +224,6 @@ async def _log_in(stream: trio.abc.Stream, login: QuorumAuth) -> bytes:
         await stream.send_all(outgoing)
         data = await stream.receive_some()
         if not data:
-            raise trio.BrokenResourceError("it has closed the connection at the log-in")
+            raise trio.BrokenResourceError("it has closed the connection at the login")
         login.feed(bytes(data))
     return login.rest

@@ -2,7 +2,7 @@
 
     committed     the zxid that an ensemble member has applied. Its log alone cannot show that the newest txns are
                   committed, because only a later segment says so.
-    sync-wanted   empty. A command holds a shared flock on it to ask a member for a sync. That needs neither a log-in
+    sync-wanted   empty. A command holds a shared flock on it to ask a member for a sync. That needs neither a login
                   nor free space, and works on a read-only mount.
     synced        a random ticket, written before each such sync begins, and the applied zxid once it has succeeded
     last-backup   when the last backup of this server was completed

@@ -73,7 +73,7 @@ _MESSAGES: Final[dict[type[RequestError], str]] = {
     NoChildrenForEphemeralsError: "{} cannot be created: its parent is ephemeral, and ephemerals have no children",
     BadVersionError: "somebody has changed {} meanwhile",
     NoAuthError: "you have no permission for this at {}; log in as a user that the ACL allows",
-    AuthFailedError: "the server did not accept this log-in",
+    AuthFailedError: "the server did not accept this login",
     InvalidAclError: (
         "the ACL for {} has an invalid entry: digest needs user:password, ip needs an address or a network, and "
         f"auth needs you to be logged in; or it has more than {ACL_ENTRIES_MAX:,} entries"
@@ -247,7 +247,7 @@ def error_response(error: Exception) -> Response:
 def _message_of(error: Exception) -> str:
     """Return a message that makes sense without knowing ZooKeeper's error codes."""
     if isinstance(error, IdentityLimitError):
-        return f"the server did not accept this log-in: {error.reason}"
+        return f"the server did not accept this login: {error.reason}"
     words = _MESSAGES.get(type(error)) if isinstance(error, RequestError) else None
     path = getattr(error, "path", None)
     if isinstance(error, NoAuthError) and path is None:  # the error concerns the caller, not a znode

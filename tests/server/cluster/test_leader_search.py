@@ -33,7 +33,7 @@ def search() -> LeaderSearch:
         (b"srvr", b"This ZooKeeper instance is not currently serving requests", "port for clients", "usually 2888"),
         (b"srvr", b"Zookeeper version: 3.9.4-zkstore-0.3.0\nMode: standalone\n", "a zkstore", "manual ensemble`"),
         (b"\x40", VOTE, "election port", "quorum ports: zk1:2888"),
-        (LOGIN, LOGIN, "wants a SASL log-in", "fips-mode=false"),
+        (LOGIN, LOGIN, "wants a SASL login", "fips-mode=false"),
         (b"\x16\x03", b"\x16\x03\x03", "speaks TLS", "sslQuorum=true"),
         (b"nothing", b"", SILENT, ""),
     ],

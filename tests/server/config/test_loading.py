@@ -397,7 +397,7 @@ def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path
         " its schemes are ip, digest, x509 and sasl",
         "/zoo.cfg:5: request_stale_connection_check=false: queued requests"
         " are always dropped when their connection closes",
-        "/zoo.cfg:9: requireClientAuthScheme=sasl: it has no effect, so clients can connect without a log-in;"
+        "/zoo.cfg:9: requireClientAuthScheme=sasl: it has no effect, so clients can connect without a login;"
         " set sessionRequireClientSASLAuth=true",
         "/zoo.cfg:7: throttled_op_wait_time: without request_throttle_max_requests no request waits",
         "/zoo.cfg:8: sessionRequireClientSASLAuth=true: without java.security.auth.login.config nobody can log in, and"

@@ -1,4 +1,4 @@
-"""Which workloads the benchmark measures, in which order, and the table that it prints for the README."""
+"""Which workloads the benchmark measures, in which order, and the table that it prints at the end."""
 
 from __future__ import annotations
 

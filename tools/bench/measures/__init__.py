@@ -2,7 +2,7 @@
 
 plan           what to measure, and how a load is run on each server under test
 workloads      the loads of real programs, on one server or on three
-summary        the README's table
+summary        the short table that ends `--summary`
 one_server     a standalone server
 three_servers  an ensemble
 instructions   the cost of a request in CPU instructions

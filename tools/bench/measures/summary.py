@@ -1,4 +1,4 @@
-"""The README's table: a few loads on one server and on three, the mean of all workloads, and where Apache is ahead."""
+"""The summary: a few loads on one server and on three, the mean of all workloads, and where Apache is ahead."""
 
 from __future__ import annotations
 

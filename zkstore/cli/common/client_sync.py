@@ -16,7 +16,7 @@ from zkstore.errors import ConnectionLossError, ZkStoreError
 def sync_server_of(data_dir: Path, timeout_s: float) -> int | None:
     """Return the zxid that the directory's server has applied after a sync. Raises TimeoutError if it fails.
 
-    Return None if that server cannot be found from here, or needs TLS or a log-in.
+    Return None if that server cannot be found from here, or needs TLS or a login.
     """
     for server in local_servers.running():
         address = server.client_address(is_secure=False)

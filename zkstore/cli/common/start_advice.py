@@ -16,5 +16,5 @@ def start_advice(done: str, *flags: str) -> str:
         " start each with its zoo.cfg\n"
         f"one member of a running ensemble is never {done}: start it with its zoo.cfg on a directory that has only its"
         " myid\n"
-        "`zkstore manual backup` has the steps"
+        "`zkstore manual recovery` has the steps"
     )

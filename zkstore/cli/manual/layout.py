@@ -19,16 +19,25 @@ _PROSE_MIN: Final = 28
 """Sentences in a narrower column are harder to read than a list."""
 
 _FILLING: Final = re.compile(r" +((?:\x1b\[[\d;]*m)*)$", re.MULTILINE)
-_PAGE_LINK: Final = re.compile(r"\[([^][]++)\]\((\w++)\.md(?:#[\w-]++)?\)")
+_PAGE_LINK: Final = re.compile(r"(?<!\w)\[([^][]++)\]\((?:([\w-]++)\.md)?(?:#[\w-]++)?\)")
 
 
 def laid_out(markdown: str, width: int) -> str:
     """The text with a terminal's styles, in lines of at most `width` columns."""
-    markdown = _PAGE_LINK.sub(r"\1 (`zkstore manual \2`)", markdown)  # A terminal cannot follow a relative link.
+    markdown = _PAGE_LINK.sub(_link_text, markdown)
     console = Console(width=width, force_terminal=True)
     with console.capture() as captured:
         console.print(_ManualPage(markdown, code_theme="ansi_dark"))
     return _FILLING.sub(r"\1", captured.get())
+
+
+def _link_text(link: re.Match[str]) -> str:
+    """A terminal cannot follow a relative link, so it gets the command that shows the page."""
+    text, topic = link.groups()
+    if topic is None or text == f"`{topic}`":  # a section of this page, or a row of the index
+        return text
+    command = f"`zkstore manual {topic}`"
+    return command if text.lower() == topic else f"{text} ({command})"
 
 
 class _WholeTable(TableElement):

@@ -17,6 +17,7 @@ _WIDTH_MAX: Final = 120
 _PAGER: Final = ("less", "-RFX")
 
 _EPILOG: Final = """\
+TOPIC may also be a command, or a word such as tls or docker.
 On a terminal a page is laid out for reading; into a pipe goes plain Markdown.
 
 examples:
@@ -33,8 +34,8 @@ def main(arguments: list[str]) -> int:
     topic = parser.parse(arguments).topic
     if topic is None:
         text = contents()
-    elif topic.lower() in manual.TOPICS:
-        text = manual.page(topic.lower())
+    elif found := manual.find(topic):
+        text = manual.page(found)
     else:
         print(f"zkstore manual: {_unknown(topic)}", file=sys.stderr)
         return 2
@@ -44,11 +45,7 @@ def main(arguments: list[str]) -> int:
 
 def contents() -> str:
     """Return the table of contents, in Markdown."""
-    parts = ["# The zkstore manual", "Read a page with `zkstore manual TOPIC`."]
-    for heading, pages in manual.PARTS.items():
-        rows = (f"| `{topic}` | {summary} |" for topic, summary in pages.items())
-        parts += [f"## {heading}", "\n".join(["| topic | what you find there |", "| --- | --- |", *rows])]
-    return "\n\n".join(parts) + "\n"
+    return manual.page(manual.INDEX)
 
 
 def _unknown(word: str) -> str:

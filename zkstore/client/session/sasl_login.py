@@ -77,7 +77,7 @@ async def _log_in_gssapi(server: str, exchange: TokenExchange) -> None:
             raise gssapi.GssError("the server demands SASL's own encryption, which ZooKeeper clients lack; use TLS")
         await exchange(context.wrap(gssapi.NO_SECURITY_LAYER))
     except gssapi.GssError as error:
-        raise TicketError(f"no log-in by Kerberos at {server}: {error}") from None
+        raise TicketError(f"no login by Kerberos at {server}: {error}") from None
 
 
 async def _run_in_thread(work: Callable[[], _Result]) -> _Result:

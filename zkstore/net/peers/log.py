@@ -96,7 +96,7 @@ class PeerLog:
 def name_of(connection: PeerConnection) -> str:
     """Describe a connection's purpose, server and address for the log."""
     if connection.server_id < 0:
-        return f"a connection from {connection.where} to the peer port"
+        return f"a connection from {connection.where} to the quorum port"
     what = "the link" if connection.purpose == LINK else "gossip"
     direction = "to" if connection.is_dialled else "from"
     return f"{what} {direction} server {connection.server_id} at {connection.where}"

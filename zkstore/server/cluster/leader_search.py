@@ -58,7 +58,7 @@ _REJECTED_ADVICE: Final = (
         "The leader must trust the certificate in ssl.quorum.keyStore.location. ZooKeeper 3.9.6 also wants this"
         " machine's IP address in it, unless ssl.quorum.clientHostnameVerification=false is set there",
     ),
-    ("DIGEST-MD5|at the log-in", "ZooKeeper 3.9.6 accepts DIGEST-MD5 only with zookeeper.fips-mode=false"),
+    ("DIGEST-MD5|at the login", "ZooKeeper 3.9.6 accepts DIGEST-MD5 only with zookeeper.fips-mode=false"),
 )
 """Advice for the operator, each with a pattern that matches the failure's reason."""
 
@@ -123,7 +123,7 @@ class LeaderSearch:
         login = QuorumAuth("", "", "").outgoing
         if self._config.login is None and (await _probe(dialler, login)).startswith(login[:8]):
             return (
-                "it wants a SASL log-in (quorum.auth.enableSasl)",
+                "it wants a SASL login (quorum.auth.enableSasl)",
                 "Set zkstore.observeUser and zkstore.observePassword to a DIGEST-MD5 user of its QuorumServer section;"
                 " ZooKeeper 3.9.6 accepts that only with zookeeper.fips-mode=false",
             )

@@ -136,7 +136,7 @@ class PeerAddresses:
             try:
                 self._links.listen_on(boot.open_peer_port(self._config, now, self._links.listeners))
             except ConfigError as error:
-                logger.error("this server's peer port has moved; restart the server to listen there. %s", error)
+                logger.error("this server's quorum port has moved; restart the server to listen there. %s", error)
             else:
                 logger.info("this server now listens for other servers at %s", text)
         if (before.client, before.secure_client) != (now.client, now.secure_client):

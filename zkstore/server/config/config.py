@@ -193,7 +193,7 @@ class Config:
     close_root: bool = setting(False, "zkstore.closeRoot", parse.boolean,
         "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, until it gives them another ACL")
     digest_enabled: bool = setting(True, "DigestAuthenticationProvider.enabled", parse.boolean,
-        "allow log-ins and ACLs of the scheme digest")
+        "allow logins and ACLs of the scheme digest")
     # The value is hashlib's name for the algorithm.
     digest_algorithm: str = setting(DIGEST_ALGORITHM, "DigestAuthenticationProvider.digestAlg", parse.digest_algorithm,
         "hash for digests, the same on all servers: SHA1 (default), SHA-256, SHA3-256 and others")
@@ -208,7 +208,7 @@ class Config:
     enforce_auth: bool = setting(False, "enforce.auth.enabled", parse.boolean,
         "serve only clients that have logged in by a scheme of enforce.auth.schemes")
     enforce_auth_schemes: frozenset[str] = setting(frozenset(), "enforce.auth.schemes", parse.words,
-        "schemes that count as a log-in for enforce.auth.enabled")
+        "schemes that count as a login for enforce.auth.enabled")
     require_sasl: bool = setting(False, "sessionRequireClientSASLAuth", parse.boolean,
         "serve only clients that have logged in by SASL")
     sasl_users_file: Path | None = setting(None, "java.security.auth.login.config", parse.file,
@@ -223,7 +223,7 @@ class Config:
     sasl_passwords: tuple[tuple[str, str], ...] = setting((), "zkstore.saslPasswords", parse.passwords,
         "SASL users in addition to those of the file: alice=secret,bob=other", secret=True)
     allow_sasl_failed: bool = setting(False, "allowSaslFailedClients", parse.boolean,
-        "keep a client connected, without an identity, after its SASL log-in fails")
+        "keep a client connected, without an identity, after its SASL login fails")
     kerberos_file: Path | None = setting(None, "java.security.krb5.conf", parse.file,
         "Kerberos configuration to read in place of /etc/krb5.conf")
     kerberos_rules: str = setting("DEFAULT", "security.auth_to_local", parse.kerberos_rules,

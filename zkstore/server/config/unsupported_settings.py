@@ -46,7 +46,7 @@ _REVOKED: Final = "zkstore does not check revocation over the network; list revo
 _SUBJECTS: Final = "a client's identity is always the subject of its certificate; remove the setting"
 _MAY_PROTECT: Final = "zkstore does not know this setting, and it may be meant to protect the server; remove it"
 _NO_TUNING: Final = "metrics need no tuning"
-_KEYTAB: Final = "the server reads its keytab at each log-in, and has no ticket to renew"
+_KEYTAB: Final = "the server reads its keytab at each login, and has no ticket to renew"
 _APACHE_PEERS: Final = "it concerns traffic between Apache's servers"
 _OWN_ELECTION: Final = "zkstore servers find and follow their leader in their own way"
 _THREADS: Final = "zkstore needs no tuning of threads and queues"
@@ -80,7 +80,7 @@ UNSUPPORTED: Final = (
     Unsupported("ssl.*", REFUSED, _MAY_PROTECT),
     Unsupported("client.certReload", IGNORED, "the server always reloads certificates that change"),
     Unsupported("requireClientAuthScheme", WARNED,
-                "it has no effect, so clients can connect without a log-in; set sessionRequireClientSASLAuth=true",
+                "it has no effect, so clients can connect without a login; set sessionRequireClientSASLAuth=true",
                 frozenset({"", "none"})),
     Unsupported("authProvider.*", WARNED,
                 "zkstore cannot load this class; its schemes are ip, digest, x509 and sasl"),

@@ -273,7 +273,7 @@ class _Judge:
             effect = ", so writes that grow the tree are refused" if is_heeded else ""
             yield FaultKind.MEMORY, f"it is at its memory limit ({facts.memory}){effect}", _MORE_MEMORY
         if facts.refusal:
-            cure = "Raise that limit, or find the client that leaks connections: `zkstore top`, or the page's sessions"
+            cure = "Raise that limit, or find the client that leaks connections: `zkstore top`, or the web UI"
             yield FaultKind.CONNECTIONS, f"it refuses new clients: {facts.refusal}", cure
         for sentence in facts.expired:
             yield FaultKind.CERTIFICATE, sentence, _RENEW

@@ -43,9 +43,9 @@ export function showLimits({ isOffline, lostLogIn }) {
   if (isOffline) say("The server does not answer.", "What you see may be out of date. The page reconnects by itself.");
   else if (!about.is_live) fill(bar);
   else if (about.has_old_token && !about.who.length) say(`The server has restarted, so this view is ${state}.`, "Its link changes with each start: ", ...openLink, ".");
-  else if (lostLogIn) say(`Your log-in has ended, so this view is ${state}.`, `A restart of the server ends all log-ins. Log in again as ${lostLogIn}.`);
+  else if (lostLogIn) say(`Your login has ended, so this view is ${state}.`, `A restart of the server ends all logins. Log in again as ${lostLogIn}.`);
   else if (about.may_write && about.sees_past) fill(bar);
   else if (about.may_write) say("The history is closed to you.", "To go back in time, log in as a user that the ACL of / names, or ", ...openLink, ".");
-  else if (about.demands_log_in) say("This server requires a log-in.", "Log in, or ", ...openLink, ".");
+  else if (about.demands_log_in) say("This server requires a login.", "Log in, or ", ...openLink, ".");
   else say("This view is read-only.", `To edit${about.sees_past ? "" : " and to go back in time"}, log in, or `, ...openLink, ".");
 }
