@@ -9,6 +9,7 @@
 - A `text` block right after an `sh` or `python` block is the output of that block, stdout and stderr together, and is
   compared with it. `...` matches anything, also several lines or none; the amount of white space does not count.
   The output of a server is its first line on stdout.
+- A page whose commands name `data/samples/` finds a copy of it.
 - Other blocks, such as `console`, are only shown.
 
 All happens in a network of its own, so that the ports are those of the page.
@@ -75,6 +76,8 @@ def run(markdown: str, directory: Path) -> None:
     script.write_text(text)
     empty = directory / "empty"
     empty.mkdir()
+    if "data/samples/" in text:
+        shutil.copytree(CHECKOUT / "data/samples", empty / "data/samples")
     environ = {**os.environ, "HOME": str(directory), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     done = subprocess.run(
         [*_OWN_NETWORK, shutil.which("bash") or "bash", str(script)],

@@ -247,6 +247,10 @@ class ApacheTree:
                 orphans += paths
         return sorted(orphans)
 
+    def owners(self) -> dict[bytes, int]:
+        """Return the stored owner of each znode that has one."""
+        return {path: int.from_bytes(owner, signed=True) for owner, paths in self._owned.items() for path in paths}
+
     def newest_zxid(self) -> int:
         """Return the highest zxid in any Stat, except below /zookeeper, which servers write without txns."""
         counted = (raw for path, raw in self.nodes.items() if not path.startswith(UNCOUNTED))

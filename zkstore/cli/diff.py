@@ -15,9 +15,10 @@ import trio
 from zkstore.cli.common import connect_errors, credentials, server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
-from zkstore.cli.common.screen import Screen, acl_text, acl_value, data_value, path_text, preview
+from zkstore.cli.common.screen import Screen, acl_text, acl_value, bar, data_value, path_text, preview, size_text, table
 from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.inspect.arguments import path_of
+from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.cli.inspect.history import data_difference
 from zkstore.client import connect_string
 from zkstore.client.client import connect
@@ -26,14 +27,16 @@ from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
+from zkstore.storage.backup import any_source
 from zkstore.storage.inspection import diff
 from zkstore.storage.inspection.diff import Aspect, ZnodeDifference
-from zkstore.storage.inspection.source import open_source
+from zkstore.storage.inspection.folding import FoldedTotals
 from zkstore.storage.inspection.tree_usage import progress_text
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\
 A and B are data directories (their servers may be running), folders below snapshots/, backups, or servers as HOST:PORT.
+Apache ZooKeeper's data directories and snapshots work too, and so do tar and zip archives.
 Add @ZXID or @TIME to a directory or a backup to choose an earlier state. Or name only A, with --from and --to.
 
 The output marks each path: + is only in B, - is only in A, and ~ differs. The command compares data, ACLs and kinds.
@@ -43,12 +46,14 @@ Exit code 0: equal; 1: different; 2: wrong usage, or something could not be read
 
 examples:
   zkstore diff data --from "2h ago"
+  zkstore diff snapshot.1a00 snapshot.2f00 --growth
   zkstore diff data@0x100000007 backup.zkb --path /app --data
   zkstore diff backup.zkb 127.0.0.1:2181
 """
 
 _SERVER: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^/@\s:]+):\d+(,.+)?")
 _SLICE_ZNODES: Final = 1000
+_BAR_WIDTH: Final = 20
 _SIGNS: Final = {"added": ("+", "green"), "removed": ("-", "red"), "changed": ("~", "yellow")}
 
 
@@ -84,7 +89,9 @@ def main(arguments: list[str]) -> int:
         parser.error("name two trees, A and B, or one directory with --from ZXID|TIME (and --to ZXID|TIME)")
     first = options.a if not is_span else _at(options.a, options.since, parser)
     second = options.b if not is_span else _at(options.a, options.until, parser)
-    screen = Screen(is_json=options.json)
+    if options.growth and (options.data or options.stat):
+        parser.error("--growth compares only sizes, so leave out --data and --stat")
+    screen = CsvScreen() if options.csv else Screen(is_json=options.json)
     try:
         with ExitStack() as stack:
             path = path_of(options.path)
@@ -93,7 +100,7 @@ def main(arguments: list[str]) -> int:
             after = _open(second, path, options, stack, damage)
             if not (before.has_path or after.has_path):
                 raise StorageError(f"there is no {path_text(path)} in {before.name}, and none in {after.name}")
-            is_different = _print(before, after, path, options, screen)
+            is_different = (_print_growth if options.growth else _print)(before, after, path, options, screen)
             screen.finish()
             if problems := [str(error) for errors in damage for error in errors]:
                 for message in problems[:20]:
@@ -144,7 +151,10 @@ def _open(
         return _Side(name, slices, False, has_digests, has_path=bool(rows), znodes=len(rows))
     is_first = name in (options.a, _split(options.a)[0])
     log_directory = options.log_directory if is_first else None
-    source = stack.enter_context(open_source(Path(name), log_directory=log_directory))
+    source, _ = stack.enter_context(any_source.open_any(Path(name), log_directory, progress_to_stderr("zkstore diff")))
+    stack.callback(terminal.print_warnings, "diff", source.info.warnings)
+    if not any_source.is_own(Path(name), log_directory):
+        damage.append(source.info.problems)
     if not damage or damage[-1] is not source.damage:
         damage.append(source.damage)
     resolve = source.resolve if moment != options.since else source.resolve_since
@@ -203,6 +213,28 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
         where = "" if path == ROOT else f" below {path_text(path)}"
         screen.note(f"{before.name} and {after.name}{where}: {summary}")
     return any(counts.values())
+
+
+def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> bool:
+    """Print by how much each pattern of paths grew or shrank, and return whether any did."""
+    folded, progress = FoldedTotals(path), progress_to_stderr("zkstore diff")
+    has_own = options.all or is_reserved(path)
+    for sign, side in ((-1, before), (1, after)):
+        slices = ([row for row in rows if has_own or not is_reserved(row[0])] for rows in _counted(side, progress))
+        folded.add_znodes(slices, sign=sign)
+    grown = [each for each in folded.totals() if each.znodes or each.size_bytes]
+    most = max([1, *(abs(each.size_bytes) for each in grown)])
+    lines = [("BYTES", "ZNODES", "", "PATH")]
+    for pattern, znodes, size_bytes in sorted(grown, key=lambda each: -each.size_bytes):
+        if screen.is_json:
+            screen.value({"path": path_text(pattern), "znodes": znodes, "bytes": size_bytes})
+            continue
+        mark, colour = _SIGNS["removed" if size_bytes < 0 else "added"]
+        blocks = screen.colour(bar(abs(size_bytes) / most, _BAR_WIDTH), colour)
+        lines.append((mark + size_text(abs(size_bytes)), f"{znodes:+,}", blocks, path_text(pattern)))
+    if not screen.is_json:
+        screen.line("\n".join(table(lines, (0, 1))) if grown else "nothing grew or shrank")
+    return bool(grown)
 
 
 def _counted(side: _Side, progress: Callable[[str], None]) -> Iterator[Rows]:
@@ -270,11 +302,16 @@ def _parser() -> Parser:
         "--log-directory", type=Path, metavar="DIR", help="the directory of A's txn log, if it is separate (dataLogDir)"
     )
     parser.add_argument("--data", action="store_true", help="show what changed in data and ACLs")
+    parser.add_argument(
+        "--growth", action="store_true", help="show what grew, ephemerals included, with look-alike names folded"
+    )
     parser.add_argument("--ephemerals", action="store_true", help="compare ephemeral znodes, too")
     parser.add_argument(
         "--stat", action="store_true", help="compare Stats, too (zxids, times, versions), and ephemerals"
     )
     parser.add_argument("--all", action="store_true", help="compare /zookeeper, too")
     server_options.add_arguments(parser, is_online=_is_online)
-    parser.add_argument("--json", action="store_true", help="print JSON, one object on each line")
+    output = parser.add_mutually_exclusive_group()
+    output.add_argument("--csv", action="store_true", help=CSV_HELP)
+    output.add_argument("--json", action="store_true", help="print JSON, one object on each line")
     return parser

@@ -1,4 +1,4 @@
-"""`zkstore export`: writes a tree as an Apache ZooKeeper data directory, or as JSON lines."""
+"""`zkstore export`: writes a tree as an Apache ZooKeeper data directory, as JSON lines, or as an SQLite database."""
 
 from __future__ import annotations
 
@@ -30,6 +30,8 @@ behind it is. --allow-stale takes what it has.
   --format apache  OUT becomes the dataDir of an Apache ZooKeeper server (3.4 to 3.9), with a snapshot and the epochs.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
                    A name that ends in .gz gives a gzip file. Only you can read it, as it holds session passwords.
+  --format sqlite  OUT is a database with the tables znodes, sessions and changes; see `zkstore manual inspect`.
+                   SOURCE may be anything that `zkstore inspect` opens. Damage is left out, with a warning.
 
 Exit code 0: the export is complete; 1: it failed, and nothing was written; 2: wrong usage.
 
@@ -43,18 +45,18 @@ examples:
 def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
     progress = progress_to_stderr("zkstore export")
-    if options.format == "apache" and str(options.out) == "-":
-        print("zkstore export: --format apache writes a directory; name one", file=sys.stderr)
+    if options.format != "jsonl" and str(options.out) == "-":
+        what = "directory" if options.format == "apache" else "file"
+        print(f"zkstore export: --format {options.format} writes a {what}; name one", file=sys.stderr)
         return 2
     try:
-        with open_for_copy("export", options) as (source, zxid, stale):
-            view = source.view(zxid)
-            if source.damage:
-                raise source.damage[0]
-            if options.format == "apache":
-                report = _write_apache(options, source, view, progress)
+        with open_for_copy("export", options, takes_any=options.format == "sqlite") as (source, zxid, stale):
+            if options.format == "sqlite":
+                report = _write_sqlite(options, source, zxid, progress)
+            elif options.format == "apache":
+                report = _write_apache(options, source, source.whole_view(zxid), progress)
             else:
-                report = _write_lines(options, source, view, progress)
+                report = _write_lines(options, source, source.whole_view(zxid), progress)
     except StorageError as error:
         terminal.print_error(f"zkstore export: {error}")
         return 1
@@ -123,26 +125,38 @@ def _write_lines(
     }
 
 
+def _write_sqlite(
+    options: argparse.Namespace, source: Source, zxid: int, progress: Callable[[str], None]
+) -> dict[str, Any]:
+    from zkstore.storage.backup import sqlite_export  # It imports sqlite3, which the other formats do not need.
+
+    counts = sqlite_export.write(source, zxid, options.out, progress)
+    terminal.print_warnings("export", list(map(str, source.damage)))
+    notes = [] if source.info.has_whole_tree else ["there is no snapshot, so the table znodes is empty"]
+    return {"out": str(options.out), **counts, "zxid": f"{zxid:#x}", "notes": notes}
+
+
 def _epochs(source: Source) -> Epochs:
     """Return the source's epochs. A single snapshot stores none, but its zxids imply them."""
     return source.info.epochs or Epochs(0, 0)
 
 
 def _as_text(report: dict[str, Any]) -> str:
+    changes = f" {counted(report['changes'], 'change')}," if "changes" in report else ""
     return "\n".join(
         [
             f"exported to {report['out']}: {counted(report['znodes'], 'znode')},"
-            f" {counted(report['sessions'], 'session')}, as of zxid {report['zxid']}",
+            f" {counted(report['sessions'], 'session')},{changes} as of zxid {report['zxid']}",
             *(f"note: {note}" for note in report["notes"]),
         ]
     )
 
 
 def _parser() -> Parser:
-    parser = Parser("export", "Write a tree for Apache ZooKeeper, or as lines of JSON for any program.", epilog=_EPILOG)
+    parser = Parser("export", "Write a tree for Apache ZooKeeper, as lines of JSON, or for SQLite.", epilog=_EPILOG)
     parser.add_argument("source", type=Path, metavar="SOURCE", help="a data directory, a snapshot folder or a backup")
-    parser.add_argument("out", type=Path, metavar="OUT", help="a new directory (apache), a new file or - (jsonl)")
-    parser.add_argument("--format", choices=("apache", "jsonl"), required=True, help="the output format")
+    parser.add_argument("out", type=Path, metavar="OUT", help="a new directory (apache), a new file, or - (jsonl)")
+    parser.add_argument("--format", choices=("apache", "jsonl", "sqlite"), required=True, help="the output format")
     parser.add_argument("--at", metavar="ZXID|TIME", help="export the tree as of this zxid or time (default: now)")
     add_allow_stale(parser)
     parser.add_log_directory()

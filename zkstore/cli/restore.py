@@ -50,7 +50,8 @@ Never restore a single member: start it on a directory that has only its myid. S
 A live server (--to), which may be Apache's, gets one subtree: data, ACLs, containers, TTLs and the counters of
 sequential names. Ephemerals are left out, and Stats are reset. If the path is in use, you need --overwrite, which also
 deletes znodes created since. An ACL that would refuse the writes gets a temporary entry for you. A large
-subtree goes in several transactions; if the command is interrupted, run it again to finish.
+subtree goes in several transactions; if the command is interrupted, run it again to finish. For a subtree, SOURCE may
+be anything that `zkstore inspect` opens, such as the data directory of an Apache server.
 
 Exit code 0: it is done (or shown); 1: it could not be done; 2: wrong usage.
 
@@ -75,7 +76,7 @@ def main(arguments: list[str]) -> int:
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
     progress = progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS)
     try:
-        with open_for_copy("restore", options) as (source, zxid, _):
+        with open_for_copy("restore", options, takes_any=options.server is not None) as (source, zxid, _):
             if options.server is None:
                 return _into_directory(options, source, zxid, progress)
             return _into_server(options, source, zxid, progress)
@@ -116,7 +117,7 @@ def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, 
     for path in filter(None, (below, options.target)):
         if flaw := paths.invalid_reason(path.encode("utf-8", "surrogateescape")):
             raise StorageError(f"{path!r} is not a znode path: {flaw}")
-    view = source.view(zxid)
+    view = source.whole_view(zxid)
     znodes = _counted(view.znodes(below.encode()), progress)
     wanted, ephemerals = subtrees.relocated(znodes, below.encode(), (options.target or below).encode())
     if source.damage:

@@ -16,6 +16,7 @@ from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.screen import path_text
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model.paths import text_of
+from zkstore.storage.backup import any_source
 from zkstore.storage.backup.restore import RepairResult, repair
 from zkstore.storage.inspection.checking import CheckResult, verify
 from zkstore.storage.inspection.source import open_source
@@ -23,6 +24,7 @@ from zkstore.storage.segment_chain import MEMBER_ADVICE
 
 _EPILOG = """\
 SOURCE is a data directory that no server is using, a folder below its snapshots/, or a backup. It is never changed.
+It may also be Apache ZooKeeper's data directory, snapshot or txn log, or a tar or zip archive of any of these.
 Exit code 0: all is well; 1: damage was found, or SOURCE is in use or cannot be read.
 
 --repair-to makes a new data directory with the newest tree that is provably correct: an intact checkpoint or snapshot,
@@ -45,19 +47,23 @@ def main(arguments: list[str]) -> int:
     try:
         if options.repair_to is not None:
             return _repair(options)
-        checked = verify(
-            options.directory, log_directory=options.log_directory, progress=progress_to_stderr("zkstore verify")
-        )
+        progress = progress_to_stderr("zkstore verify")
+        if is_own := any_source.is_own(options.directory, options.log_directory):
+            checked = verify(options.directory, log_directory=options.log_directory, progress=progress)
+        else:
+            with any_source.open_any(options.directory, options.log_directory, progress) as (source, _):
+                checked = any_source.check(source, progress)
+                terminal.print_warnings("verify", source.info.warnings)
     except StorageError as error:
         terminal.print_error(f"zkstore verify: {error}")
-        # The directory is in use or read-only.
-        if isinstance(error.__cause__, OSError) and os.access(options.directory, os.R_OK | os.X_OK):
+        is_locked = isinstance(error.__cause__, OSError) and any_source.is_own(options.directory, options.log_directory)
+        if is_locked and os.access(options.directory, os.R_OK | os.X_OK):
             terminal.print_error(
                 f"`zkstore inspect {quote(str(options.directory))} verify` checks it while its server runs"
             )
         return 1
     terminal.print_text(_as_json(checked) if options.json else _as_text(checked), is_json=options.json)
-    if checked.findings and not options.json:
+    if checked.findings and is_own and not options.json:
         log = f" --log-directory {quote(str(options.log_directory))}" if options.log_directory else ""
         command = f"zkstore verify {quote(str(options.directory))}{log} --repair-to NEWDIR"
         terminal.print_text(_advice(options, f"to save the intact data into a new directory: {command}"))

@@ -38,15 +38,15 @@ class HistoryFiles:
         *,
         stays_open: bool = False,
         on_damage: Callable[[], None] = lambda: None,
+        reopen: Callable[[], Source] | None = None,
     ) -> None:
         """With `stays_open`, a source that was replaced by a newer one remains readable until `close_replaced`.
 
-        `on_damage` is called when a read fails in a way that may mean damage.
+        `on_damage` is called when a read fails in a way that may mean damage. `reopen` replaces `open_source`.
         """
         self._on_damage = on_damage
         self._guard = guard
-        self._data_dir = data_dir
-        self._log_directory = log_directory
+        self._reopen = reopen or (lambda: open_source(data_dir, log_directory=log_directory))
         self._source: Source | None = None
         self._stays_open = stays_open
         self._replaced: list[Source] = []
@@ -91,7 +91,7 @@ class HistoryFiles:
         """
         for attempt in range(_ATTEMPTS):
             time.sleep(_PAUSE_S * attempt)
-            source = open_source(self._data_dir, log_directory=self._log_directory)
+            source = self._reopen()
             source.info.pasts = []  # Do not reveal this machine's directory names to clients.
             if source.info.end.zxid >= zxid:
                 return source

@@ -147,6 +147,7 @@ class TreeHistory:
         today: Callable[[], Tree] | None,
         guard: Guard | None = None,
         on_damage: Callable[[], None] = lambda: None,
+        reopen: Callable[[], Source] | None = None,
     ) -> None:
         """`current_record` returns the running server's in-memory tree, and is None if there is no server."""
         self.file_lock = threading.Lock()
@@ -156,7 +157,7 @@ class TreeHistory:
         self.place = place
         self._today = today
         # A long query can outlive its source.
-        self._files = HistoryFiles(place, log_directory, guard, stays_open=True, on_damage=on_damage)
+        self._files = HistoryFiles(place, log_directory, guard, stays_open=True, on_damage=on_damage, reopen=reopen)
         self._is_stale = False
         self._forgotten: list[ErasureRecord] = []
         self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}

@@ -44,6 +44,7 @@ PARTS: Final = {
         "upgrade": "upgrade or downgrade without a stop; what each release changed",
     },
     "If you run Apache ZooKeeper": {
+        "inspect": "inspect a snapshot or txn log, Apache's or zkstore's: what fills it, who wrote most; SQL and CSV",
         "observe": "add history, undo and backups to a running ZooKeeper",
         "migrate": "move from ZooKeeper to zkstore, with or without a stop",
         "clickhouse": "use zkstore for ClickHouse; Keeper's feature flags; move from ZooKeeper or Keeper",

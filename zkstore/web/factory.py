@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -15,6 +16,7 @@ from zkstore.server.history.forgetting import ForgetWorker
 from zkstore.server.limiting import commands as limiting
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
+from zkstore.storage.inspection.source import Source
 from zkstore.web import assets, limits_api, session_table
 from zkstore.web.app import LiveServer, WebApp
 from zkstore.web.read_api import ReadApi
@@ -73,9 +75,9 @@ def for_server(server: WebUiHost) -> WebUi:
     return WebUi(app, [*first, *read_api.routes(), *changing], sessions)
 
 
-def for_files(place: Path, log_directory: Path | None) -> WebUi:
-    """Build the web UI for a data directory, a snapshot or a backup. Raises StorageError for anything else."""
-    trees = TreeHistory(place, log_directory, None, memory.guard)
+def for_files(place: Path, log_directory: Path | None, reopen: Callable[[], Source] | None = None) -> WebUi:
+    """Build the web UI for a data directory, a snapshot, a backup, or what `reopen` opens. Raises StorageError."""
+    trees = TreeHistory(place, log_directory, None, memory.guard, reopen=reopen)
     trees.source()
     app = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
     read_api = ReadApi(app)

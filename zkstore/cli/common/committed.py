@@ -18,12 +18,14 @@ from typing import Final, NamedTuple
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import duration_text
 from zkstore.common.clock import wall_ms
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
 from zkstore.server import addresses_file
 from zkstore.storage import backup_markers
+from zkstore.storage.backup import any_source
 from zkstore.storage.inspection import time_parsing
 from zkstore.storage.inspection.source import Source, open_source
 from zkstore.storage.inspection.source_info import SourceInfo
@@ -53,13 +55,23 @@ def add_allow_stale(parser: Parser) -> None:
 
 
 @contextmanager
-def open_for_copy(command: str, options: argparse.Namespace) -> Iterator[CopyPoint]:
+def open_for_copy(command: str, options: argparse.Namespace, *, takes_any: bool = False) -> Iterator[CopyPoint]:
     """Open `options.source`, and yield it with the zxid to copy.
 
     That is `options.at`, or else a running member's last committed txn, or else the newest txn. Warn if the copy may
     lack acknowledged txns, or has some that may be uncommitted. Raises StorageError, also for a member that is stale,
-    unless `options.allow_stale`.
+    unless `options.allow_stale`. With `takes_any`, Apache's files and archives are opened too.
     """
+    if takes_any and not any_source.is_own(options.source, options.log_directory):
+        progress = progress_to_stderr(f"zkstore {command}")
+        with any_source.open_any(options.source, options.log_directory, progress) as (source, _):
+            try:
+                zxid = source.resolve_or_newest(options.at)
+                _warn_of_uncommitted(command, source.info, zxid)
+                yield CopyPoint(source, zxid)
+            finally:
+                terminal.print_warnings(command, [*source.info.problems, *source.info.warnings])
+        return
     with ExitStack() as stack:
 
         def reopen() -> Source:

@@ -121,6 +121,13 @@ def on_a_line(text: str, stream: IO[str] | None = None) -> str:
     return escaping.escape_line(text) if (stream or sys.stdout).isatty() else text
 
 
+def print_warnings(command: str, messages: list[str]) -> None:
+    """Print the first few of a command's warnings on stderr."""
+    shown = messages[:20]
+    for message in shown if shown == messages else [*shown, f"and {len(messages) - len(shown):,} more"]:
+        print_error(f"zkstore {command}: warning: {message}")
+
+
 def counted(number: int, what: str, plural: str = "") -> str:
     """Format a count with its noun: "1 znode", "2,000 znodes". Give `plural` unless it just adds an s."""
     return f"{number:,} {what if number == 1 else plural or what + 's'}"

@@ -94,7 +94,7 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
     if screen.is_json:
         for aspect, version in by_aspect.items():
             life = lives.get(version.session_id)
-            value = {"aspect": aspect, **_value(version), "life": None if life is None else _life_value(life)}
+            value = {"aspect": aspect, **_value(version), "life": None if life is None else life_value(life)}
             screen.value({**value, "origin": origin_value(origins.at(version.session_id, version.zxid))})
         return 0
     rows = [("WHAT", "ZXID", "TIME", "WHO")]
@@ -150,7 +150,7 @@ def _print(version: ZnodeVersion, origin: Origin | None, screen: Screen) -> None
     if version.what in (ChangeKind.FOUND, ChangeKind.DELETED):
         words.append(f"czxid {zxids.text(version.czxid)}")
     if version.ends_session:
-        words.append("because its session ended")
+        words.append(f"because its session ended ({version.ending})")
     if version.parts:
         words.append(f"part {version.part} of {version.parts} of a multi")
     screen.line("  ".join(words))
@@ -224,7 +224,7 @@ def _life_text(life: SessionLifetime, servers: Mapping[int, int]) -> str:
         else "opened before the log begins;"
     )
     if life.closed_zxid:
-        words.append(f"ended at {zxids.text(life.closed_zxid)}, {_time(life.closed_ms)};")
+        words.append(f"ended at {zxids.text(life.closed_zxid)}, {_time(life.closed_ms)} ({life.ending});")
         if life.opened_ms is not None and life.closed_ms is not None:
             words.append(f"it lived for {duration_text(life.closed_ms - life.opened_ms)};")
     else:
@@ -233,7 +233,8 @@ def _life_text(life: SessionLifetime, servers: Mapping[int, int]) -> str:
     return " ".join(words)
 
 
-def _life_value(life: SessionLifetime) -> dict[str, Any]:
+def life_value(life: SessionLifetime) -> dict[str, Any]:
+    """Convert a session's lifetime to a JSON value."""
     return {
         **life._asdict(),
         "session_id": hex_text(life.session_id),
@@ -254,6 +255,7 @@ def _value(version: ZnodeVersion) -> dict[str, Any]:
         "part": version.part or None,
         "parts": version.parts or None,
         "ends_session": version.ends_session,
+        "ending": version.ending,
     }
     if version.child:
         return {**value, "child": path_text(version.child)}

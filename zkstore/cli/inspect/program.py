@@ -14,9 +14,11 @@ from typing import Final
 from zkstore.cli.common import parsing, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen
+from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.errors import StorageError
+from zkstore.storage.backup import any_source
 from zkstore.storage.inspection import time_parsing
-from zkstore.storage.inspection.source import Source, open_source
+from zkstore.storage.inspection.source import Source
 
 COMMANDS: Final = {
     "summary": ("zkstore.cli.inspect.summary", "a summary of the data and its history (the default)"),
@@ -25,12 +27,16 @@ COMMANDS: Final = {
     "get": ("zkstore.cli.inspect.znode", "a znode's data"),
     "stat": ("zkstore.cli.inspect.znode", "a znode's Stat"),
     "acl": ("zkstore.cli.inspect.znode", "the ACL of a znode"),
-    "sessions": ("zkstore.cli.inspect.session_list", "the sessions, and what they own"),
+    "sessions": (
+        "zkstore.cli.inspect.session_list",
+        "the sessions, and what they own; which closed, and which expired",
+    ),
     "find": ("zkstore.cli.inspect.search", "znodes whose path matches"),
     "grep": ("zkstore.cli.inspect.search", "znodes whose data matches"),
     "du": ("zkstore.cli.inspect.sizes", "the size of each subtree below a znode"),
     "top": ("zkstore.cli.inspect.sizes", "the znodes with the most data, children or changes, or the largest subtrees"),
     "log": ("zkstore.cli.inspect.txn_log", "the txns, decoded"),
+    "writes": ("zkstore.cli.inspect.writes", "who wrote most: by client, path, kind or minute"),
     "history": ("zkstore.cli.inspect.history", "every version of a znode, and what changed"),
     "blame": ("zkstore.cli.inspect.history", "who last changed a znode, and when"),
     "verify": ("zkstore.cli.inspect.verification", "check everything"),
@@ -48,28 +54,32 @@ _TIME_OPTIONS: Final = frozenset({"--at", "--from", "--to"})
 _WEB: Final = "--web"
 """An alias for the command `web`."""
 
+_WITHOUT_TABLE: Final = ("summary", "get", "acl", "verify", "web")
+
 _DAMAGE_LINES_MAX: Final = 20
 
 _HELP: Final = """\
 usage: zkstore inspect PATH [COMMAND] [ARGUMENTS] [--at ZXID|TIME] [--json]
 
-Show what is in a data directory, a snapshot or a backup. Nothing is written and nothing is locked, so a server may be
-running on it.
+Show what is in a data directory, a snapshot, a txn log or a backup, of zkstore or of Apache ZooKeeper, also in a tar or
+zip archive of up to 16 GiB unpacked. Nothing is changed and nothing is locked, so a server may be running on it.
 
 {commands}
 
   --at ZXID|TIME         as of that txn (0x100000007, 42) or time (2026-03-01T14:00, "yesterday 14:00", "2h ago")
   --json                 print JSON: one object, or one on each line
+  --csv                  print a list or a table as CSV
   --limit N, --after C   show at most N entries (0 for all); continue after the cursor C from the previous output
   --log-directory DIR    the directory of the txn log, if it is separate (dataLogDir)
 
-`zkstore inspect PATH COMMAND --help` explains a command.
+`zkstore inspect PATH COMMAND --help` explains a command, and `zkstore manual inspect` goes by question.
 Exit code 0: success; 1: nothing was found, or there is damage; 2: wrong usage.
 
 examples:
   zkstore inspect data
   zkstore inspect data tree /app --depth 2
   zkstore inspect data log --path /app --from "2h ago"
+  zkstore inspect /var/lib/zookeeper writes --by path --from "1h ago"
   zkstore inspect data history /app/config
   zkstore inspect data/snapshots/0000000100000007 top --by data
 """
@@ -94,12 +104,18 @@ def main(arguments: Sequence[str]) -> int:
         options = parser.parse(rest)
     except SystemExit as stop:
         return int(stop.code or 0)
-    screen = Screen(is_json=options.json)
+    screen = CsvScreen() if getattr(options, "csv", False) else Screen(is_json=options.json)
     try:
-        with open_source(Path(arguments[place]), log_directory=options.log_directory) as source:
-            options.asked_ms = time_parsing.now_ms()
-            code: int = module.run(command, source, options, screen)
-            screen.finish()
+        with any_source.open_any(Path(arguments[place]), options.log_directory, screen.meter()) as (source, reopen):
+            options.asked_ms, options.reopen = time_parsing.now_ms(), reopen
+            try:
+                code: int = module.run(command, source, options, screen)
+                screen.finish()
+            except StorageError as error:  # A znode may seem to be missing only because of damage.
+                source.info.warnings += [each for each in source.info.problems if each not in str(error)]
+                raise
+            finally:
+                terminal.print_warnings("inspect", source.info.warnings)
             return _report_damage(command, source, screen) or code
     except StorageError as error:
         screen.finish()
@@ -189,7 +205,10 @@ def _help() -> str:
 def _parser(command: str) -> Parser:
     parser = Parser(f"inspect PATH {command}", f"{COMMANDS[command][1][0].upper()}{COMMANDS[command][1][1:]}.")
     parser.add_argument("--at", metavar="ZXID|TIME", help="show the tree as of this txn or time (default: the newest)")
-    parser.add_argument("--json", action="store_true", help="print JSON: one object, or one on each line")
+    output = parser.add_mutually_exclusive_group()
+    output.add_argument("--json", action="store_true", help="print JSON: one object, or one on each line")
+    if command not in _WITHOUT_TABLE:
+        output.add_argument("--csv", action="store_true", help=CSV_HELP)
     parser.add_argument(
         "--limit", type=parsing.non_negative, metavar="N", help="show at most this many entries; 0 for all"
     )

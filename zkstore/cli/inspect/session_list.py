@@ -5,14 +5,20 @@ from __future__ import annotations
 import argparse
 from struct import Struct
 
-from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, table
+from zkstore.cli.common.screen import Screen, duration_text, origin_text, origin_value, path_text, table, time_text
 from zkstore.cli.inspect.arguments import read_progress, view_of
+from zkstore.cli.inspect.history import life_value
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.sessions import without_tombstones
+from zkstore.model.txns import paths_of
+from zkstore.storage.inspection.origins import OriginNotes
 from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.time_parsing import require_zxid
+from zkstore.storage.inspection.txn_listing import list_txns
+from zkstore.storage.inspection.znode_versions import SessionTracker
 
 _OWNER = Struct(">44xq")
 _SHOWN = 3
@@ -22,10 +28,13 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument(
         "--paths", action="store_true", help="list all ephemeral znodes of each session, not just a few"
     )
+    parser.add_argument("--ended", action="store_true", help="list the sessions that closed or expired instead")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print one line per session."""
+    if options.ended:
+        return _ended(source, options, screen)
     view = view_of(source, options)
     owned: dict[int, list[bytes]] = {}
     progress = read_progress(view, screen)
@@ -50,9 +59,12 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
             value = {"session": hex_text(session_id), "timeout_ms": timeout_ms, "ephemerals": paths}
             screen.value({**value, "origin": origin_value(origin)})
             continue
-        shown = paths if options.paths else paths[:_SHOWN]
-        text = " ".join(shown) + (f" and {len(paths) - len(shown)} more" if len(paths) > len(shown) else "")
-        timeout = "GONE" if timeout_ms is None else f"{timeout_ms / 1000:g} s"
+        text = _paths_text(paths, options)
+        if session is None and source.info.has_whole_tree:
+            text += "  (ephemeral without a session)"
+        timeout = (
+            ("GONE" if source.info.has_whole_tree else "unknown") if timeout_ms is None else f"{timeout_ms / 1000:g} s"
+        )
         lines.append((hex_text(session_id), timeout, str(len(paths)), origin_text(origin), text))
     if not screen.is_json:
         for line in table(lines, (1, 2)) if len(lines) > 1 else ["there are no sessions"]:
@@ -60,6 +72,36 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     if limit is not None and len(wanted) > limit:
         print_next_page_hint(options, hex_text(wanted[limit - 1]), screen)
     return 0
+
+
+def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
+    """Print the sessions in the order in which they ended."""
+    up_to_zxid = source.info.end.zxid if options.at is None else source.resolve(options.at)
+    last_zxid = 0 if options.after is None else require_zxid(options.after)
+    origins, tracker, limit, count = OriginNotes(), SessionTracker(), screen.limit(options.limit), 0
+    for zxid, txn in list_txns(source, 0, up_to_zxid, origins=origins, progress=screen.progress("txns")):
+        life = tracker.follow(zxid, txn)
+        if life is None or zxid <= last_zxid:
+            continue
+        if count == limit:
+            print_next_page_hint(options, hex_text(last_zxid), screen)
+            break
+        count, last_zxid = count + 1, zxid
+        origin, paths = origins.at(life.session_id, zxid), list(map(path_text, paths_of(txn)))
+        if screen.is_json:
+            screen.value({**life_value(life), "ephemerals": paths, "origin": origin_value(origin)})
+            continue
+        lived = "" if life.opened_ms is None else f" after {duration_text(txn.time_ms - life.opened_ms)}"
+        words = [hex_text(zxid), time_text(txn.time_ms), hex_text(life.session_id), f"{life.ending}{lived}"]
+        screen.line("  ".join([*words, origin_text(origin), _paths_text(paths, options)]).rstrip())
+    if not count and not screen.is_json:
+        screen.note("no session has ended" if source.info.first_time_ms is not None else "there is no log here")
+    return 0
+
+
+def _paths_text(paths: list[str], options: argparse.Namespace) -> str:
+    shown = paths if options.paths else paths[:_SHOWN]
+    return " ".join(shown) + (f" and {len(paths) - len(shown)} more" if len(paths) > len(shown) else "")
 
 
 def _signed(text: str) -> int:

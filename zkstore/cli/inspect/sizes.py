@@ -9,6 +9,7 @@ from zkstore.cli.common import parsing
 from zkstore.cli.common.screen import Screen, bar, path_text, size_text, table
 from zkstore.cli.inspect.arguments import PATH_HELP, path_of, read_progress, record_of, view_of
 from zkstore.storage.inspection import tree_usage
+from zkstore.storage.inspection.folding import FoldedTotals
 from zkstore.storage.inspection.source import Source
 from zkstore.storage.inspection.tree_usage import Rank
 
@@ -20,7 +21,13 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("znode", nargs="?", default="/", metavar="ZNODE", help=PATH_HELP)
     if name == "du":
         parser.add_argument(
-            "--depth", type=parsing.non_negative, default=1, metavar="N", help="how many levels to show (default: 1)"
+            "--depth",
+            type=parsing.non_negative,
+            metavar="N",
+            help="how many levels to show (default: 1; all with --fold)",
+        )
+        parser.add_argument(
+            "--fold", action="store_true", help="add up look-alike paths, such as /jobs/job-*; each znode counts once"
         )
         parser.add_argument("--by-path", action="store_true", help="sort by path, not by size")
     else:
@@ -54,17 +61,25 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         ranked = tree_usage.top(view, below, options.by, min(count, 1 << 20), progress)
         _print_top(ranked, options.by, screen)
         return 0
-    usages = tree_usage.usage(view, below, max(options.depth, 0), progress)
-    whole = next(usage for usage in usages if usage.path == below)
+    if options.fold:
+        folded = FoldedTotals(below)
+        for znodes in view.slices(below):
+            folded.add_znodes([znodes], depth=options.depth)
+            progress(len(znodes))
+        usages = folded.totals()
+        whole_bytes = sum(usage.size_bytes for usage in usages)
+    else:
+        usages = tree_usage.usage(view, below, 1 if options.depth is None else options.depth, progress)
+        whole_bytes = next(usage.size_bytes for usage in usages if usage.path == below)
     if not options.by_path:
-        usages.sort(key=lambda usage: (usage.path != below, -usage.size_bytes, usage.path))
+        usages.sort(key=lambda usage: (-usage.size_bytes, usage.path))
     limit = screen.limit(options.limit)
     rows = []
     for usage in usages[:limit]:
         if screen.is_json:
             screen.value({"path": path_text(usage.path), "znodes": usage.znodes, "bytes": usage.size_bytes})
             continue
-        part = usage.size_bytes / whole.size_bytes if whole.size_bytes else 0.0
+        part = usage.size_bytes / whole_bytes if whole_bytes else 0.0
         bytes_text, part_text = size_text(usage.size_bytes), f"{part:.1%}"
         blocks = screen.colour(bar(part, _BAR_WIDTH), "green")
         rows.append((bytes_text, f"{usage.znodes:,}", part_text, blocks, path_text(usage.path)))

@@ -40,7 +40,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     else:
         for line in _lines(info, view, counts, screen):
             screen.line(line)
-    return 1 if info.problems or view is None else 0
+    return 1 if info.problems else 0
 
 
 def _view(source: Source, options: argparse.Namespace) -> View | None:
@@ -48,6 +48,8 @@ def _view(source: Source, options: argparse.Namespace) -> View | None:
     info = source.info
     if options.at is not None or options.full:
         return view_of(source, options)
+    if not info.has_whole_tree:
+        return None
     known = [image for image in (info.checkpoint, *info.snapshots) if image is not None]
     newest = max(known, key=lambda image: image.zxid, default=None)
     try:
@@ -70,6 +72,8 @@ def _lines(info: SourceInfo, view: View | None, counts: TreeCounts | None, scree
     rows = [(info.kind, str(info.path))]
     if view is not None:
         rows += _tree_rows(info, view, counts)
+    elif not info.has_whole_tree:
+        rows.append(("znodes", "unknown: there is no snapshot"))
     rows += _history_rows(info)
     rows += [("disk", _disk_text(info)), ("formats", _formats_text(info))]
     rows += [("store id", info.store_id)] if info.store_id else []
@@ -133,6 +137,7 @@ def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
     if info.checkpoint is not None:
         rows.append(("checkpoint", _image_text(info.checkpoint)))
     rows += [("snapshot", _image_text(snapshot)) for snapshot in info.snapshots]
+    rows += [("snapshot", f"{zxids.text(zxid)}  {name}, {size_text(size)}") for zxid, name, size in info.snapshot_files]
     rows += [("before a gap", str(past)) for past in info.pasts]
     rows += [("forgotten", forgotten_text(note)) for note in info.forgotten]
     if info.kind == "data directory":
@@ -228,6 +233,10 @@ def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None) -> di
         "pasts": list(map(str, info.pasts)),
         "total_bytes": info.total_bytes,
         "troubles": info.problems,
+        "warnings": info.warnings,
+        "snapshot_files": [
+            {"zxid": zxids.text(zxid), "name": name, "size_bytes": size} for zxid, name, size in info.snapshot_files
+        ],
     }
     if view is not None:
         value["tree"] = {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Iterator
 from datetime import datetime
 from typing import Any
 
@@ -16,6 +17,7 @@ from zkstore.model.integers import hex_text, signed64
 from zkstore.model.origins import Origin
 from zkstore.model.txns import CreateTxn, SetDataTxn, Txn
 from zkstore.storage.inspection import time_parsing, txn_listing
+from zkstore.storage.inspection.origins import OriginNotes
 from zkstore.storage.inspection.source import Source
 
 
@@ -28,26 +30,36 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument("--session", metavar="ID", help="show only txns of this session")
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print one line per txn, oldest first."""
+def selected(
+    source: Source, options: argparse.Namespace, screen: Screen
+) -> tuple[Iterator[tuple[int, Txn]], OriginNotes]:
+    """Return the txns that the options select, and their origins, which are updated as the txns are read."""
     after_zxid = 0 if options.since is None else _before(source, options.since)
     if options.after is not None:
         after_zxid = max(after_zxid, time_parsing.require_zxid(options.after))
     until = options.until if options.until is not None else options.at
     up_to_zxid = source.info.end.zxid if until is None else source.resolve_until(until)
-    limit, count, last = screen.limit(options.limit), 0, 0
-    is_whole = options.path is None and options.session is None and limit is None
-    is_countable = is_whole and zxids.epoch_of(after_zxid) == zxids.epoch_of(up_to_zxid)
-    lines, origins = _Lines(screen), source.origins(up_to_zxid=after_zxid)
-    for zxid, txn in txn_listing.list_txns(
+    first_zxid = max(after_zxid, source.info.start.zxid)
+    is_whole = options.path is None and options.session is None
+    is_countable = is_whole and zxids.epoch_of(first_zxid) == zxids.epoch_of(up_to_zxid)
+    origins = source.origins(up_to_zxid=after_zxid)
+    txns = txn_listing.list_txns(
         source,
         after_zxid,
         up_to_zxid,
         path=None if options.path is None else path_of(options.path),
         session_id=None if options.session is None else _session(options.session),
         origins=origins,
-        progress=screen.progress("txns", up_to_zxid - after_zxid if is_countable else None),
-    ):
+        progress=screen.progress("txns", up_to_zxid - first_zxid if is_countable else None),
+    )
+    return txns, origins
+
+
+def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+    """Print one line per txn, oldest first."""
+    limit, count, last = screen.limit(options.limit), 0, 0
+    lines, (txns, origins) = _Lines(screen), selected(source, options, screen)
+    for zxid, txn in txns:
         if count == limit:
             print_next_page_hint(options, zxids.text(last), screen)
             return 0
@@ -136,10 +148,12 @@ def _details(fields: dict[str, Any]) -> str:
     if "paths" in fields:
         paths = fields["paths"]
         words.append(" ".join(map(path_text, paths[:5])) + (f" and {len(paths) - 5} more" if len(paths) > 5 else ""))
+    if "ending" in fields:
+        words.append(f"({fields['ending']})")
     if "code" in fields:
         known = RequestError.by_code.get(fields["code"])
         words.append(f"{fields['code']}" + ("" if known is None else f" {known.name}"))
-    return "  ".join(words)
+    return "  ".join(filter(None, words))
 
 
 def _value(zxid: int, txn: Txn) -> dict[str, Any]:

@@ -6,7 +6,7 @@ import argparse
 
 from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.terminal import counted
-from zkstore.storage.inspection.checking import check
+from zkstore.storage.backup.any_source import check
 from zkstore.storage.inspection.source import Source
 
 
@@ -26,8 +26,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     images = counted(checked.images, "tree", "checkpoints and snapshots")
     walked = (
         f"{counted(checked.segments, 'segment')} with {counted(checked.txns, 'txn')}, {images} with"
-        f" {counted(checked.znodes, 'znode')}, {counted(checked.files, 'LMDB file')}"
+        f" {counted(checked.znodes, 'znode')}"
     )
+    if checked.files:
+        walked += f", {counted(checked.files, 'LMDB file')}"
     if not checked.findings:
         screen.line(f"{screen.colour('all is well', 'green')}: {walked}")
         return 0

@@ -13,12 +13,14 @@ from typing import Final
 
 import trio
 
+from zkstore.cli.common import terminal
 from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
 from zkstore.net.http.routes import Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import listen
 from zkstore.server.access import owner_token
+from zkstore.storage.backup.apache.source import ApacheSource
 from zkstore.storage.inspection.source import Source
 from zkstore.web import factory
 
@@ -32,7 +34,11 @@ def add_arguments(parser: argparse.ArgumentParser, _: str) -> None:
 
 def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Serve the web UI until Ctrl-C."""
-    opened = factory.for_files(source.info.path, options.log_directory)
+    opened = factory.for_files(source.info.path, options.log_directory, options.reopen)
+    if isinstance(source, ApacheSource):  # Its doubts show only when a tree is built.
+        source.view()
+    opened.app.warnings = [*source.info.problems, *source.info.warnings]
+    terminal.print_warnings("inspect", opened.app.warnings)
     try:
         listeners = listen(_HOST, options.port, None)
     except (OSError, OverflowError) as error:

@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import ExitStack
 from itertools import pairwise
@@ -83,6 +84,8 @@ def verify(
     if kind is not SourceKind.DIRECTORY:
         return _check_opened(root, None, progress)
     layout = directory_.locate(root, log_directory)
+    if not all(os.access(owned, os.W_OK) for owned in layout.roots if owned.exists()):  # No lock can be taken there.
+        return _check_opened(root, log_directory, progress)
     with ExitStack() as stack:
         for owned in layout.roots:
             stack.callback(DirectoryLock(owned).release)

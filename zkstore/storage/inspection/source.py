@@ -116,15 +116,20 @@ class Source:
 
         Raises StorageError if the history does not cover that zxid, or cannot be read.
         """
-        wanted = self.info.end.zxid if zxid is None else zxid
-        if wanted > self.info.end.zxid:
-            raise StorageError(f"there is no {zxids.text(wanted)} yet: history ends at {self._end_text()}")
+        wanted = self._wanted(zxid)
         start = self.info.start.zxid
         bases = [opener for at, opener in self._images if at == wanted or start <= at <= wanted]
         if not bases:
-            raise StorageError(f"the tree at {zxids.text(wanted)} cannot be seen any more: {self._reach_text()}")
+            raise self._out_of_reach(wanted)
         view = View(bases, self._log, wanted, self.damage)
         self._views.append(view)
+        return view
+
+    def whole_view(self, zxid: int | None = None) -> View:
+        """Like `view`, for a caller that writes the tree somewhere. Raises DamageError if data may be missing."""
+        view = self.view(zxid)
+        if self.damage:
+            raise self.damage[0]
         return view
 
     def views(self, zxid: int) -> Iterator[View]:
@@ -349,6 +354,15 @@ class Source:
         )
 
     # --- internals --------------------------------------------------------------------------------
+
+    def _wanted(self, zxid: int | None) -> int:
+        wanted = self.info.end.zxid if zxid is None else zxid
+        if wanted > self.info.end.zxid:
+            raise StorageError(f"there is no {zxids.text(wanted)} yet: history ends at {self._end_text()}")
+        return wanted
+
+    def _out_of_reach(self, wanted: int) -> StorageError:
+        return StorageError(f"the tree at {zxids.text(wanted)} cannot be seen any more: {self._reach_text()}")
 
     def _end_text(self) -> str:
         last = self.info.last_time_ms

@@ -41,7 +41,8 @@ class SourceInfo:
 
     Attributes:
         path: the path that was opened.
-        kind: "data directory", "checkpoint", "snapshot" or "backup".
+        kind: "data directory", "checkpoint", "snapshot" or "backup"; or "Apache data directory", "Apache snapshot"
+            or "Apache log".
         log_path: the log's directory, or None if there is no log.
         formats: the format version of each part, by name.
         store_id, ensemble_id: in hex, or "" if there is none.
@@ -63,6 +64,9 @@ class SourceInfo:
         forgotten: the records of what `forget` has erased, oldest first.
         pasts: the archived data directories with the history from before a gap, oldest first.
         problems: messages about damaged or missing parts.
+        warnings: messages about what is uncertain, though not damaged. The list grows during reads.
+        snapshot_files: the zxid, name and size in bytes of each of Apache's snapshots, which are read only on demand.
+        has_whole_tree: False for logs without a snapshot, whose trees have only the znodes that their txns name.
     """
 
     path: Path
@@ -93,6 +97,9 @@ class SourceInfo:
     forgotten: list[ErasureRecord] = field(default_factory=list)
     pasts: list[Path] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    snapshot_files: list[tuple[int, str, int]] = field(default_factory=list)
+    has_whole_tree: bool = True
 
     @property
     def is_committed(self) -> bool:

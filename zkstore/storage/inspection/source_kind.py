@@ -27,10 +27,11 @@ _ARCHIVES: Final = {
 _TAR: Final = b"ustar"
 _TAR_AT: Final = 257
 _EXPORT: Final = re.compile(rb'\s*\{\s*"format"\s*:\s*"zkstore tree"')
+_APACHE_NAME: Final = re.compile(r"(snapshot|log)\.[0-9a-f]+\b")
 _HEAD_BYTES: Final = 512
 _UNINITIALISED_NAMES: Final = frozenset({"lock", "log", "opening", "myid"})
-_IMPORT_ADVICE: Final = "Import it with `zkstore import`, then inspect the new directory"
-_PATH_ADVICE: Final = "Name a zkstore data directory, one of its snapshots, or a backup"
+_IMPORT_ADVICE: Final = "Look at it with `zkstore inspect`, or make a data directory of it with `zkstore import`"
+_PATH_ADVICE: Final = "Name a data directory, one of its snapshots, or a backup"
 
 
 class SourceKind(Enum):
@@ -76,7 +77,7 @@ def _directory(path: Path, log_directory: Path | None) -> tuple[SourceKind, Path
         raise _unusable(
             path, "this directory holds the data of an Apache ZooKeeper server (version-2/)", _IMPORT_ADVICE
         )
-    if any(name.startswith(("snapshot.", "log.")) for name in names):
+    if any(_APACHE_NAME.match(name) for name in names):
         raise _unusable(path, "this directory holds snapshots and logs of an Apache ZooKeeper server", _IMPORT_ADVICE)
     if path.name == "snapshots" and _has_environment(locate(path.absolute().parent)):
         raise _unusable(

@@ -82,6 +82,11 @@ def list_txns(
             yield zxid, txn
 
 
+def ending_of(txn: CloseSessionTxn) -> str:
+    """Return "closed" if the client asked for it, or else "expired". Only a client's request has a number."""
+    return "closed" if txn.cxid else "expired"
+
+
 def fields_of(txn: Txn) -> dict[str, Any]:
     """Return a txn's fields, except for its session and time. Paths and data stay bytes."""
     if isinstance(txn, CreateTxn):
@@ -97,7 +102,7 @@ def fields_of(txn: Txn) -> dict[str, Any]:
     if isinstance(txn, CreateSessionTxn):
         return {"timeout_ms": txn.timeout_ms}
     if isinstance(txn, CloseSessionTxn):
-        return {"paths": list(txn.paths)}
+        return {"paths": list(txn.paths), "ending": ending_of(txn)}
     if isinstance(txn, ErrorTxn):
         return {"code": txn.code}
     return {"path": CONFIG, "data": txn.data}

@@ -17,6 +17,7 @@ from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, ROOT, parent_of
+from zkstore.model.sessions import closing_session_id
 from zkstore.model.txns import (
     CLOSE_SESSION,
     CREATE_SESSION,
@@ -35,6 +36,7 @@ from zkstore.model.txns import (
 from zkstore.protocol import segment as segments_
 from zkstore.storage.inspection.origins import OriginNotes
 from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.txn_listing import ending_of
 
 _BIN8: Final = 255
 _ARRAY_OF_5: Final = 0x95
@@ -69,6 +71,7 @@ class ZnodeVersion(NamedTuple):
         part, parts: the position in a multi, counted from 1, and the multi's size. Both are 0 for other txns.
         ends_session: the znode was deleted because its session ended.
         child: the child's name, if a child was created or deleted.
+        ending: "closed" or "expired" if `ends_session`, and otherwise None.
     """
 
     zxid: int
@@ -86,6 +89,7 @@ class ZnodeVersion(NamedTuple):
     parts: int = 0
     ends_session: bool = False
     child: bytes = b""
+    ending: str | None = None
 
 
 class SessionLifetime(NamedTuple):
@@ -98,6 +102,26 @@ class SessionLifetime(NamedTuple):
     closed_ms: int | None = None
     timeout_ms: int | None = None
     is_alive: bool = False
+    ending: str | None = None
+
+
+class SessionTracker:
+    """Follows all sessions through the log, and remembers only those in `open`."""
+
+    def __init__(self) -> None:
+        self.open: dict[int, SessionLifetime] = {}
+        self._tombstones: set[int] = set()
+
+    def follow(self, zxid: int, txn: Txn) -> SessionLifetime | None:
+        """Take the next txn, and return the lifetime of the session that it ends, if any."""
+        session_id = txn.session_id
+        if isinstance(txn, CreateSessionTxn) and closing_session_id(txn.timeout_ms, txn.password) is not None:
+            self._tombstones.add(session_id)
+        if txn.kind not in (CREATE_SESSION, CLOSE_SESSION) or session_id in self._tombstones:
+            return None
+        self.open.setdefault(session_id, SessionLifetime(session_id))
+        _track_lifetimes(self.open, [(zxid, txn)])
+        return self.open.pop(session_id) if txn.kind == CLOSE_SESSION else None
 
 
 class _ZnodeState(NamedTuple):
@@ -203,7 +227,7 @@ def _track_lifetimes(by_session: dict[int, SessionLifetime], txns: Iterable[tupl
         if isinstance(txn, CreateSessionTxn):
             life = life._replace(opened_zxid=zxid, opened_ms=txn.time_ms, timeout_ms=txn.timeout_ms)
         elif isinstance(txn, CloseSessionTxn):
-            life = life._replace(closed_zxid=zxid, closed_ms=txn.time_ms)
+            life = life._replace(closed_zxid=zxid, closed_ms=txn.time_ms, ending=ending_of(txn))
         by_session[txn.session_id] = life
 
 
@@ -254,7 +278,12 @@ def _version(zxid: int, txn: Txn, operation: _Operation, before: _ZnodeState | N
         return base._replace(what=ChangeKind.DATA, data=change.data, version=-1)  # the same as in `apply.reconfig`
     if isinstance(change, SetAclTxn):
         return base._replace(what=ChangeKind.ACL, acl=tuple(Acl(*entry) for entry in change.acl))
-    return base._replace(what=ChangeKind.DELETED, data=None, ends_session=isinstance(change, CloseSessionTxn))
+    ending = _ending(change)
+    return base._replace(what=ChangeKind.DELETED, data=None, ends_session=ending is not None, ending=ending)
+
+
+def _ending(txn: Txn) -> str | None:
+    return ending_of(txn) if isinstance(txn, CloseSessionTxn) else None
 
 
 def _session_of(owner: int) -> int:
@@ -280,7 +309,7 @@ def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> It
                     zxid, txn.time_ms, txn.session_id, what, znode.czxid, znode.version, znode.data, znode.data,
                     znode.acl, znode.acl, znode.owner, number if len(parts) > 1 else 0,
                     len(parts) if len(parts) > 1 else 0, isinstance(part, CloseSessionTxn),
-                    child[len(path) if path == ROOT else len(path) + 1 :],
+                    child[len(path) if path == ROOT else len(path) + 1 :], _ending(part),
                 )  # fmt: skip
 
 

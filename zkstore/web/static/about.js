@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 /**
  * The server's name and release, and the current user's identity and rights.
  * @typedef {{name: string, release: string, is_live: boolean, may_write: boolean, sees_past: boolean, has_old_token: boolean,
- *   demands_log_in: boolean, is_super: boolean, who: string[], light: string, import_bytes_max: number}} About
+ *   demands_log_in: boolean, is_super: boolean, who: string[], light: string, import_bytes_max: number, warnings: string[]}} About
  */
 
 /** @type {About} */
@@ -21,6 +21,7 @@ export const about = {
   who: [],
   light: "",
   import_bytes_max: 0,
+  warnings: [],
 };
 
 export async function learn() {

@@ -97,8 +97,8 @@ def find(root: Path, log_directory: Path | None = None) -> ApacheFiles:
     return ApacheFiles(
         snapshots,
         logs,
-        _epoch(home / "acceptedEpoch"),
-        _epoch(home / "currentEpoch"),
+        epoch_in(home / "acceptedEpoch"),
+        epoch_in(home / "currentEpoch"),
         (home.parent / "myid").is_file(),
         _unread([*snapshots, *logs], {home, log_home}),
     )
@@ -147,7 +147,8 @@ def _unread(read: list[ApacheFile], homes: set[Path]) -> list[str]:
     return sorted(names - {file.path.name for file in read} - twice)
 
 
-def _epoch(path: Path) -> int | None:
+def epoch_in(path: Path) -> int | None:
+    """Read an epoch file, or return None if there is none. Raises StorageError."""
     try:
         text = path.read_text(errors="replace").strip()
     except FileNotFoundError:

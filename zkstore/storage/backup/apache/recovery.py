@@ -75,7 +75,7 @@ def recover_snapshot(file: Path, progress: Progress, *, ignores_digests: bool = 
             "somebody wrote while this snapshot was taken, and it holds only a part of those writes",
             where=file,
             advice="Name the directory of its server, with the logs since then; or give --ignore-digests to take it as"
-            " it is, as Apache's command `storage.backup.restore` does",
+            " it is, as Apache's command `restore` does",
         )
     zxid = max(tree.newest_zxid(), 0 if digest is None else digest.zxid)
     return Recovery(tree, zxid, ApacheFile(zxid, file))
@@ -135,10 +135,11 @@ def _from_the_beginning(files: ApacheFiles) -> Recovery:
             where=files.logs[0].path.parent,
             advice="Name the directory with the snapshots, and the one with the logs by --log-directory",
         )
-    return Recovery(_first_tree(), 0, None, notes=["there is no snapshot: the logs were replayed from the first txn"])
+    return Recovery(first_tree(), 0, None, notes=["there is no snapshot: the logs were replayed from the first txn"])
 
 
-def _first_tree() -> ApacheTree:
+def first_tree() -> ApacheTree:
+    """Return the tree of a server that has never been written to."""
     tree = ApacheTree()
     for path in (b"", b"/zookeeper", b"/zookeeper/quota"):
         tree.load(path, b"\0\0\0\0" + b"\xff" * 8 + bytes(60))
@@ -153,7 +154,7 @@ def _is_first_epoch(logs: list[ApacheFile]) -> bool:
     """
     if epoch_of(logs[0].zxid) <= 1:
         return True
-    tree = _first_tree()
+    tree = first_tree()
     count = len(tree.nodes)
     for file in logs:
         for entry in LogReader(file).entries():

@@ -54,12 +54,12 @@ class LoadedSnapshot(NamedTuple):
     digest: SnapshotDigest | None
 
 
-def read(file: ApacheFile, progress: Callable[[str], None]) -> LoadedSnapshot:
+def read(file: ApacheFile, progress: Callable[[str], None], into: ApacheTree | None = None) -> LoadedSnapshot:
     """Read a snapshot, and report to `progress` periodically.
 
-    Raises DamageError if the file is corrupt, and FormatTooNewError.
+    Raises DamageError if the file is corrupt, and FormatTooNewError. The empty tree `into` then has what was read.
     """
-    tree = ApacheTree()
+    tree = ApacheTree() if into is None else into
     try:
         with file.path.open("rb") as content, gc_paused():
             window = StreamWindow(

@@ -28,13 +28,14 @@ _GZIP_WINDOW: Final = 31  # zlib's wbits for a gzip header and the largest windo
 def pieces(file: BinaryIO, where: Path) -> Iterator[bytes]:
     """Return the uncompressed content in chunks of about a megabyte. Raises DamageError.
 
-    The compression is detected by the suffix or by the magic number, because operators rename files.
+    The compression is detected by the magic number, because operators rename files, or else by the suffix.
     """
     begin = file.read(len(snappy.MAGIC))
     file.seek(0)
-    if where.suffix == ".gz" or begin.startswith(_GZIP_MAGIC):
+    suffix = "" if begin.startswith((b"ZKSN", b"ZKLG", snappy.MAGIC)) else where.suffix
+    if suffix == ".gz" or begin.startswith(_GZIP_MAGIC):
         return _gunzipped(file, where)
-    if where.suffix == ".snappy" or begin == snappy.MAGIC:
+    if suffix == ".snappy" or begin == snappy.MAGIC:
         return snappy.blocks(file, where)
     return iter(lambda: file.read(PIECE_BYTES), b"")
 
