@@ -12,6 +12,8 @@ variable ZKSTORE_FAILPOINTS:
 By default, an action triggers on every hit. With @5 it triggers only on the fifth hit, with @5-9 on the fifth to the
 ninth, and with @5+ from the fifth on. The same name may be armed several times.
 
+A test server that shares its process has a `Scope` of its own, which can be armed while it runs.
+
 If nothing is armed, a hit costs one call that returns at once. Failpoints are hit per segment, per commit or more
 rarely, and never per request. Each name appears at exactly one place in the source.
 """
@@ -26,6 +28,8 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from contextvars import ContextVar
 from typing import Final, NamedTuple
 
 from zkstore.errors import ConfigError
@@ -205,7 +209,7 @@ class _ArmedAction:
         self._first = first
         self._last = last
         self._count = 0
-        self._was_logged = False
+        self.has_fired = False
         self._lock = threading.Lock()
 
     def is_due(self, name: str) -> bool:
@@ -214,13 +218,104 @@ class _ArmedAction:
             self._count += 1
             if self._count < self._first or (self._last is not None and self._count > self._last):
                 return False
-            if not self._was_logged:
-                self._was_logged = True
+            if not self.has_fired:
+                self.has_fired = True
                 logger.warning("failpoint %s: %s (hit %d)", name, self._text, self._count)
             return True
 
 
-_armed: dict[str, list[_ArmedAction]] = {}
+class InjectedCrash(BaseException):
+    """Unwinds a thread of a server that has crashed within its `Scope`."""
+
+
+class Injection:
+    """Actions that are armed for one server, until `disarm`, the end of the `with` block, or a crash by one of them."""
+
+    def __init__(self, scope: Scope, text: str) -> None:
+        self._scope = scope
+        self._actions: dict[str, list[_ArmedAction]] = {}
+        for name, action in map(_parse_item, _items(text)):
+            self._actions.setdefault(name, []).append(action)
+
+    def __enter__(self) -> Injection:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.disarm()
+
+    @property
+    def has_fired(self) -> bool:
+        """Whether any of the actions has triggered."""
+        return any(action.has_fired for actions in self._actions.values() for action in actions)
+
+    def disarm(self) -> None:
+        """Remove the actions."""
+        with suppress(ValueError):
+            _armed.remove(self)
+
+
+class Scope:
+    """The failpoints of one server. The action `crash` calls `on_crash`.
+
+    Attributes:
+        crashed_at: the failpoint of the crash, or "". From then on every hit raises InjectedCrash, so that the
+            server's other threads write nothing more.
+    """
+
+    def __init__(self, on_crash: Callable[[], None]) -> None:
+        self.crashed_at = ""
+        self._on_crash = on_crash
+        self._cause: Injection | None = None
+
+    @property
+    def injections(self) -> list[Injection]:
+        return [each for each in _armed.copy() if each._scope is self]
+
+    def enter(self) -> None:
+        """Apply to this thread, and to the tasks and worker threads of its event loop."""
+        _scope.set(self)
+
+    def arm(self, text: str) -> Injection:
+        """Add the actions in `text`. Raises ConfigError."""
+        injection = Injection(self, text)
+        if injection._actions:
+            _armed.append(injection)
+        return injection
+
+    def forget_crash(self) -> None:
+        """Let the server start again. Call it once all of its threads have ended."""
+        if self._cause is not None:
+            self._cause.disarm()
+        self.crashed_at, self._cause = "", None
+
+    def hit(self, name: str, error_of: Callable[[int], Exception]) -> None:
+        if self.crashed_at:
+            raise InjectedCrash(self.crashed_at)
+        due = [(each, one) for each in self.injections for one in each._actions.get(name, ()) if one.is_due(name)]
+        for injection, action in due:
+            try:
+                action.act(error_of)
+            except InjectedCrash:
+                self.crashed_at, self._cause = name, injection
+                self._on_crash()
+                raise
+
+
+_armed: list[Injection] = []
+_PROCESS: Final = Scope(lambda: os.kill(os.getpid(), signal.SIGKILL))
+_scope: Final = ContextVar("failpoints", default=_PROCESS)
+
+
+def in_this_scope(function: Callable[[], None]) -> Callable[[], None]:
+    """Wrap the target of a new thread, so that it has the failpoints of the server that starts it."""
+    scope = _scope.get()
+
+    def run() -> None:
+        scope.enter()
+        with suppress(InjectedCrash):
+            function()
+
+    return run
 
 
 def system_error(code: int) -> OSError:
@@ -233,25 +328,26 @@ def hit(name: str, error_of: Callable[[int], Exception] = system_error) -> None:
     if not _armed:
         return
     assert name in FAILPOINTS, f"{name} is no failpoint"
-    for due in [arm for arm in _armed.get(name, ()) if arm.is_due(name)]:
-        due.act(error_of)
+    _PROCESS.hit(name, error_of)
+    if (scope := _scope.get()) is not _PROCESS:
+        scope.hit(name, error_of)
 
 
 def are_armed() -> bool:
-    """Return whether any failpoint is armed."""
-    return bool(_armed)
+    """Return whether any failpoint is armed for the calling server."""
+    return bool(_armed) and bool(_PROCESS.injections or _scope.get().injections)
 
 
 def arm(text: str) -> list[str]:
-    """Replace all armed actions by those in `text`, and return its items. Raises ConfigError."""
-    items = [item.strip() for item in text.split(";") if item.strip()]
-    armed: dict[str, list[_ArmedAction]] = {}
-    for item in items:
-        name, made = _parse_item(item)
-        armed.setdefault(name, []).append(made)
-    _armed.clear()
-    _armed.update(armed)
-    return items
+    """Replace the actions for the whole process by those in `text`, and return its items. Raises ConfigError."""
+    former = _PROCESS.injections
+    try:
+        _PROCESS.arm(text)
+    except ConfigError as error:
+        raise ConfigError(f"{VARIABLE}: {error}") from None
+    for injection in former:
+        injection.disarm()
+    return _items(text)
 
 
 def arm_from(environ: Mapping[str, str]) -> None:
@@ -259,6 +355,10 @@ def arm_from(environ: Mapping[str, str]) -> None:
     items = arm(environ.get(VARIABLE, ""))
     if items:
         logger.warning("failpoints are armed, so this server will inject faults: %s", "; ".join(items))
+
+
+def _items(text: str) -> list[str]:
+    return [item.strip() for item in text.split(";") if item.strip()]
 
 
 def _parse_item(item: str) -> tuple[str, _ArmedAction]:
@@ -303,14 +403,14 @@ def _unknown_name_message(name: str) -> str:
 
 
 def _error(item: str, what: str) -> ConfigError:
-    return ConfigError(f"{VARIABLE}: {item}: {what}")
+    return ConfigError(f"{item}: {what}")
 
 
 # --- the actions ----------------------------------------------------------------------------------
 
 
 def _crash(error_of: Callable[[int], Exception]) -> None:
-    os.kill(os.getpid(), signal.SIGKILL)
+    raise InjectedCrash
 
 
 def _delay(delay_ms: int) -> Act:

@@ -32,7 +32,7 @@ from queue import Empty, SimpleQueue
 from typing import Final, NamedTuple, cast
 
 from zkstore import limits
-from zkstore.common import system
+from zkstore.common import failpoints, system
 from zkstore.common.clock import monotonic_ms
 from zkstore.common.summary import Summary
 from zkstore.consensus.effects import Append
@@ -100,7 +100,7 @@ class Disk:
         self._generation = 0
         self._failed_generation = -1
         self._submitted = self._pending = 0
-        self._thread = threading.Thread(target=self._run, name="log writer", daemon=True)
+        self._thread = threading.Thread(target=failpoints.in_this_scope(self._run), name="log writer", daemon=True)
         self._thread.start()
 
     # --- called by the event loop -----------------------------------------------------------------

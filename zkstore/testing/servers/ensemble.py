@@ -4,25 +4,24 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Final, TypeVar
+from typing import Final
 
+from zkstore import limits
+from zkstore.server.service import Service
 from zkstore.testing.ports import HeldPort
-from zkstore.testing.servers.server import START_S_MAX, Server, ServerFailedError, refuse_unknown
-
-T = TypeVar("T")
+from zkstore.testing.servers.server import START_S_MAX, Server, ServerFailedError, refuse_unknown, wait_for
 
 _HOST: Final = "127.0.0.1"
-_POLL_S: Final = 0.01
 
 
 class Ensemble:
     """`count` servers, numbered from 1, that run for the duration of the `with` block. See `Server` for `settings`.
 
-    The default tick is short, so that elections and session expiry do not slow down a test.
+    The default tick is short, so that elections and session expiry do not slow down a test. The longest session
+    timeout is still that of a server with the usual tick.
 
     Attributes:
         servers: the servers by id.
@@ -32,6 +31,7 @@ class Ensemble:
         self, count: int = 3, data_dir: Path | str | None = None, *, tick_ms: int = 200, **settings: object
     ) -> None:
         refuse_unknown(settings)
+        settings.setdefault("session_timeout_ms_max", limits.SESSION_TIMEOUT_TICKS_MAX * max(tick_ms, limits.TICK_MS))
         self._temporary = None if data_dir is not None else Path(tempfile.mkdtemp(prefix="zkstore-"))
         root = Path(data_dir or self._temporary or "")
         root.mkdir(parents=True, exist_ok=True)
@@ -46,6 +46,8 @@ class Ensemble:
             )
             for n in numbers
         }
+        for server in self.servers.values():
+            server._members = list(self.servers.values())
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -87,12 +89,12 @@ class Ensemble:
         return ",".join(server.address for server in self.servers.values())
 
     def leader(self, timeout_s: float = START_S_MAX) -> Server:
-        """Wait until there is a leader, and return it."""
-        return _wait_for(self._leader, timeout_s, "no server leads")
+        """Wait until there is a leader that reaches a quorum, and return it."""
+        return wait_for(self._leader, timeout_s, "no server leads")
 
     def followers(self) -> list[Server]:
-        """Return the running servers that are followers."""
-        return [server for server in self.servers.values() if server.is_running and server.mode == "follower"]
+        """Return the running servers that are followers, and reach a quorum."""
+        return self._in_mode("follower")
 
     def wait_until_serving(self, timeout_s: float = START_S_MAX) -> None:
         """Wait until every running server serves clients, for example after a failure."""
@@ -100,24 +102,42 @@ class Ensemble:
         def all_serve() -> bool:
             """Return whether at least one server is running, and all running ones serve."""
             running = [server for server in self.servers.values() if server.is_running]
-            return bool(running) and all(
-                server.run(lambda service: service.replica.role.is_serving) for server in running
-            )
+            return bool(running) and all(server.is_serving for server in running)
 
-        _wait_for(lambda: all_serve() or None, timeout_s, "not all servers serve")
+        wait_for(all_serve, timeout_s, "not all servers serve")
 
     # --- faults -----------------------------------------------------------------------------------
 
-    def partition(self, *groups: Sequence[int]) -> None:
+    def lead(self, server: Server | int) -> Server:
+        """Make this server the leader, as `zkstore lead` does, and return it. All clients reconnect."""
+        wanted = self.servers[self._id_of(server)]
+        if not wanted.is_running or not wanted._reaches_quorum():
+            raise ServerFailedError(f"server {wanted.server_id} cannot lead: it is down, or reaches no quorum")
+
+        def offer(service: Service) -> None:
+            if service.cluster.peers.mode == "leader" and not service.member.peer.is_handing_over:
+                service.member.offer_leadership(wanted.server_id)
+                service.view.settle()
+
+        def leads() -> bool:
+            if (leader := self._leader()) is None or not all(each.is_serving for each in leader._reached()):
+                return False
+            if leader is not wanted:
+                leader.run(offer)
+            return leader is wanted
+
+        wait_for(leads, START_S_MAX, f"server {wanted.server_id} does not lead")
+        return wanted
+
+    def partition(self, *groups: Sequence[Server | int]) -> None:
         """Partition the network, until `heal`. A server reaches only its own group; one in no group is isolated.
 
         Connections between groups break, and new ones fail. Clients are not affected. Raises ValueError for an unknown
         server id.
         """
-        if unknown := {number for group in groups for number in group} - self.servers.keys():
-            raise ValueError(f"there is no server {min(unknown)}; there are {', '.join(map(str, self.servers))}")
+        sides = [{self._id_of(server) for server in group} for group in groups]
         for number, server in self.servers.items():
-            reached = next((set(group) for group in groups if number in group), {number})
+            reached = next((side for side in sides if number in side), {number})
             server.shun([other for other in self.servers if other not in reached])
 
     def heal(self) -> None:
@@ -133,15 +153,19 @@ class Ensemble:
                 return
         self.leader().expire(session_id)
 
+    def _id_of(self, server: Server | int) -> int:
+        number = server.server_id if isinstance(server, Server) else server
+        if number not in self.servers:
+            raise ValueError(f"there is no server {number!r}; there are {', '.join(map(str, self.servers))}")
+        return number
+
+    def _in_mode(self, mode: str) -> list[Server]:
+        return [
+            server
+            for server in self.servers.values()
+            if server._reaches_quorum() and server._holds(lambda service: service.cluster.peers.mode == mode)
+        ]
+
     def _leader(self) -> Server | None:
-        leaders = [server for server in self.servers.values() if server.is_running and server.mode == "leader"]
+        leaders = self._in_mode("leader")
         return leaders[0] if len(leaders) == 1 else None
-
-
-def _wait_for(poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
-    deadline_s = time.monotonic() + timeout_s
-    while (reply := poll()) is None:
-        if time.monotonic() > deadline_s:
-            raise ServerFailedError(f"{message} after {timeout_s:g} s")
-        time.sleep(_POLL_S)
-    return reply

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import shutil
 import tempfile
 import threading
@@ -21,6 +22,8 @@ import trio
 from zkstore import native
 from zkstore.admin import side_services
 from zkstore.admin.four_letter_words import word_handlers
+from zkstore.common import failpoints
+from zkstore.common.failpoints import FAILPOINTS, InjectedCrash, Injection
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.integers import hex_text
 from zkstore.replica.leading.leader import LeaderRole
@@ -53,6 +56,16 @@ def refuse_unknown(settings: Mapping[str, object]) -> None:
         raise TypeError(f"a server has no setting {', '.join(unknown)}; `zkstore serve --help-all` lists what it has")
 
 
+def wait_for(poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
+    """Return the first true result of `poll`. Raises ServerFailedError."""
+    deadline_s = time.monotonic() + timeout_s
+    while not (reply := poll()):
+        if time.monotonic() > deadline_s:
+            raise ServerFailedError(f"{message} after {timeout_s:g} s")
+        time.sleep(_POLL_S)
+    return reply
+
+
 class Server:
     """A server that runs for the duration of the `with` block, or from `start` to `close`.
 
@@ -61,6 +74,7 @@ class Server:
     start, and kept across restarts. On failure, methods raise ServerFailedError with the server's error message.
 
     The setting `compiled` cannot switch a running process. If it differs from ZKSTORE_COMPILED, a warning is logged.
+    The failpoints in ZKSTORE_FAILPOINTS are armed as by `failpoint`.
 
     Attributes:
         data_dir: the data directory.
@@ -76,6 +90,11 @@ class Server:
         **settings: object,
     ) -> None:
         refuse_unknown(settings)  # Validate first, so that an error does not leak the temporary directory.
+        self._failpoints = failpoints.Scope(lambda: self._running().request_end(is_crash=True))
+        try:
+            self._failpoints.arm(os.environ.get(failpoints.VARIABLE, ""))
+        except ConfigError as error:
+            raise ConfigError(f"{failpoints.VARIABLE}: {error}") from None
         self._temporary = None if data_dir is not None else Path(tempfile.mkdtemp(prefix="zkstore-"))
         self.data_dir = Path(data_dir or self._temporary or "")
         self.server_id = server_id
@@ -85,6 +104,7 @@ class Server:
         self._held_port: HeldPort | None = None
         self._runner: _ServerThread | None = None
         self._shunned: tuple[int, ...] = ()
+        self._members: Sequence[Server] = (self,)  # An `Ensemble` puts all of its servers here.
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -100,17 +120,22 @@ class Server:
         self.close()
 
     def start(self, *, is_waiting: bool = True) -> None:
-        """Start on the existing data. Wait until clients are served or, if not `is_waiting`, until it listens."""
+        """Start on the existing data. Wait until clients are served or, if not `is_waiting`, until it listens.
+
+        A member of an `Ensemble` that reaches no quorum of running servers cannot serve, so that is not waited for.
+        """
+        if self._runner is not None and not self.is_running:
+            self.crash()
         if self._runner is not None:
             raise ServerFailedError(f"server {self.server_id} is running already")
         if not self._port:
             self._held_port = HeldPort()
             self._port = self._held_port.number
-        self._runner = _ServerThread(self._config(), self._shunned)
+        self._runner = _ServerThread(self._config(), self._shunned, self._failpoints)
         try:
             self._runner.start()
             self._port = self._runner.service.address[1]  # This is the TLS port if there is no plain one.
-            if is_waiting:
+            if is_waiting and self._reaches_quorum():
                 self.wait_until_serving()
         except BaseException:
             self._end(is_crash=True)
@@ -134,6 +159,8 @@ class Server:
         """Stop the server, and remove its data unless you gave `data_dir`."""
         if self._runner is not None:
             self.crash()
+        for injection in self._failpoints.injections:
+            injection.disarm()
         if self._held_port is not None:
             self._held_port.release()
         if self._temporary is not None:
@@ -141,15 +168,16 @@ class Server:
             self._lines_file.unlink(missing_ok=True)
 
     def _end(self, *, is_crash: bool) -> None:
-        runner, self._runner = self._running(), None
-        runner.end(is_crash=is_crash)
+        self._running().end(is_crash=is_crash)
+        self._runner = None
+        self._failpoints.forget_crash()
 
     # --- queries and faults -----------------------------------------------------------------------
 
     @property
     def is_running(self) -> bool:
         """Whether the server was started and has not stopped."""
-        return self._runner is not None and self._runner.is_alive
+        return self._runner is not None and self._runner.is_alive and not self._failpoints.crashed_at
 
     @property
     def port(self) -> int:
@@ -171,7 +199,7 @@ class Server:
     @property
     def is_serving(self) -> bool:
         """Whether the server is running and currently serves clients."""
-        return self._runner is not None and self.run(lambda service: service.replica.role.is_serving)
+        return self._holds(lambda service: service.replica.role.is_serving)
 
     @property
     def sessions(self) -> list[int]:
@@ -185,9 +213,44 @@ class Server:
     def expire(self, session_id: int) -> None:
         """Expire a session as if it had timed out: its ephemerals are deleted, and its client is notified.
 
+        It returns once all servers that serve clients, and that this one reaches, have applied that.
         In an ensemble, call this on the leader, or use `Ensemble.expire`. Raises KeyError if there is no such session.
         """
         self.run(partial(_expire, session_id=session_id))
+
+        def has_session(service: Service) -> bool:
+            return service.replica.role.is_serving and session_id in service.replica.tree.sessions
+
+        wait_for(
+            lambda: not any(server._holds(has_session) for server in self._reached()),
+            START_S_MAX,
+            f"the end of session {hex_text(session_id)} is not committed",
+        )
+
+    def failpoint(self, text: str) -> Injection:
+        """Arm failpoints for this server alone, written as in ZKSTORE_FAILPOINTS. Raises ConfigError.
+
+            with server.failpoint("log.journal.before_sync=crash@2"):
+                place_orders(server.address)
+            server.start()
+
+        Hits count from now on, also across restarts. The action `crash` ends this server, and not your process.
+        """
+        injection = self._failpoints.arm(text)
+        self._holds(_reply_after_commit)
+        return injection
+
+    def disk_full(self) -> Injection:
+        """Make this server's writes to disk fail with ENOSPC: `with server.disk_full(): ...`."""
+        names = [name for name, failpoint in FAILPOINTS.items() if "ENOSPC" in failpoint.errors]
+        return self.failpoint(";".join(f"{name}=fail(ENOSPC)" for name in names))
+
+    def disk_slow(self, delay_ms: float) -> Injection:
+        """Make each of this server's syncs take `delay_ms` longer: `with server.disk_slow(300): ...`."""
+        if not delay_ms >= 0:
+            raise ValueError(f"delay_ms is at least 0, not {delay_ms}")
+        names = [name for name in FAILPOINTS if name.endswith((".sync", ".before_sync"))]
+        return self.failpoint(";".join(f"{name}=delay({round(delay_ms)})" for name in names))
 
     def disconnect(self, session_id: int | None = None) -> None:
         """Close one session's connection, or all connections. The sessions stay alive."""
@@ -202,6 +265,29 @@ class Server:
     def run(self, question: Callable[[Service], T]) -> T:
         """Call `question` with the running service, in the server's thread, and return its result."""
         return self._running().run(question)
+
+    def _holds(self, condition: Callable[[Service], bool | None]) -> bool:
+        """Like `run`, but False for a server that is down. A failpoint may end it at any moment."""
+        with suppress(ServerFailedError):
+            return self.is_running and bool(self.run(condition))
+        return False
+
+    def _reached(self) -> list[Server]:
+        """Return the running members that no partition separates from this one, which is among them."""
+        return [
+            other
+            for other in self._members
+            if other.is_running and other.server_id not in self._shunned and self.server_id not in other._shunned
+        ]
+
+    def _reaches_quorum(self) -> bool:
+        reached = {self.server_id, *(server.server_id for server in self._reached())}
+
+        def has_majority(service: Service) -> bool:
+            voters = service.member.peer.config.voters
+            return 2 * len(voters & reached) > len(voters)
+
+        return len(self._members) == 1 or self._holds(has_majority)
 
     def _running(self) -> _ServerThread:
         if self._runner is None:
@@ -242,8 +328,9 @@ class Server:
 class _ServerThread:
     """The thread of one server run, from start to stop."""
 
-    def __init__(self, config: Config, shunned: Sequence[int]) -> None:
+    def __init__(self, config: Config, shunned: Sequence[int], scope: failpoints.Scope) -> None:
         self._config = config
+        self._failpoints = scope
         self._shunned = shunned
         self._listens = threading.Event()
         self._serves = threading.Event()
@@ -292,21 +379,26 @@ class _ServerThread:
             else:
                 future.set_result(result.value)
 
-        assert self._token is not None, "it has not started"
+        if self._token is None:
+            raise ServerFailedError(f"the server with its data in {self._config.data_dir} is still starting")
         try:
             self._token.run_sync_soon(call)
             return future.result(START_S_MAX)
-        except trio.RunFinishedError:
+        except (trio.RunFinishedError, InjectedCrash):
             raise self._failed("it has stopped by itself") from self._failure
 
     def end(self, *, is_crash: bool) -> None:
         """Stop the server, and wait for its thread to end."""
-        self._is_crash = is_crash
+        self.request_end(is_crash=is_crash)
+        self._thread.join()
+
+    def request_end(self, *, is_crash: bool) -> None:
+        """Tell the server to stop. Its own threads may call this too."""
+        self._is_crash |= is_crash
         self._stop_requested = True  # A server that is still starting checks this flag once it is up.
         if self._token is not None and self._ending is not None:
             with suppress(trio.RunFinishedError):  # It has already stopped by itself.
                 self._token.run_sync_soon(self._ending.set)
-        self._thread.join()
 
     def _wait(self, event: threading.Event, timeout_s: float, what: str) -> None:
         if not event.wait(timeout_s):
@@ -321,9 +413,11 @@ class _ServerThread:
         failure: BaseException | None = self._failure
         while isinstance(failure, BaseExceptionGroup):
             failure = failure.exceptions[0]
-        return ServerFailedError(f"the server with its data in {self._config.data_dir}: {what}: {failure}")
+        reason = f"it crashed at the failpoint {name}" if (name := self._failpoints.crashed_at) else failure
+        return ServerFailedError(f"the server with its data in {self._config.data_dir}: {what}: {reason}")
 
     def _run(self) -> None:
+        self._failpoints.enter()
         ended = outcome.capture(trio.run, self._main)
         if isinstance(ended, outcome.Error):
             self._failure = ended.error  # The next caller raises it in its own thread.
@@ -383,6 +477,11 @@ def _expire(service: Service, session_id: int) -> None:
         raise KeyError(f"no session {hex_text(session_id)} here that this server could end")
     service.host.batching.seal()
     service.port.settle()
+
+
+def _reply_after_commit(service: Service) -> None:
+    """Do as a server that starts with failpoints: they rely on no reply being sent during a commit."""
+    service.replica.send_early = None
 
 
 def _disconnect(service: Service, session_id: int | None) -> None:
