@@ -252,7 +252,7 @@ class Environment:
             finally:
                 os.close(sink)
 
-        sender = Thread(target=send, name="snapshot copier")
+        sender = Thread(target=failpoints.in_this_scope(send), name="snapshot copier")
         sender.start()
         try:
             checksum = paced_io.write(source, file, (self.path / "data.mdb").stat().st_size, urgency)
