@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from tests.client.recipes.harness import Harness
+from tests.client.recipes.harness import Harness, cut, expire
 from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
 from tests.client.recipes.test_queue_delivery import assert_nothing_is_left
 from tests.waiting import until
@@ -28,7 +28,7 @@ async def test_a_waiter_passes_a_barrier_that_was_lifted_and_set_again_while_it_
     async with anyio.create_task_group() as group:
         group.start_soon(client.barrier("/a/gate").wait)
         await until(lambda: client._watches.is_watched(f"{harness.chroot}/a/gate".encode()))
-        proxy.cut()
+        cut(proxy)
         assert [await barrier.lift(), await barrier.lift()] == [True, False]
         await barrier.set()
         proxy.is_down = False
@@ -63,7 +63,7 @@ async def test_a_members_death_breaks_its_round(harness: Harness) -> None:
         with pytest.raises(ConfigError, match="in use with count=2, and you gave 3"):
             await harness.admin.double_barrier("/d", 3).enter()
         await other.enter()
-    await proxy.expire()
+    await expire(proxy)
     with pytest.raises(BarrierBrokenError, match="1 of its 2 members died"):
         await other.leave()
     with pytest.raises(BarrierBrokenError, match="your session ended"):

@@ -12,7 +12,7 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from tests.client.recipes.harness import Harness, open_harness
+from tests.client.recipes.harness import Harness, cut, expire, opcodes, open_harness
 from tests.client.recipes.test_lock import both_loops, with_harness
 from tests.waiting import until
 from zkstore.client import Acl, ChangeKind, Endpoint, Instance, Registration, connect, connect_blocking
@@ -64,7 +64,7 @@ async def test_a_registration_comes_back_once_after_a_deletion_and_a_lost_sessio
                 await harness.admin.delete(registration.path)
                 await harness.until_contenders(1, "/w")
                 await registration.update(b"two")
-                await proxy.expire()
+                await expire(proxy)
                 await harness.until_contenders(1, "/w")
                 await until(lambda: registration.is_registered)
                 data, stat = await harness.admin.get(registration.path)
@@ -95,18 +95,18 @@ def test_a_registration_waits_for_the_znode_of_its_former_session(
                     await rest.wait()
 
             await client.session_lease()
-            proxy.is_down, proxy.lose_reply = loses_answer, Opcode.MULTI if loses_answer else None
+            former, proxy.is_down = client.session_id, loses_answer
+            if loses_answer:
+                proxy.lose_reply("multi")
             tasks.start_soon(register)
             await until(lambda: not client.state.is_connected if loses_answer else registration.is_registered)
-            former = proxy._session
-            proxy.cut()
+            cut(proxy)
             client._session._expire("was given up", may_live=True)
             proxy.requests.clear()
             proxy.is_down = False
-            await until(lambda: registration._watch is not None and Opcode.GET_DATA in proxy.requests)
+            await until(lambda: registration._watch is not None and Opcode.GET_DATA in opcodes(proxy))
             assert not registration.is_registered
-            proxy._session = former
-            await proxy.expire()
+            await expire(proxy, former)
             await until(lambda: registration.is_registered)
             rest.set()
             assert await counts(changes, 4) == [1, 0, 1, 0]
@@ -125,14 +125,14 @@ async def test_lost_replies_duplicate_nothing(harness: Harness) -> None:
     for loss in ("lose_reply", "lose_request"):
         async with AsyncExitStack() as stack:
             registrations = [client.register("/w/n-", sequential=True) for _ in range(2)]
-            setattr(proxy, loss, Opcode.MULTI)
+            getattr(proxy, loss)("multi")
             async with anyio.create_task_group() as tasks:
                 for each in registrations:
                     tasks.start_soon(enter, stack, each)
-            setattr(proxy, loss, Opcode.MULTI)
+            getattr(proxy, loss)("multi")
             named = await stack.enter_async_context(client.register("/w/me", timeout_ms=0))
             assert sorted(each.path[3:] for each in (*registrations, named)) == await harness.contenders("/w")
-            setattr(proxy, loss, Opcode.DELETE)
+            getattr(proxy, loss)("delete")
         await harness.until_contenders(0, "/w")
 
 
@@ -141,13 +141,14 @@ async def test_a_delete_without_a_reply_spares_the_next_holder_of_the_name(harne
     client, proxy = await harness.proxied()
     async with client.register("/w/me"):
         await harness.admin.create("/w/other")
-        proxy.lose_reply, proxy.is_down = Opcode.DELETE, True
+        proxy.lose_reply("delete")
+        proxy.is_down = True
     await harness.admin.create("/w/me", ephemeral=True)
     proxy.requests.clear()
     proxy.is_down = False
-    await until(lambda: Opcode.GET_DATA in proxy.requests)
+    await until(lambda: Opcode.GET_DATA in opcodes(proxy))
     await client.exists("/w/me")
-    assert proxy.requests.index(Opcode.SYNC) < proxy.requests.index(Opcode.GET_DATA)
+    assert opcodes(proxy).index(Opcode.SYNC) < opcodes(proxy).index(Opcode.GET_DATA)
     assert await harness.contenders("/w") == ["me", "other"]
 
 
@@ -163,7 +164,7 @@ async def test_a_name_that_another_holds_is_not_stolen(harness: Harness) -> None
         assert (await harness.admin.get("/w/me"))[0] == b"theirs"
         await harness.admin.delete("/w/me")
         await until(lambda: registration.is_registered)
-        proxy.cut()
+        cut(proxy)
         with pytest.raises(ConnectionLossError, match="no server answered within 10 ms"):
             await client.register("/w/other", timeout_ms=10).__aenter__()
         await harness.admin.transaction().delete("/w/me").create("/w/me", b"theirs").commit()
@@ -261,7 +262,7 @@ async def test_an_updated_serverset_member_is_replaced_in_one_txn(harness: Harne
     async with harness.admin.discover("/api") as api, harness.admin.mirror("/api") as mirror:
         changes = mirror.changes()
         async with client.announce("/api", "::1", 80, endpoints={"admin": 81}, shard=3) as announcement:
-            proxy.lose_reply = Opcode.MULTI
+            proxy.lose_reply("multi")
             await announcement.update(metadata={"zone": "a"})
             await api.sync()
             wanted = Instance("::1", 80, {"admin": Endpoint("::1", 81)}, {"zone": "a"}, 3, name="member_0000000001")

@@ -12,7 +12,7 @@ from typing import Any
 import anyio
 import pytest
 
-from tests.client.recipes.harness import Harness
+from tests.client.recipes.harness import Harness, expire, opcodes
 from tests.client.recipes.test_lock import both_loops, port, queue_up, until_watches, with_harness  # noqa: F401
 from tests.waiting import until
 from zkstore.client import Acl, Held, connect_blocking
@@ -95,7 +95,7 @@ async def test_nested_locks_that_are_lost_together_cancel_once_and_end_the_outer
         async with client.lock("/outer"), cleaning_up(harness, done, "outer"):
             with suppress(LockLostError):
                 async with client.lock("/inner"), cleaning_up(harness, done, "inner"):
-                    await proxy.expire()
+                    await expire(proxy)
                     await anyio.sleep_forever()
             await anyio.sleep_forever()
     assert done == ["inner", "outer"]
@@ -151,7 +151,7 @@ async def test_clean_up_runs_when_a_partition_moves_is_lost_or_its_member_ends(h
     with Log() as log:
         first = asyncio.create_task(client.partitioner("/shards", 2).run(work))
         await until(lambda: len(begun) == 2)
-        await proxy.expire()
+        await expire(proxy)
         await until(lambda: len(begun) == 4)
         second = asyncio.create_task(harness.admin.partitioner("/shards", 2).run(work))
         await until(lambda: len(begun) == 5)
@@ -302,7 +302,7 @@ async def test_each_loss_and_each_recovery_is_logged_once(harness: Harness) -> N
         async with anyio.create_task_group() as group:
             holder, waiter = await queue_up(harness, group, client.lock("/lock"), client.lock("/lock"))
             fence = (await holder.holds()).fence
-            await proxy.expire()
+            await expire(proxy)
             again = (await waiter.holds()).fence
             await waiter.leave()
     reason = "its session ended, or no server answered in time"
@@ -328,7 +328,7 @@ async def test_a_long_wait_queue_drains_without_being_listed_at_each_turn(harnes
             await user.holds()
             assert not any(later.held for later in users[number + 1 :])
             await user.leave()
-    assert proxy.requests.count(Opcode.GET_CHILDREN2) == 7
+    assert opcodes(proxy).count(Opcode.GET_CHILDREN2) == 7
     await until_watches(harness, 0)
 
 
@@ -340,9 +340,9 @@ async def test_no_waiter_overtakes_the_holder_when_those_ahead_of_it_leave(harne
             harness, group, *[harness.admin.lock("/lock")] * 11, client.lock("/lock")
         )
         for user in reversed(middle):
-            reads = proxy.requests.count(Opcode.GET_CHILDREN2)
+            reads = opcodes(proxy).count(Opcode.GET_CHILDREN2)
             await user.leave()
-            await until(lambda reads=reads: proxy.requests.count(Opcode.GET_CHILDREN2) > reads)  # type: ignore[misc]
+            await until(lambda reads=reads: opcodes(proxy).count(Opcode.GET_CHILDREN2) > reads)  # type: ignore[misc]
         assert last.held is None
         await holder.leave()
         await last.holds()
@@ -363,9 +363,9 @@ async def test_a_counter_needs_only_the_rights_to_read_and_write(harness: Harnes
             assert [await client.counter(path).add(2) for _ in range(3)] == [2, 4, 6]
             assert len(await client.children(path)) <= 1
     assert log == []
-    proxy.lose_request = Opcode.SET_DATA
+    proxy.lose_request("set")
     assert await client.counter("/n3").add() == 7
-    proxy.lose_reply = Opcode.SET_DATA
+    proxy.lose_reply("set")
     with pytest.raises(ConnectionLossError, match="once or not at all"):
         await client.counter("/n3").add()
     assert await client.counter("/n3").get() == 8

@@ -15,14 +15,13 @@ import anyio.lowlevel
 import pytest
 from anyio.abc import TaskGroup
 
-from tests.client.recipes.harness import Harness, open_harness
+from tests.client.recipes.harness import Harness, cut, expire, opcodes, open_harness
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import Acl, Held, Lock, Stat, connect
 from zkstore.errors import (
     BadArgumentsError,
     BadVersionError,
     ConfigError,
-    ConnectionLossError,
     LockLostError,
     LockTimeoutError,
     NoAuthError,
@@ -238,7 +237,7 @@ async def test_a_free_lock_takes_one_create_one_listing_and_one_delete(harness: 
     async with client.lock("/lock"):
         pass
     # On a slow machine, the client may also have watched the znode or probed the leader.
-    assert [each for each in proxy.requests if each not in (Opcode.GET_DATA, Opcode.MULTI)] == [
+    assert [each for each in opcodes(proxy) if each not in (Opcode.GET_DATA, Opcode.MULTI)] == [
         Opcode.CREATE2,
         Opcode.GET_CHILDREN2,
         Opcode.DELETE,
@@ -252,24 +251,25 @@ async def test_a_free_lock_takes_one_create_one_listing_and_one_delete(harness: 
 @both_loops
 async def test_a_lost_request_or_reply_leaves_exactly_one_znode_and_then_none(harness: Harness) -> None:
     await harness.admin.ensure_path("/lock")
-    for opcode, what in itertools.product((Opcode.CREATE2, Opcode.DELETE), ("lose_reply", "lose_request")):
+    for kind, what in itertools.product(("create", "delete"), ("lose_reply", "lose_request")):
         client, proxy = await harness.proxied()
-        setattr(proxy, what, opcode)
+        getattr(proxy, what)(kind)
         async with client.lock("/lock") as held:
             (name,) = await harness.contenders()
             stat = await harness.admin.exists(f"/lock/{name}")
             assert stat is not None and (stat.czxid, stat.ephemeral_owner) == (held.fence, client.session_id)
         await harness.until_contenders(0)
-        assert getattr(proxy, what) is None
-        if opcode == Opcode.CREATE2:
-            assert Opcode.SYNC in proxy.requests
+        assert not proxy.pending
+        if kind == "create":
+            assert Opcode.SYNC in opcodes(proxy)
 
 
 @both_loops
 async def test_a_waiter_that_gives_up_before_it_knows_of_its_znode_still_deletes_it(harness: Harness) -> None:
     client, proxy = await harness.proxied()
     await harness.admin.ensure_path("/lock")
-    proxy.lose_reply, proxy.is_down = Opcode.CREATE2, True
+    proxy.lose_reply("create")
+    proxy.is_down = True
     async with anyio.create_task_group() as group:
         (user,) = await queue_up(harness, group, client.lock("/lock"))
         await until(lambda: not client.state.is_connected)
@@ -283,7 +283,7 @@ async def test_a_waiter_that_gives_up_before_it_knows_of_its_znode_still_deletes
 async def test_a_create_that_arrives_after_the_search_for_it_is_deleted_too(harness: Harness) -> None:
     client, proxy = await harness.proxied()
     await harness.admin.ensure_path("/lock")
-    proxy.lose_request = Opcode.CREATE2
+    proxy.lose_request("create")
     async with client.lock("/lock") as held:
         await client.create(held.znode[:-10], ephemeral=True, sequential=True)
     await harness.until_contenders(0)
@@ -293,7 +293,7 @@ async def test_a_create_that_arrives_after_the_search_for_it_is_deleted_too(harn
 async def test_a_release_without_a_connection_returns_and_is_completed_later(harness: Harness) -> None:
     client, proxy = await harness.proxied()
     async with client.lock("/lock"):
-        proxy.cut()
+        cut(proxy)
         await until(lambda: not client.state.is_connected)
     assert len(await harness.contenders()) == 1
     session_id, proxy.is_down = client.session_id, False
@@ -307,7 +307,7 @@ async def test_a_waiter_queues_again_after_its_session_or_znode_is_gone(harness:
     async with anyio.create_task_group() as group:
         async with harness.admin.lock("/lock") as held:
             (user,) = await queue_up(harness, group, client.lock("/lock"))
-            await proxy.expire()
+            await expire(proxy)
             await harness.until_contenders(2)
             await harness.admin.delete((await held.waiting())[0].path)
             await harness.until_contenders(2)
@@ -324,7 +324,7 @@ async def test_closing_the_client_ends_holders_and_waiters_before_the_server_is_
         held = await holder.holds()
         group.start_soon(client.close)
         while not held.is_lost:
-            assert Opcode.CLOSE_SESSION not in proxy.requests
+            assert Opcode.CLOSE_SESSION not in opcodes(proxy)
             await anyio.lowlevel.checkpoint()
     assert (type(holder.error), type(waiter.error), waiter.held) == (LockLostError, SessionLostError, None)
 
@@ -338,7 +338,7 @@ async def test_a_holder_that_is_cut_off_is_cancelled_before_the_next_one_holds(h
     async with anyio.create_task_group() as group:
         first, second = await queue_up(harness, group, client.lock("/lock"), harness.admin.lock("/lock"))
         held = await first.holds()
-        proxy.cut()
+        cut(proxy)
         await second.holds()
         assert (held.is_lost, held.time_left_s) == (True, 0)
         await first.ended.wait()
@@ -441,14 +441,26 @@ async def test_the_server_refuses_a_holder_that_does_not_know_of_its_loss(harnes
 
 
 @both_loops
-async def test_a_commit_without_a_reply_says_so_and_is_not_repeated(harness: Harness) -> None:
+async def test_a_commit_without_a_reply_is_done_once_and_has_its_results(harness: Harness) -> None:
     client, proxy = await harness.proxied()
-    async with client.lock("/lock") as held:
-        await client.set("/lock", b"")  # After a write, the client sends no multi of its own for a while.
-        proxy.lose_reply = Opcode.MULTI
-        with pytest.raises(ConnectionLossError):
-            await held.transaction().create("/report").commit()
-    assert await harness.admin.exists("/report")
+    await client.ensure_path("/out")
+    for number, lose in enumerate((proxy.lose_reply, proxy.lose_request)):
+        async with client.lock("/lock") as held:
+            lose("multi")
+            proxy.lose_reply("multi")  # the request that asks for the outcome
+            writes = held.transaction().create("/out/n-", sequential=True).create("/out/n-", sequential=True)
+            results = await writes.create(f"/report{number}").set("/out", b"").commit()
+        created = [f"/out/n-{2 * number + each:010}" for each in range(2)]
+        assert results == [*created, f"/report{number}", await client.exists("/out")]
+        await harness.until_contenders(0)
+    assert len(await client.children("/out")) == 4
+
+
+@with_harness("asyncio")
+async def test_a_commit_works_where_its_marker_is_refused(harness: Harness) -> None:
+    async with harness.admin.lock("/lock") as held:
+        await harness.admin.set_acl("/lock", (Acl(31 - 4, "world", "anyone"),))
+        assert await held.transaction().create("/report").commit() == ["/report"]
 
 
 # --- cancellation ---------------------------------------------------------------------------------

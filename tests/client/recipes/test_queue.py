@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.client.recipes.harness import Harness
+from tests.client.recipes.harness import Harness, expire
 from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
 from tests.client.recipes.test_queue_delivery import assert_nothing_is_left, drain, fail_once
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
@@ -25,7 +25,6 @@ from zkstore.client.recipes import queue as queue_
 from zkstore.client.recipes import queue_layout, queue_search
 from zkstore.client.recipes.queue_layout import Cursor, item_name, time_left_ms
 from zkstore.model.stat import wrap32
-from zkstore.protocol.opcodes import Opcode
 
 _clock_ms = [1_800_000_000_000]
 
@@ -219,7 +218,7 @@ async def test_idle_consumers_get_items_in_turn_when_some_of_them_leave(harness:
         scopes[2].cancel()
         scopes[0].cancel()
         await until_waiting(harness, 4)
-        await consumers[1][1].expire()
+        await expire(consumers[1][1])
         await until(lambda: consumers[1][0].connections > 1)
         await until_waiting(harness, 4)
         await fill(harness.admin, 4)
@@ -254,7 +253,7 @@ async def test_a_waiting_consumer_gets_the_item_of_one_that_died(harness: Harnes
             async with dying.queue("/q").take():
                 group.start_soon(take_one, harness.admin.queue("/q"), taken)
                 await until_waiting(harness, 1)
-                await proxy.expire()
+                await expire(proxy)
                 await anyio.sleep_forever()
     assert taken == [b"0"]
 
@@ -265,7 +264,7 @@ def test_a_lost_connection_leaves_no_duplicate_waiter(port: int, loss: str) -> N
     async def test(harness: Harness) -> None:
         client, proxy = await harness.proxied()
         await harness.admin.ensure_path("/q/waiting")
-        setattr(proxy, loss, Opcode.CREATE)
+        getattr(proxy, loss)("create")
         async with anyio.create_task_group() as group:
             group.start_soon(take_one, client.queue("/q"), list[bytes]())
             await until(lambda: client._watches.is_watched(f"{harness.chroot}/q/items".encode()))

@@ -8,7 +8,7 @@ from typing import Any
 import anyio
 import pytest
 
-from tests.client.recipes.harness import Harness
+from tests.client.recipes.harness import Harness, expire
 from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
 from tests.waiting import until
 from zkstore.client import (
@@ -17,7 +17,6 @@ from zkstore.client import (
     Queue,
 )
 from zkstore.errors import BadVersionError, ConnectionLossError, NoNodeError
-from zkstore.protocol.opcodes import Opcode
 
 
 async def drain(queue: Queue) -> list[tuple[bytes, int]]:
@@ -70,14 +69,14 @@ async def test_lost_requests_and_replies_duplicate_no_put_take_finish_or_additio
     await queue.put(b"first")
     await drain(queue)
     for number, loss in enumerate(("lose_reply", "lose_request"), 1):
-        setattr(proxy, loss, Opcode.MULTI)
+        getattr(proxy, loss)("multi")
         await queue.put(b"a")
-        setattr(proxy, loss, Opcode.MULTI)
+        getattr(proxy, loss)("multi")
         async with queue.take() as item:
             item.transaction().create("/result-", sequential=True)
-            setattr(proxy, loss, Opcode.MULTI)
+            getattr(proxy, loss)("multi")
         assert (item.tries, await queue.size()) == (1, 0)
-        setattr(proxy, loss, Opcode.MULTI)
+        getattr(proxy, loss)("multi")
         assert await client.counter("/n").add(5) == 5 * number
     assert sum(name.startswith("result-") for name in await client.children("/")) == 2
     await assert_nothing_is_left(harness, client)
@@ -96,13 +95,14 @@ async def test_a_put_without_a_reply_is_not_repeated_after_its_item_is_finished(
 
     for expires in (False, True):
         await client.counter("/q").get()
-        proxy.lose_reply, proxy.is_down = Opcode.MULTI, True
+        proxy.lose_reply("multi")
+        proxy.is_down = True
         async with anyio.create_task_group() as group:
             group.start_soon(put, pytest.raises(ConnectionLossError, match="once or not") if expires else nullcontext())
             async with queue.take():
                 pass
             if expires:
-                await proxy.expire()
+                await expire(proxy)
             proxy.is_down = False
         assert await queue.size() == 0
 
@@ -116,7 +116,7 @@ async def test_a_consumer_that_lost_its_claim_is_cancelled_and_writes_nothing(ha
     async def consume(how: str) -> None:
         async with queue.take() as item:
             item.transaction().create("/result")
-            await (proxy.expire() if how == "expired" else harness.admin.delete(item.znode))
+            await (expire(proxy) if how == "expired" else harness.admin.delete(item.znode))
             if how != "quick":
                 await anyio.sleep_forever()
 
@@ -149,7 +149,8 @@ async def test_a_take_that_is_cancelled_before_its_body_uses_no_try(harness: Har
     for folder in ("/q/claims", "/q/waiting"):  # A slow take has not made them, and the first claim has to succeed.
         await harness.admin.ensure_path(folder)
     await queue.put(b"a")
-    proxy.lose_reply, proxy.is_down = Opcode.MULTI, True
+    proxy.lose_reply("multi")
+    proxy.is_down = True
     async with anyio.create_task_group() as group:
         group.start_soon(drain, queue)
         await harness.until_contenders(1, "/q/claims")

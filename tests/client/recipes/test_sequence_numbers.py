@@ -18,7 +18,6 @@ from tests.waiting import until
 from zkstore.cli.main import main as zkstore
 from zkstore.client import Held
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
-from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
 
 OLD_PARENTS = ("/old/queue/items", "/old/barrier", "/old/shards/members", "/old/workers", "/old/lock")
@@ -100,9 +99,9 @@ async def test_a_registration_whose_reply_was_lost_is_not_duplicated(harness: Ha
     for _ in range(2):
         await harness.admin.create("/workers/w-", sequential=True)
     client, proxy = await harness.proxied()
-    proxy.lose_reply = Opcode.MULTI
+    proxy.lose_reply("multi")
     async with client.register("/workers/w-", sequential=True) as registration:
-        assert proxy.lose_reply is None
+        assert not proxy.pending
         assert await client.ephemerals() == [registration.path] == ["/workers/w--2147483648"]
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from tests.client.recipes.harness import Harness
+from tests.client.recipes.harness import Harness, expire
 from tests.client.recipes.test_lock import both_loops, with_harness
 from tests.waiting import until
 from zkstore import manual
@@ -17,7 +17,6 @@ from zkstore.client import Acl, InvalidSettingError, connect_blocking
 from zkstore.client.recipes import setting as setting_module
 from zkstore.errors import ConnectionLossError, NoAuthError, SessionLostError
 from zkstore.limits import FRAME_BYTES_MAX
-from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
 
 one_loop = with_harness("asyncio")
@@ -89,11 +88,11 @@ async def test_lost_requests_and_replies_never_duplicate_a_write(harness: Harnes
     client, proxy = await harness.proxied()
     await harness.admin.ensure_path("/")
     async with client.setting("/a", int, default=0) as setting:
-        proxy.lose_reply = Opcode.CREATE2
+        proxy.lose_reply("create")
         await setting.set(1)
-        proxy.lose_request = Opcode.SET_DATA
+        proxy.lose_request("set")
         assert await setting.update(lambda old: old + 1) == 2
-        proxy.lose_reply = Opcode.SET_DATA
+        proxy.lose_reply("set")
         with pytest.raises(ConnectionLossError, match="update of /a was lost"):
             await setting.update(lambda old: old + 1)
         data, stat = await harness.admin.get("/a")
@@ -111,10 +110,12 @@ async def test_a_write_without_a_reply_respects_the_writer_that_came_next(harnes
 
     async with client.setting("/a", int, default=0) as setting, anyio.create_task_group() as group:
         await setting.set(0)
-        proxy.lose_request, proxy.is_down = Opcode.SET_DATA, True
+        proxy.lose_request("set")
+        proxy.is_down = True
         group.start_soon(overtake, b"10")
         assert await setting.update(lambda old: old + 1) == 11
-        proxy.lose_reply, proxy.is_down = Opcode.SET_DATA, True
+        proxy.lose_reply("set")
+        proxy.is_down = True
         group.start_soon(overtake, b"30")
         await setting.set(20)
         assert setting.value == 30
@@ -135,7 +136,7 @@ async def test_a_setting_outlives_its_session_but_not_its_client(harness: Harnes
     client, proxy = await harness.proxied()
     async with client.setting("/a", str, default="old") as setting:
         changes = setting.changes()
-        await proxy.expire()
+        await expire(proxy)
         await setting.set("new")
         await client.close()
         assert [await anext(changes), await anext(changes)] == ["old", "new"]

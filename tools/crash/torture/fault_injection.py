@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import trio
 
 from tools.crash.torture.actor import STOP, stall_file
-from tools.crash.torture.proxy import REPLIES, REQUESTS, Proxy
+from tools.crash.torture.proxy import RandomProxy
 from tools.crash.torture.servers import TortureServers
 from tools.crash.torture.worker import clock_file
 from tools.harness.real_runs.faults import inject
@@ -21,6 +21,7 @@ from tools.harness.servers import clock
 from tools.harness.servers.process import ServerProcess
 from zkstore.client import Client, connect
 from zkstore.errors import ClientError, NoNodeError
+from zkstore.testing.relay import REPLIES, REQUESTS
 
 _JUMPS_MS: Final = (2_000, 60_000, 3_600_000, 400 * 24 * 3_600_000)
 
@@ -30,7 +31,7 @@ class Worker(NamedTuple):
 
     number: int
     process: ServerProcess
-    proxy: Proxy
+    proxy: RandomProxy
 
 
 @dataclass(frozen=True)
@@ -69,7 +70,7 @@ async def ephemerals_below(client: Client, path: str) -> list[str]:
 
 
 async def _cut(context: FaultContext) -> bool:
-    context.worker.proxy.cut()
+    context.worker.proxy.disconnect()
     return True
 
 

@@ -124,7 +124,7 @@ class LockRecipe(Recipe):
         holders: list[_Turn] = []
         for change in evidence.changes:
             name = change.data.decode(errors="replace")
-            if change.what == CREATED and change.is_ephemeral:
+            if change.what == CREATED and change.is_ephemeral and "/ticket-" not in change.path:
                 line[change.path] = turns.setdefault(name, _Turn(name)), change
             elif change.what == DELETED and change.path in line:
                 turn, creation = line.pop(change.path)

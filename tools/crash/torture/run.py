@@ -20,7 +20,7 @@ from tools.crash.torture import worker
 from tools.crash.torture.actor import stop_file
 from tools.crash.torture.evidence import Evidence, Journal, JournalEntry, LoggedChange, Violation
 from tools.crash.torture.fault_injection import FAULTS, FaultContext, Worker, ephemerals_below, operator
-from tools.crash.torture.proxy import REPLIES, REQUESTS, Proxy
+from tools.crash.torture.proxy import RandomProxy
 from tools.crash.torture.registry import RECIPES, recipe_at
 from tools.crash.torture.servers import TortureServers
 from tools.crash.torture.worker import STYLES, WorkerConfig, clock_file
@@ -29,6 +29,7 @@ from tools.harness.servers import clock
 from tools.harness.servers.fork_server import ForkServer
 from tools.harness.servers.process import ServerProcess
 from tools.harness.servers.under_test import ServerUnderTest
+from zkstore.testing.relay import REPLIES, REQUESTS
 
 _PRELOADED: Final = ("tools.crash.torture.registry", "zkstore.client.client", "asyncio", "trio")
 _SILENCE_S_MAX: Final = 30
@@ -152,9 +153,11 @@ class _Torture:
 
     def _make_worker(self, number: int, seats: dict[str, int], fork_server: ForkServer) -> Worker:
         case = self._case
-        proxy = Proxy([server.address for server in self._cluster.servers.values()], Random(f"{case.seed} {number}"))
+        proxy = RandomProxy(
+            [server.address for server in self._cluster.servers.values()], Random(f"{case.seed} {number}")
+        )
         style = case.styles[number % len(case.styles)]
-        config = WorkerConfig(number, style, proxy.servers, case.timeout_ms, seats, str(self._home), case.seed)
+        config = WorkerConfig(number, style, proxy.address, case.timeout_ms, seats, str(self._home), case.seed)
         clock.write(clock_file(self._home, number), 0)
         log_path = self._home / f"worker-{number}.log"
         process = ServerProcess([json.dumps(config)], log_path, program=worker.__name__, fork_server=fork_server)
@@ -167,9 +170,9 @@ class _Torture:
 
     async def play(self) -> None:
         stats = self.outcome.stats
-        async with trio.open_nursery() as proxies:
+        with ExitStack() as proxies:
             for one in self._workers:
-                await one.proxy.start(proxies)
+                proxies.enter_context(one.proxy)
             await self._cluster.wait_until_serving()
             async with operator(self._cluster) as client:
                 for place in self._case.places:
@@ -188,7 +191,6 @@ class _Torture:
                     break
             if is_healthy:
                 await self._rest()
-            proxies.cancel_scope.cancel()
         for one in self._workers:
             stats["replies dropped"] += one.proxy.disrupted[REPLIES]
             stats["requests forwarded late"] += one.proxy.disrupted[REQUESTS]

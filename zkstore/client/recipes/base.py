@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _CLEAN_UP_S_MAX: Final = 1.0
-_SENDS_MAX: Final = 20
+SENDS_MAX: Final = 20
 """Resends are limited, because a server closes the connection every time on a request that is too large."""
 
 _undeletable: Final[WeakKeyDictionary[Operations, dict[str, str]]] = WeakKeyDictionary()
@@ -137,7 +137,7 @@ class CommitMarker:
                     self.was_inferred = True
                     return True
                 self.is_in_doubt = False
-            if sends == _SENDS_MAX:
+            if sends == SENDS_MAX:
                 return False
             sends += 1
             transaction = self.ops.transaction().delete(self.path, version=self._version)

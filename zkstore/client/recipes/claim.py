@@ -83,6 +83,7 @@ class Claim:
         self._ops = lease.client
         self._path = path
         self._data = data
+        self._acl = acl
         self._waits = waits
         self._znode = ProtectedZnode(lease.client, lease.session_id, path, prefix, data, acl, cleanup=cleanup)
         self._is_wanted = True
@@ -144,7 +145,7 @@ class Claim:
         if self._is_wanted:
             self._znode.leaves_mark = self._owes_mark
             with self._lease.relied_on():
-                self.held = Held(self._lease, self._path, self._znode.path, stat.czxid)
+                self.held = Held(self._lease, self._path, self._znode.path, stat.czxid, self._acl)
                 self.decided.set()
                 await self._guard(self.held)
 
@@ -282,6 +283,8 @@ class Claim:
         try:
             if not await self._znode.delete() and self.held is not None:
                 self.held._lose_with_znode()
+            if self.held is not None:
+                await self.held._commits.discard_markers()
             # The delete has already fired the watches on our znode and on its parent.
             for path, watch in self._one_shots.items():
                 if not watch.closed and path not in (self._path, self._znode.path):

@@ -10,10 +10,12 @@ import anyio
 from zkstore.client.recipes.base import seconds_of
 from zkstore.client.recipes.body import new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
+from zkstore.client.recipes.guarded_commit import GuardedCommits
 from zkstore.client.recipes.protected import why_gone
 from zkstore.client.reply_errors import error_for
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError, SessionExpiredError, SessionLostError
+from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.protocol.multi import Op
 
@@ -38,7 +40,7 @@ class Held:
             may arrive in any order.
     """
 
-    def __init__(self, term: SessionLease, path: str, znode: str, fence: int) -> None:
+    def __init__(self, term: SessionLease, path: str, znode: str, fence: int, acl: tuple[Acl, ...] = OPEN_ACL) -> None:
         self.path = path
         self.znode = znode
         self.fence = fence
@@ -49,6 +51,7 @@ class Held:
         self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.
         self._is_released = False
         self._uncommitted: dict[GuardedTransaction, None] = {}  # an ordered set
+        self._commits = GuardedCommits(term.client, path, znode, acl)
         self._commits_in_doubt = 0
 
     def __repr__(self) -> str:
@@ -166,9 +169,8 @@ class GuardedTransaction(Transaction):
     """
 
     def __init__(self, held: Held) -> None:
-        guard = held._lease.client.transaction().check(held.znode)
-        super().__init__(guard._session, guard._chroot, guard._acl)
-        self._guard = guard._ops[0]
+        plain = held._lease.client.transaction()
+        super().__init__(plain._session, plain._chroot, plain._acl)
         self._held = held
 
     def _add(self, path: str, op: Op) -> Transaction:
@@ -180,8 +182,12 @@ class GuardedTransaction(Transaction):
         """Apply all writes or none, and return one result per write. After a success the transaction is empty again.
 
         Raises LockLostError if the lock is lost, or the RequestError of a write that failed. In both cases nothing was
-        written. Raises ConnectionLossError if no reply arrived. Then the transaction may have been committed, but only
-        while the lock was held.
+        written.
+
+        After a lost reply it finds out whether the transaction was committed, and sends it again if not. The result of
+        a set or a sequential create is then read from the tree, and is None if a later write has replaced it. Raises
+        ConnectionLossError if the lock is lost first. Then the transaction may have been committed, but only while the
+        lock was held.
         """
         held = self._held
         held._uncommitted.pop(self, None)
@@ -189,10 +195,14 @@ class GuardedTransaction(Transaction):
         ops, paths = tuple(self._ops), tuple(self._paths)
         held._commits_in_doubt += 1
         try:
-            guard, *results = await self._send((self._guard, *ops))
-        except (SessionLostError, SessionExpiredError) as error:
+            guard, *results = await held._commits.send(ops, paths)
+        except (SessionLostError, SessionExpiredError, NoNodeError) as error:
+            if not isinstance(error, NoNodeError):
+                held._lose_with_session()
+            elif not held._is_released:
+                held._lose_with_znode()
             raise ConnectionLossError(
-                f"the session ended before a transaction under the lock {held.path} got its reply; "
+                f"the lock {held.path} was lost before a transaction under it got its reply; "
                 "it may or may not have been committed"
             ) from error
         held._commits_in_doubt -= 1

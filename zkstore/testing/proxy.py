@@ -1,0 +1,313 @@
+"""A proxy that knows ZooKeeper's client protocol, and injects a fault at the request that a test chooses."""
+
+from __future__ import annotations
+
+import selectors
+import socket
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, Self
+
+from zkstore.client import connect_string
+from zkstore.errors import ZkStoreError
+from zkstore.model.integers import hex_text
+from zkstore.protocol.records import ConnectResponse
+from zkstore.testing.ports import free_ports
+from zkstore.testing.relay import REPLIES, REPLY_S_MAX, REQUESTS, Relay, end_session
+from zkstore.testing.requests import Fault, Request, kind_named, kind_of, paths_of, pattern_of
+
+if TYPE_CHECKING:
+    from zkstore.testing.servers import Ensemble, Server
+
+_HOST: Final = "127.0.0.1"
+_POLL_S: Final = 0.005
+_REQUESTS_SHOWN: Final = 10
+
+
+class FaultNotFiredError(ZkStoreError, AssertionError):
+    """A fault was ordered, but no request matched it, or it could not be injected."""
+
+
+class _Upstream(NamedTuple):
+    address: tuple[str, int]
+    server: Server | None = None
+
+
+@dataclass(eq=False)
+class _Order:
+    fault: Fault
+    text: str
+    matches: Callable[[Request], bool]
+    matches_left: int
+    is_required: bool = True
+
+
+class Proxy:
+    """A proxy in front of a `Server`, an `Ensemble`, or any servers that a connection string names.
+
+        with Server() as server, Proxy(server) as proxy:
+            proxy.lose_reply("create", "/orders/*")
+            place_order(proxy.address)
+
+    A fault fires once, at the `nth` request from now on that has this `kind` and a path that matches the shell pattern
+    `path`. The end of the block raises FaultNotFiredError if one has not fired. The proxy cannot look into TLS.
+
+    Attributes:
+        address: the connection string that leads through the proxy.
+        direct: the connection string that leads past it, for a test's preparations and checks.
+        requests: each `Request` so far, without pings.
+        events: the number of watch events so far.
+        has_expired: whether the proxy has expired a session.
+        is_down: while you set this, new connections are closed at once.
+    """
+
+    def __init__(self, target: Server | Ensemble | str) -> None:
+        self.direct = target if isinstance(target, str) else target.address
+        addresses, chroot = connect_string.parse(self.direct)
+        if isinstance(target, str):
+            self._upstreams = [_Upstream((host, port)) for host, port in addresses]
+        else:
+            servers = target.servers.values() if hasattr(target, "servers") else [target]
+            self._upstreams = [_Upstream((_HOST, server.port), server) for server in servers]
+        self._ports = free_ports(len(self._upstreams))
+        self.address = ",".join(f"{_HOST}:{port}" for port in self._ports) + chroot
+        self.requests: list[Request] = []
+        self.events = 0
+        self.has_expired = self.is_down = False
+        self._orders: list[_Order] = []
+        self._failures: list[str] = []
+        self._counts: Counter[str] = Counter()
+        self._sessions: dict[int, tuple[_Upstream, ConnectResponse]] = {}
+        self._relays: set[Relay] = set()
+        self._threads: list[threading.Thread] = []
+        self._silenced: list[str] = []
+        self._delays_s: list[float] = []
+        self._lock = threading.Lock()
+        self._injecting = threading.Lock()  # New connections wait for it, so that no client sees half a fault.
+        self._closed = threading.Event()
+        self._resources = ExitStack()
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self.close()
+        if kind is None:
+            self.check()
+
+    def start(self) -> None:
+        """Listen, on one port for each server."""
+        self._closed.clear()
+        with ExitStack() as stack:
+            selector = stack.enter_context(selectors.DefaultSelector())
+            for port, upstream in zip(self._ports, self._upstreams, strict=True):
+                listener = stack.enter_context(socket.create_server((_HOST, port)))
+                listener.setblocking(False)
+                selector.register(listener, selectors.EVENT_READ, (listener, upstream))
+            waker, woken = (stack.enter_context(each) for each in socket.socketpair())
+            selector.register(woken, selectors.EVENT_READ)
+            stack.callback(_start_thread(partial(self._accept, selector)).join)
+            stack.callback(waker.send, b"\0")
+            self._resources = stack.pop_all()
+
+    def close(self) -> None:
+        """Stop listening, and break all connections."""
+        self._closed.set()
+        self._resources.close()
+        self.disconnect()
+        for thread in self._threads:
+            thread.join()
+
+    # --- faults at a request ----------------------------------------------------------------------
+
+    def lose_request(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
+        """Break the connection in place of this request. The server never sees it, and the session lives."""
+        self._order(Fault.REQUEST_LOST, kind, path, nth)
+
+    def lose_reply(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
+        """Let the server commit this request, and break the connection in place of the reply. The session lives."""
+        self._order(Fault.REPLY_LOST, kind, path, nth)
+
+    def expire_at(self, kind: str = "*", path: str = "*", *, nth: int = 1, after: bool = False) -> None:
+        """Expire the session before the server sees this request, or `after` its commit. No reply arrives."""
+        self._order(Fault.EXPIRED_AFTER if after else Fault.EXPIRED_BEFORE, kind, path, nth)
+
+    def crash_at(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
+        """Crash the client's server between this request's commit and its reply, and start it again."""
+        self._order(Fault.SERVER_CRASH, kind, path, nth)
+
+    def inject(self, fault: Fault | str, point: str, *, is_required: bool = True) -> None:
+        """Order a fault as a sweep names it: `proxy.inject("reply-lost", "set /visits #1")`.
+
+        Unless it `is_required`, it need not fire, and does not count as pending.
+        """
+        self._add(_Order(Fault(fault), point, lambda request: request.point == point, 1, is_required))
+
+    @property
+    def pending(self) -> list[str]:
+        """The faults that were ordered, and have not fired yet."""
+        with self._lock:
+            return [f"{order.fault} at {order.text}" for order in self._orders if order.is_required]
+
+    def check(self) -> None:
+        """Raise FaultNotFiredError unless all faults have fired."""
+        with self._injecting:
+            problems = [*self._failures, *(f"{text} never fired" for text in self.pending)]
+        if problems:
+            last = "".join(f"\n  {request}" for request in self.requests[-_REQUESTS_SHOWN:])
+            seen = f"the last requests were:{last}" if last else "no request came; connect to the proxy's `address`"
+            raise FaultNotFiredError("; ".join([*problems, seen]))
+
+    def _order(self, fault: Fault, kind: str, path: str, nth: int) -> None:
+        kind = kind if kind == "*" else kind_named(kind)
+        if not path.startswith(("/", "*")):
+            raise ValueError(f"the path {path!r} can match no request; begin it with / or *")
+        if nth < 1:
+            raise ValueError(f"nth counts from 1, so it cannot be {nth}")
+
+        def matches(request: Request) -> bool:
+            return kind in ("*", request.kind) and any(fnmatchcase(each, path) for each in request.paths or [""])
+
+        self._add(_Order(fault, f"{kind} {path} #{nth}", matches, nth))
+
+    def _add(self, order: _Order) -> None:
+        if order.fault is Fault.SERVER_CRASH and self._upstreams[0].server is None:
+            raise ValueError("a proxy cannot crash a server by its address; give it a Server or an Ensemble")
+        with self._lock:
+            self._orders.append(order)
+
+    # --- faults now -------------------------------------------------------------------------------
+
+    def disconnect(self) -> None:
+        """Break all connections. The sessions live."""
+        with self._lock:
+            for relay in self._relays:
+                relay.cut()
+
+    def expire(self, session_id: int | None = None) -> None:
+        """Expire one session, or all that have used the proxy. Raises KeyError if there is none."""
+        with self._injecting:
+            chosen = [each for key, each in self._sessions.copy().items() if session_id in (None, key)]
+            if not chosen:
+                raise KeyError(
+                    f"no session {'' if session_id is None else hex_text(session_id) + ' '}has used the proxy"
+                )
+            self.has_expired = True
+            for upstream, session in chosen:
+                end_session(upstream.address, session)
+
+    @contextmanager
+    def silent(self, *, requests: bool = True, replies: bool = True) -> Iterator[None]:
+        """Within the block, hold all traffic back, as a dead network does. Connections stay open."""
+        directions = [REQUESTS] * requests + [REPLIES] * replies
+        self._silenced += directions
+        try:
+            yield
+        finally:
+            for direction in directions:
+                self._silenced.remove(direction)
+
+    @contextmanager
+    def delay(self, delay_ms: float) -> Iterator[None]:
+        """Within the block, hold replies and watch events back for at least `delay_ms`."""
+        if not delay_ms >= 0:
+            raise ValueError(f"delay_ms is at least 0, not {delay_ms}")
+        self._delays_s.append(delay_ms / 1000)
+        try:
+            yield
+        finally:
+            self._delays_s.remove(delay_ms / 1000)
+
+    # --- the proxy's threads ----------------------------------------------------------------------
+
+    def _accept(self, selector: selectors.BaseSelector) -> None:
+        while True:
+            for key, _ in selector.select():
+                if key.data is None:
+                    return
+                listener, upstream = key.data
+                with suppress(OSError):
+                    thread = _start_thread(partial(self._serve, listener.accept()[0], upstream))
+                    self._threads = [*filter(threading.Thread.is_alive, self._threads), thread]
+
+    def _serve(self, client: socket.socket, upstream: _Upstream) -> None:
+        with client, suppress(OSError), ExitStack() as stack:
+            with self._injecting:
+                server = stack.enter_context(socket.create_connection(upstream.address, REPLY_S_MAX))
+            relay = Relay(client, server, self._on_chunk)
+            with self._lock:
+                if self.is_down or self._closed.is_set():
+                    return
+                self._relays.add(relay)
+            replies = _start_thread(partial(relay.pass_replies, partial(self._on_session, upstream), self._on_event))
+            with suppress(OSError):
+                self._fire(relay, upstream, *relay.pass_requests(partial(self._record, relay)))
+            relay.end_requests()
+            replies.join()
+            with self._lock:
+                self._relays.remove(relay)
+
+    def _on_chunk(self, relay: Relay, direction: str) -> None:
+        if direction == REPLIES and self._delays_s:
+            self._closed.wait(sum(self._delays_s))
+        while direction in self._silenced and not relay.is_broken:
+            time.sleep(_POLL_S)
+
+    def _on_session(self, upstream: _Upstream, session: ConnectResponse) -> None:
+        if session.session_id:
+            self._sessions[session.session_id] = upstream, session
+
+    def _on_event(self) -> None:
+        with self._lock:
+            self.events += 1
+
+    def _record(self, relay: Relay, opcode: int, body: bytes) -> Request:
+        if relay.session is None:  # Java's client does not wait for the end of the handshake.
+            relay.wait_for_replies()
+        if relay.session is None or not relay.session.session_id or relay.is_broken:
+            raise ConnectionResetError  # No server will read this request, so it must not use up a fault.
+        kind, paths = kind_of(opcode), paths_of(opcode, body)
+        pattern = pattern_of(kind, paths)
+        with self._lock:
+            self._counts[pattern] += 1
+            request = Request(relay.session.session_id, opcode, kind, paths, f"{pattern} #{self._counts[pattern]}")
+            self.requests.append(request)
+            for order in [order for order in self._orders if order.matches(request)]:
+                order.matches_left -= 1
+                if order.matches_left <= 0 and request.fault is None:
+                    request.fault = order.fault
+                    self._orders.remove(order)
+        return request
+
+    def _fire(self, relay: Relay, upstream: _Upstream, request: Request, frame: bytes) -> None:
+        relay.wait_for_replies()  # Otherwise chance would decide which earlier replies are lost too.
+        expires = request.fault in (Fault.EXPIRED_BEFORE, Fault.EXPIRED_AFTER)
+        with self._injecting:
+            try:
+                if request.fault not in (Fault.REQUEST_LOST, Fault.EXPIRED_BEFORE):
+                    relay.send(request, frame)
+                    relay.wait_for_replies()
+                relay.detach()
+                if expires and relay.session is not None:
+                    self.has_expired = True
+                    end_session(upstream.address, relay.session)
+                elif request.fault is Fault.SERVER_CRASH and upstream.server is not None:
+                    upstream.server.crash()
+                    upstream.server.start()
+            except (OSError, ZkStoreError) as error:
+                self._failures.append(f"{request.fault} at {request.point} could not be injected: {error}")
+            finally:
+                relay.cut()
+
+
+def _start_thread(function: Callable[[], None]) -> threading.Thread:
+    thread = threading.Thread(target=function, name="zkstore proxy", daemon=True)
+    thread.start()
+    return thread
