@@ -1,1 +1,1 @@
-"""Real servers for your tests (`servers`), also as pytest fixtures (`pytest_plugin`)."""
+"""Real servers for your tests (`servers`), faults at their requests (`proxy`, `sweep`), and the `pytest_plugin`."""

@@ -1,4 +1,4 @@
-"""pytest fixtures that give a test its own server or ensemble. They are available wherever zkstore is installed.
+"""pytest fixtures for a server, an ensemble and a proxy, and `zk_sweep`. They work wherever zkstore is installed.
 
     from kazoo.client import KazooClient
 
@@ -11,13 +11,18 @@ The server's code is imported only when a test uses a fixture, so other tests do
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
+    from zkstore.testing.proxy import Proxy
     from zkstore.testing.servers import Ensemble, Server
+
+_SWEEP = "zk_sweep"
+_PROXY = pytest.StashKey["Proxy"]()
 
 
 @pytest.fixture
@@ -36,3 +41,65 @@ def zk_ensemble(tmp_path: Path) -> Iterator[Ensemble]:
 
     with Ensemble(3, tmp_path / "zkstore") as ensemble:
         yield ensemble
+
+
+@pytest.fixture
+def zk_proxy(request: pytest.FixtureRequest) -> Iterator[Proxy]:
+    """A proxy that injects faults, in front of `zk_ensemble` if the test uses that, and else of `zk_server`."""
+    from zkstore.testing.proxy import Proxy
+
+    target = request.getfixturevalue("zk_ensemble" if "zk_ensemble" in request.fixturenames else "zk_server")
+    with closing(Proxy(target)) as proxy:
+        proxy.start()
+        if request.node.get_closest_marker(_SWEEP):
+            from zkstore.testing.sweep import pytest_item
+
+            pytest_item.attach(request.node, proxy)
+        request.node.stash[_PROXY] = proxy
+        yield proxy
+        del request.node.stash[_PROXY]
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.getgroup("zkstore").addoption(
+        "--zk-fault", metavar="CASE", help="run only this case of a zk_sweep test, like 'reply-lost at set /visits #1'"
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers",
+        f"{_SWEEP}(faults, depth, window, jobs, timeout_s, duration_s): run the test for each fault at each request"
+        " through zk_proxy; see `zkstore manual crash-testing`",
+    )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if isinstance(item, pytest.Function) and (marker := item.get_closest_marker(_SWEEP)):
+        from zkstore.testing.sweep import pytest_item
+
+        pytest_item.prepare(item, marker)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Fail a test that has passed without its faults. In the fixture's teardown, that would count as an error."""
+    if (proxy := item.stash.get(_PROXY, None)) is not None:
+        try:
+            proxy.check()
+        except AssertionError as error:
+            raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    lines = [
+        f"{report.nodeid}: {text}"
+        for outcome in ("passed", "failed", "xfailed", "xpassed")
+        for report in terminalreporter.stats.get(outcome, ())
+        for name, text in getattr(report, "user_properties", ())
+        if name == _SWEEP
+    ]
+    if lines:
+        terminalreporter.section(_SWEEP)
+        terminalreporter.line("\n".join(lines))

@@ -1,0 +1,93 @@
+"""The results of a sweep as text, and as JUnit XML."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import textwrap
+from typing import Final
+from xml.etree import ElementTree
+
+from zkstore.testing.sweep.cases import Run, name_of
+from zkstore.testing.sweep.runner import Results
+
+_IN_FULL_MAX: Final = 5
+_LISTED_MAX: Final = 20
+_NUMBERS: Final = re.compile(r"0x[0-9a-f]+|[0-9]{4,}")  # addresses and ports
+_NOT_IN_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+
+
+def summary(results: Results) -> str:
+    """Return one line of counts, and the cases that were not reached."""
+    missed = results.not_reached
+    counts = [f"{len(results.runs):,} run{'s' * (len(results.runs) != 1)}", f"{len(results.failed):,} failed"]
+    others = {
+        "not reached": len(missed),
+        "skipped": sum(bool(run.skip_reason) for run in results.runs),
+        "not run" if results.is_interrupted else "not run for lack of time": len(results.left),
+    }
+    counts += [f"{count:,} {what}" for what, count in others.items() if count]
+    lines = _limited([f"  not reached: {name_of(run.case)}" for run in missed])
+    return "\n".join([f"{', '.join(counts)}, in {results.took_s:.1f} s", *lines])
+
+
+def why_void(results: Results, address: str) -> str:
+    """Return why a sweep without failures has tested no fault, or "". `address` is where a client has to connect."""
+    if results.failed or any(run.case and run.is_reached for run in results.runs):
+        return ""
+    if results.not_reached:
+        return "no fault has fired: the requests that were chosen did not come"
+    if results.left:
+        return "no fault has fired before the sweep was stopped"
+    if any(request.kind != "close" for run in results.runs for request in run.requests):
+        return "no fault has fired: the chosen ones apply only to writes, and there was none"
+    return f"no request has come through the proxy; connect to {address}, without TLS"
+
+
+def failures(results: Results, flag: str) -> str:
+    """Return the first run of each kind of failure in full, and a line for each other. `flag` repeats a case."""
+    in_full: dict[str, str] = {}
+    others = []
+    for run in results.failed:
+        kind = _NUMBERS.sub("", run.failure + run.details.rpartition("\n")[2])
+        if kind in in_full or len(in_full) == _IN_FULL_MAX:
+            others.append(f"  {flag} {shlex.quote(name_of(run.case))}: {run.failure}")
+        else:
+            in_full[kind] = _in_full(run, flag)
+    return "\n\n".join([*in_full.values(), *(["\n".join(["also failed:", *_limited(others)])] if others else [])])
+
+
+def junit_xml(results: Results, name: str, flag: str, error: str) -> bytes:
+    """Return a test suite with a test case for each case, and one for `error` if there is one."""
+    root = ElementTree.Element("testsuites")
+    suite = ElementTree.SubElement(root, "testsuite", name=name, time=f"{results.took_s:.3f}")
+    for run in [*results.runs, *(Run(case, skip_reason="not run") for case in results.left)]:
+        case = ElementTree.SubElement(suite, "testcase", classname=name, name=name_of(run.case))
+        case.set("time", f"{run.took_s:.3f}")
+        if run.failure:
+            ElementTree.SubElement(case, "failure", message=run.failure).text = _in_full(run, flag)
+        elif run.skip_reason or not run.is_reached:
+            ElementTree.SubElement(case, "skipped", message=run.skip_reason or "not reached")
+    if error:
+        case = ElementTree.SubElement(suite, "testcase", classname=name, name="the sweep")
+        ElementTree.SubElement(case, "error", message=error)
+    for count, tag in {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}.items():
+        suite.set(count, str(len(list(suite.iter(tag)))))
+    ElementTree.indent(root)
+    text = _NOT_IN_XML.sub("?", ElementTree.tostring(root, "unicode"))
+    return f'<?xml version="1.0" encoding="utf-8"?>\n{text}\n'.encode()
+
+
+def _in_full(run: Run, flag: str) -> str:
+    if not run.case:
+        return f"it fails without a fault: {run.failure}\n{textwrap.indent(run.details, '  ')}".rstrip()
+    lines = [f"{name_of(run.case)}: {run.failure}"]
+    if run.requests:
+        lines.append("  the requests around the fault:" if run.is_reached else "  it failed before the fault, after:")
+    lines += [f"    {request}" for request in run.requests]
+    lines += [f"  repeat it with {flag} {shlex.quote(name_of(run.case))}", textwrap.indent(run.details, "  ")]
+    return "\n".join(lines).rstrip()
+
+
+def _limited(lines: list[str]) -> list[str]:
+    return lines if len(lines) <= _LISTED_MAX else [*lines[:_LISTED_MAX], f"  and {len(lines) - _LISTED_MAX:,} more"]
