@@ -57,6 +57,8 @@ _BY_TASK: Final = {
     },
     "Learn and test": {
         "manual": ("zkstore.cli.manual", "read the manual"),
+        "sweep": ("zkstore.cli.sweep", "run your program once for each of its requests and each fault"),
+        "crash-test": ("zkstore.cli.crash_test", "check that a server on your disk loses no write in a crash"),
         "failpoints": ("zkstore.cli.failpoints", "list the places where a test can make a server crash, wait or fail"),
     },
 }

@@ -23,9 +23,10 @@ from pathlib import Path
 
 from tools.harness import load, old_releases
 from tools.harness.load_requests import GET_DATA, read_request
-from tools.harness.servers.process import START_S_MAX, ServerProcess
+from tools.harness.servers.process import ServerProcess
 from zkstore import native
 from zkstore.testing.ports import free_ports
+from zkstore.testing.process import START_S_MAX
 
 APACHE_ENVIRONMENT = Path("/usr/share/zookeeper/bin/zkEnv.sh")
 APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"

@@ -1,0 +1,87 @@
+"""`zkstore crash-test` finds a loss where there is one, and leaves nothing behind otherwise."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.waiting import DEADLINE_S, wait_until
+from zkstore.client import connect_blocking
+from zkstore.testing.servers import Server
+
+pytestmark = pytest.mark.thorough
+
+_ACKNOWLEDGES_WITHOUT_WRITING = """
+from zkstore.storage.journal import Journal
+Journal.write = lambda *_: None
+"""
+
+
+@contextmanager
+def crash_test(*arguments: object, **variables: str) -> Iterator[subprocess.Popen[str]]:
+    command = [sys.executable, "-m", "zkstore", "crash-test", "--json", *map(str, arguments)]
+    with subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def report_of(process: subprocess.Popen[str], code: int) -> dict:
+    output, _ = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == code, output
+    return json.loads(output)
+
+
+def test_a_sound_server_loses_nothing_and_ctrl_c_leaves_nothing(tmp_path: Path) -> None:
+    (tmp_path / "mine").write_text("untouched")
+    with crash_test(tmp_path, "--duration=1h") as process:
+        wait_until(lambda: any(log.read_text().count(" serves clients ") > 2 for log in tmp_path.glob("*/server.log")))
+        process.send_signal(signal.SIGINT)
+        report = report_of(process, 130)
+    assert report["acknowledged"] > report["lost"] == 0
+    assert sum(report["crashes"].values()) >= 2 and report["recovery_ms"] and report["sync_ms"]
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["untouched"]
+    for path in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            assert bytes(tmp_path) not in (path / "cmdline").read_bytes()
+
+
+def test_a_server_that_acknowledges_before_it_writes_is_caught(tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(_ACKNOWLEDGES_WITHOUT_WRITING)
+    with crash_test(tmp_path, "--duration=1h", PYTHONPATH=str(tmp_path), ZKSTORE_COMPILED="false") as process:
+        report = report_of(process, 1)
+    assert "writes were acknowledged, but" in report["problems"][0]
+    assert Path(report["kept_folder"], "ledger.json").exists()
+
+
+@pytest.mark.parametrize("loses_data", [False, True])
+def test_a_running_server_is_checked_after_its_outage(zk_server: Server, loses_data: bool) -> None:
+    def wait_for_writes() -> None:
+        zxid = zk_server.run(lambda service: service.replica.tree.zxid)
+        first = wait_until(lambda: zk_server.run(lambda service: (now := service.replica.tree.zxid) > zxid and now))
+        wait_until(lambda: zk_server.run(lambda service: service.replica.tree.zxid) > first + 100)
+
+    with crash_test("--server", zk_server.address) as process:
+        wait_for_writes()
+        zk_server.crash()
+        if loses_data:
+            shutil.rmtree(zk_server.data_dir)
+        zk_server.start()
+        if not loses_data:
+            wait_for_writes()
+            process.send_signal(signal.SIGINT)
+        report = report_of(process, int(loses_data))
+    assert report["crashes"] == {"outage": 1}
+    assert report["lost"] == (report["acknowledged"] if loses_data else 0)
+    with connect_blocking(zk_server.address) as client:
+        assert not any("crash-test" in name for name in client.children("/"))

@@ -1,0 +1,181 @@
+"""`zkstore crash-test`: checks that a server on the operator's disk keeps its acknowledged writes through crashes."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import math
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import outcome
+import trio
+
+from zkstore.cli.common import connect_errors, credentials, server_options, terminal, tls_flags
+from zkstore.cli.common.parsing import Parser, duration
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.client import connect
+from zkstore.errors import ZkStoreError
+from zkstore.testing.crash_test import local, remote
+from zkstore.testing.crash_test.ledger import Ledger
+
+_NAME: Final = "zkstore crash-test"
+_LOCAL_S: Final = 30.0
+_EPILOG: Final = """\
+With DIR, it starts a server in a new folder there, kills it under load and at failpoints, and checks the acknowledged
+writes after each recovery. It removes the folder unless the test fails, and touches nothing else in DIR.
+
+With --server or --profile, it kills nothing. It writes at full speed below a new znode, and remembers on this machine
+what was acknowledged. Cut the power of a server that you can spare, and start it again; end the test with Ctrl-C.
+DIR is then optional, and gets the ledger if the test fails. ZKSTORE_SERVER alone never selects this mode.
+
+Exit code 0: nothing is lost; 1: a write is lost, or the server has not recovered; 2: the test could not begin.
+
+examples:
+  zkstore crash-test /mnt/ssd --duration 5m
+  zkstore crash-test --server spare:2181
+"""
+_KILL_CAVEAT: Final = (
+    "A kill cannot prove that the disk keeps synced data in a power cut, because the page cache and the disk's cache\n"
+    "survive it. To test that, run `zkstore crash-test --server` on another machine, against a spare server."
+)
+_OUTAGE_CAVEAT: Final = (
+    "An outage tests the disk only if it was a power cut, and in an ensemble only if it hit all servers."
+)
+_NO_OUTAGE_CAVEAT: Final = "There was no outage, so this run proves nothing about recovery."
+
+
+def main(arguments: list[str]) -> int:
+    parser = _parser()
+    options = parser.parse(arguments)
+    if options.server is None and (options.directory is None or options.profile):
+        parser.error("name a directory on the disk to test, or a running server with --server")
+    if options.directory is not None and not options.directory.is_dir():
+        parser.error(f"{options.directory} is no directory; name one that exists on the disk to test")
+    if options.duration is not None and options.duration <= 0:
+        parser.error("--duration has to be longer than 0s")
+    try:
+        return trio.run(_test, options)
+    except ZkStoreError as error:
+        _tell(credentials.explain(error))
+    except OSError as error:
+        if terminal.is_unwritable(error):
+            raise
+        _tell(f"cannot test in {options.directory}: {error.strerror}")
+    return 2
+
+
+async def _test(options: argparse.Namespace) -> int:
+    ledger, folder, is_interrupted = Ledger(), None, False
+    ends = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is not signal.SIG_IGN]
+    with trio.open_signal_receiver(signal.SIGINT, *ends) as signals:
+        try:
+            if options.directory is not None:
+                folder = Path(tempfile.mkdtemp(prefix="zkstore-crash-test-", dir=options.directory.absolute()))
+            if options.server is not None:
+                await _test_remote(options, ledger, signals)
+            elif folder is not None:
+                work = partial(local.run, ledger, folder, options.duration or _LOCAL_S, progress_to_stderr(_NAME))
+                is_interrupted = await _until_signal(signals, work)
+        finally:
+            if folder is not None and not ledger.findings.problems:
+                shutil.rmtree(folder)
+                folder = None
+    terminal.clear_status()
+    report = _report(ledger, folder, is_local=options.server is None)
+    print(json.dumps(report, indent=2) if options.json else _as_text(report))
+    if folder is not None:
+        with suppress(OSError):  # A full disk may be why the test has failed.
+            (folder / "ledger.json").write_text(json.dumps(ledger.durable, indent=2) + "\n")
+    return 1 if report["problems"] else 128 + signal.SIGINT if is_interrupted else 0
+
+
+async def _test_remote(options: argparse.Namespace, ledger: Ledger, signals: AsyncIterator[int]) -> None:
+    connect_errors.warn_if_nothing_listens(options.server)
+    client = partial(connect, options.server, auth=options.auth, dial=tls_flags.dialler(options), renew_session=False)
+    await _until_signal(signals, partial(remote.run, ledger, client, options.duration or math.inf, _tell))
+    if not ledger.has_path:
+        raise KeyboardInterrupt
+    await _until_signal(signals, partial(remote.finish, ledger, client))
+
+
+async def _until_signal(signals: AsyncIterator[int], work: Callable[[], Awaitable[None]]) -> bool:
+    """Run `work`, and return whether a signal has cancelled it."""
+
+    async def cancel_on_signal() -> None:
+        await anext(signals)
+        scope.cancel()
+
+    async def run() -> None:
+        with scope:
+            await work()
+
+    scope = trio.CancelScope()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cancel_on_signal)
+        result = await outcome.acapture(run)  # The nursery would wrap an error in a group.
+        nursery.cancel_scope.cancel()
+    result.unwrap()
+    return scope.cancel_called
+
+
+def _tell(text: str) -> None:
+    print(f"{_NAME}: {text}", file=sys.stderr, flush=True)
+
+
+def _report(ledger: Ledger, folder: Path | None, *, is_local: bool) -> dict[str, Any]:
+    findings = ledger.findings
+    return {
+        "crashes": dict(findings.crashes),
+        "acknowledged": findings.acknowledged,
+        "unchecked": findings.unchecked,
+        "lost": findings.lost,
+        "recovery_ms": findings.recoveries.in_ms(),
+        "write_ms": findings.writes.in_ms(),
+        "sync_ms": findings.syncs.in_ms(),
+        "problems": findings.problems,
+        "kept_folder": folder and str(folder),
+        "kept_znode": ledger.path if ledger.has_path else None,
+        "caveat": _KILL_CAVEAT if is_local else _OUTAGE_CAVEAT if findings.crashes else _NO_OUTAGE_CAVEAT,
+    }
+
+
+def _as_text(report: dict[str, Any]) -> str:
+    crashes = dict(report["crashes"])
+    kills, outages = crashes.pop(local.KILL, 0), crashes.pop("outage", 0)
+    unchecked = f", {report['unchecked']:,} not checked" if report["unchecked"] else ""
+    rows = {
+        "crashes": kills and f"{kills:,} by kill -9, {sum(crashes.values()):,} at failpoints",
+        "outages": outages,
+        "writes": f"{report['acknowledged']:,} acknowledged, {report['lost']:,} lost{unchecked}",
+        **{
+            f"{what} time": ", ".join(f"{name} {ms:,g} ms" for name, ms in report[f"{what}_ms"].items())
+            for what in ("recovery", "write", "sync")
+        },
+        "kept folder": report["kept_folder"],
+        "kept znode": report["kept_znode"],
+    }
+    verdict = [f"FAILED: {problem}" for problem in report["problems"]] or [report["caveat"]]
+    return "\n".join([*(f"{name:<15}{value}" for name, value in rows.items() if value), "", *verdict])
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "crash-test", "Check that a server on your disk loses no acknowledged write in a crash.", epilog=_EPILOG
+    )
+    parser.add_argument("directory", nargs="?", type=Path, metavar="DIR", help="a directory on the disk to test")
+    parser.add_argument(
+        "--duration",
+        type=partial(duration, unit="s"),
+        help=f"how long to test, like 5m (default: {_LOCAL_S:g}s; with --server, until Ctrl-C)",
+    )
+    parser.add_json()
+    server_options.add_arguments(parser, has_chroot=True, is_online=lambda options: options.profile)
+    return parser

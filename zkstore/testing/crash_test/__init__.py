@@ -1,0 +1,6 @@
+"""Checks that a real server keeps its acknowledged writes through crashes.
+
+ledger   the load, and the comparison of the tree with what was acknowledged
+local    crashes a server of its own
+remote   writes to running servers while an operator crashes them
+"""

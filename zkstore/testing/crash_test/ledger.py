@@ -1,0 +1,154 @@
+"""A load whose every write leaves a trace, and the record of which writes were acknowledged.
+
+Write number N of a writer is a multi. It raises the version of the writer's znode from N - 1 to N, creates the child N,
+and deletes an old child. So N determines the writer's whole subtree, and the tree stays small however long a test runs.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+import uuid
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import Final
+
+import trio
+
+from zkstore.client import Client
+from zkstore.errors import (
+    BadVersionError,
+    NoNodeError,
+    ZkStoreError,
+)
+
+_WRITERS: Final = 8
+_CHILDREN_KEPT: Final = 250
+_SIZES: Final = (20_000, *(16, 100, 700) * 16)  # Some writes span several pages.
+
+
+class Times:
+    """A histogram of durations, to three digits."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[float] = Counter()
+
+    def add_since(self, began_s: float) -> None:
+        self._counts[float(f"{(time.monotonic() - began_s) * 1000:.3g}")] += 1
+
+    def in_ms(self) -> dict[str, float]:
+        """Return the median, the 99th percentile and the maximum, or nothing if there is no duration."""
+        values = sorted(self._counts)
+        ranks = list(accumulate(self._counts[value] for value in values))
+        return {
+            name: next(value for value, rank in zip(values, ranks, strict=True) if rank >= share * ranks[-1])
+            for name, share in (("median", 0.5), ("p99", 0.99), ("max", 1))
+            if values
+        }
+
+
+@dataclass
+class Findings:
+    """What a test has seen so far.
+
+    Attributes:
+        unchecked: the acknowledged writes since the last comparison with the tree.
+        crashes: their number by cause: "kill -9", a failpoint, or "outage" for a server of the operator's.
+    """
+
+    acknowledged: int = 0
+    unchecked: int = 0
+    lost: int = 0
+    problems: list[str] = field(default_factory=list)
+    crashes: Counter[str] = field(default_factory=Counter)
+    recoveries: Times = field(default_factory=Times)
+    writes: Times = field(default_factory=Times)
+    syncs: Times = field(default_factory=Times)
+
+
+class Ledger:
+    """Writes below a new path, and checks what is there.
+
+    Attributes:
+        durable: by each writer's path, the number of its last write that was acknowledged or read back.
+        has_path: whether `path` is left on servers that outlive the test.
+        acknowledged_s: the time of the last acknowledgement.
+    """
+
+    def __init__(self) -> None:
+        self.path = f"/zkstore-crash-test-{uuid.uuid4().hex[:12]}"
+        self.has_path = False
+        self.findings = Findings()
+        self.durable: dict[str, int] = {}
+        self.acknowledged_s = time.monotonic()
+
+    async def write(self, client: Client) -> None:
+        """Write until an error, and raise it. Return if the tree is not as expected, which `check` then judges."""
+        errors: list[ZkStoreError] = []
+
+        async def keep_writing(path: str) -> None:
+            try:
+                with suppress(BadVersionError, NoNodeError):  # A write from before an outage may have arrived late.
+                    while True:
+                        await self._write_next(client, path)
+            except ZkStoreError as error:
+                errors.append(error)
+            writers.cancel_scope.cancel()
+
+        async with trio.open_nursery() as writers:
+            for number in range(_WRITERS):
+                writers.start_soon(keep_writing, f"{self.path}/{number}")
+        if errors:
+            raise errors[0]
+
+    async def _write_next(self, client: Client, path: str) -> None:
+        if path not in self.durable:
+            await client.ensure_path(path)
+            self.durable[path] = 0
+        number, began_s = self.durable[path] + 1, time.monotonic()
+        multi = client.transaction().set(path, b"%d" % number, version=number - 1)
+        multi.create(f"{path}/{number}", _data_of(path, number))
+        if number > _CHILDREN_KEPT:
+            multi.delete(f"{path}/{number - _CHILDREN_KEPT}")
+        await multi.commit()
+        self.durable[path], self.acknowledged_s = number, time.monotonic()
+        self.findings.acknowledged += 1
+        self.findings.unchecked += 1
+        self.findings.writes.add_since(began_s)
+
+    async def check(self, client: Client) -> bool:
+        """Compare the tree with the ledger, and return whether they agree."""
+        await client.sync()
+        findings = self.findings
+        for path, durable in self.durable.items():
+            found, children = await _read(client, path)
+            numbers = range(max(found - _CHILDREN_KEPT, 0) + 1, found + 1)
+            expected = {str(number): _data_of(path, number) for number in numbers}
+            wrong = sorted({name for name, _ in expected.items() ^ children.items()})
+            findings.lost += max(durable - max(found, 0), 0) + len(wrong)
+            if found < durable:
+                has = "the znode is gone" if found < 0 else f"the server has only {found:,}"
+                findings.problems.append(f"{path}: {durable:,} writes were acknowledged, but {has}")
+            elif found > durable + 1:  # One write may have been in flight.
+                findings.problems.append(f"{path}: the server has {found:,} writes, more than were sent")
+            else:
+                self.durable[path] = found
+            if wrong:
+                findings.problems.append(f"{path}: children are missing, changed or back again, such as {wrong[0]}")
+        findings.unchecked = 0
+        return not findings.problems
+
+
+async def _read(client: Client, path: str) -> tuple[int, dict[str, bytes | None]]:
+    """Return a writer's version, or -1 if its znode is missing, and its children at that version."""
+    while (stat := await client.exists(path)) is not None:
+        children = await client.children_with_data(path)
+        if stat == await client.exists(path):
+            return stat.version, {name: data for name, (data, _) in children.items()}
+    return -1, {}
+
+
+def _data_of(path: str, number: int) -> bytes:
+    return hashlib.shake_128(f"{path}/{number}".encode()).digest(_SIZES[number % len(_SIZES)])
