@@ -1,4 +1,4 @@
-"""Generates the Markdown reference of `zkstore.client`: every public name, with its signature and docstring."""
+"""Generates the Markdown reference of `zkstore.client` and `zkstore.testing` from signatures and docstrings."""
 
 from __future__ import annotations
 
@@ -12,6 +12,10 @@ from typing import Any, Final
 
 import zkstore.client
 from zkstore.client.threads.wrappers import BlockingWrapper
+from zkstore.common.failpoints import Injection
+from zkstore.testing.proxy import FaultNotFiredError, Proxy
+from zkstore.testing.requests import Fault, Request
+from zkstore.testing.servers import Ensemble, Server, ServerFailedError
 
 _WIDTH_MAX: Final = 100
 _FOR_THE_CLIENT: Final = "For the client:"
@@ -40,6 +44,12 @@ def reference() -> str:
         parts += [f"### {each.__name__}", f"A kind of {bases}.", *_paragraphs(each.__doc__)]
     constants = [f"{name} = {value!r}" for name, value in public.items() if not callable(value)]
     return "\n\n".join([*parts, "## Constants", _code("\n".join(constants))])
+
+
+def testing_reference() -> str:
+    """Return the reference of the classes behind the pytest fixtures."""
+    classes: list[type] = [Server, Ensemble, Injection, Proxy, Request, Fault, ServerFailedError, FaultNotFiredError]
+    return "\n\n".join(part for each in classes for part in _class(each, classes))
 
 
 def _class(kind: type, public: list[type]) -> Iterator[str]:

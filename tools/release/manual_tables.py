@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.release import command_tables
-from tools.release.client_reference import reference
+from tools.release.client_reference import reference, testing_reference
 from zkstore import manual
 from zkstore.admin.metrics import FILES
 from zkstore.manual.differences import CONFIGURATION, DIFFERENCES, KnownDifference
@@ -127,6 +127,7 @@ def _four_letter_words() -> str:
 
 _PARTS: Final[dict[str, Callable[[], str]]] = {
     "client reference": reference,
+    "testing reference": testing_reference,
     "settings": _settings,
     "foreign settings": _foreign_settings,
     "index": _index,
