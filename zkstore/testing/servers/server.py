@@ -236,9 +236,9 @@ class Server:
 
         Hits count from now on, also across restarts. The action `crash` ends this server, and not your process.
         """
-        injection = self._failpoints.arm(text)
+        # This comes first, as it also waits out a commit whose reply the caller already has. Its hits must not count.
         self._holds(_reply_after_commit)
-        return injection
+        return self._failpoints.arm(text)
 
     def disk_full(self) -> Injection:
         """Make this server's writes to disk fail with ENOSPC: `with server.disk_full(): ...`."""
