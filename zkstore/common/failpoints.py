@@ -266,6 +266,7 @@ class Scope:
         self.crashed_at = ""
         self._on_crash = on_crash
         self._cause: Injection | None = None
+        self._releases: list[Callable[[], object]] = []
 
     @property
     def injections(self) -> list[Injection]:
@@ -286,6 +287,9 @@ class Scope:
         """Let the server start again. Call it once all of its threads have ended."""
         if self._cause is not None:
             self._cause.disarm()
+            for release in reversed(self._releases):
+                release()
+        self._releases.clear()
         self.crashed_at, self._cause = "", None
 
     def hit(self, name: str, error_of: Callable[[int], Exception]) -> None:
@@ -304,6 +308,12 @@ class Scope:
 _armed: list[Injection] = []
 _PROCESS: Final = Scope(lambda: os.kill(os.getpid(), signal.SIGKILL))
 _scope: Final = ContextVar("failpoints", default=_PROCESS)
+
+
+def release_after_crash(release: Callable[[], object]) -> None:
+    """Free what the end of a process would free, if this server crashes within its `Scope`. It may be free already."""
+    if (scope := _scope.get()) is not _PROCESS:
+        scope._releases.append(release)
 
 
 def in_this_scope(function: Callable[[], None]) -> Callable[[], None]:

@@ -115,6 +115,7 @@ class Environment:
                 sync=syncs_batches,
                 # Keep meminit on. Without it, pages would contain old memory of this process, including passwords.
             )
+            failpoints.release_after_crash(self._env.close)
         except lmdb.Error as error:
             raise from_lmdb_error(error, path) from error
         try:

@@ -54,6 +54,8 @@ class DirectoryLock:
         except StorageError:
             os.close(self._descriptor)
             raise
+        self._is_held = True
+        failpoints.release_after_crash(self.release)
         failpoints.hit("lock.taken")
         with suppress(OSError):  # On a full disk the lock still works; only the holder's name is missing.
             os.ftruncate(self._descriptor, 0)
@@ -61,6 +63,9 @@ class DirectoryLock:
 
     def release(self) -> None:
         """Release the lock, so that another process can take the directory."""
+        if not self._is_held:
+            return
+        self._is_held = False
         with suppress(OSError):  # A copy-on-write file system needs free space even to truncate.
             os.ftruncate(self._descriptor, 0)
         os.close(self._descriptor)

@@ -45,6 +45,15 @@ def test_a_crash_at_a_failpoint_ends_only_the_server(zk_server: Server, name: st
         assert bool(client.retry(client.exists, "/a")) == is_kept
 
 
+@pytest.mark.parametrize("name", ["lock.taken", "log.open.found", "store.recover.after"])
+def test_a_server_that_crashes_as_it_starts_can_start_again(zk_server: Server, name: str) -> None:
+    zk_server.failpoint(f"{name}=crash")
+    with pytest.raises(ServerFailedError, match="crashed at the failpoint"):
+        zk_server.restart()
+    zk_server.start()
+    assert zk_server.is_serving
+
+
 def test_the_variable_arms_a_test_server(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(failpoints.VARIABLE, "store.recover.after=crash")
     with pytest.raises(ServerFailedError, match=r"crashed at the failpoint store\.recover\.after"), Server():
