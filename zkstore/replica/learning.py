@@ -49,7 +49,7 @@ from zkstore.replica import local_sessions
 from zkstore.replica.clients import sessions
 from zkstore.replica.clients.replies import reply_to_sync
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.proposal import OPERATION_BYTES, Proposal
+from zkstore.replica.proposal import OPERATION_BYTES, REQUEST_HEAD_BYTES, Proposal
 from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
@@ -139,8 +139,8 @@ class LearnerRole:
         replica = self._replica
         self._ticket = ticket = self._ticket + 1
         proposal = Proposal(UNKNOWN_TXN, connection, xid, opcode, replica.now_ms, len(body))
-        if replica.audit is not None:
-            proposal.request = body
+        is_whole = len(body) <= REQUEST_HEAD_BYTES or replica.audit is not None
+        proposal.request = body if is_whole else body[:REQUEST_HEAD_BYTES]
         self._forwarded[ticket] = proposal
         replica.window.size_bytes += len(body)
         kind = FORWARD_LOCAL if connection.is_local else FORWARD

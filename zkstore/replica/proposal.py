@@ -10,6 +10,8 @@ from zkstore.native import compiled, i64, use_compiled
 
 OPERATION_BYTES: Final = 400
 """The memory of each operation of an outstanding multi, in addition to its bytes in the request."""
+REQUEST_HEAD_BYTES: Final[i64] = 256
+"""Enough of a write's body to hold as much of its first path as the slow log shows."""
 LONG_WRITE_BYTES: Final[i64] = 256 * OPERATION_BYTES
 """Writes of this `size` take about a millisecond. Each gets a segment, and earlier replies do not wait for them."""
 
@@ -41,7 +43,7 @@ class Proposal:
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
         work_ns: its estimated work on the server of its client, which counts there (`flow.window`).
         failure: (error code, body) of the reply, if the request has failed.
-        request: the request's body, kept only for the audit log.
+        request: the request's body, for the audit log. Without that, only its head if it may fail, for the slow log.
     """
 
     __slots__ = (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.replica.client import Ops
 from tests.replica.ensemble import Ensemble, Host
 from tests.replica.flow.test_turns import TURN_NS, Frames, finish, plant, turn
@@ -53,6 +55,18 @@ def test_a_write_that_waits_for_slow_followers_blames_the_quorum() -> None:
     client.send.create(b"/a")
     hold_disks(ensemble, ensemble.followers(), 400)
     assert entries(log) == [("create", b"/a", "quorum")]
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_a_write_that_fails_is_listed_with_its_path(is_leader: bool) -> None:
+    ensemble = Ensemble(1, 2, 3)
+    host = ensemble.leader() if is_leader else ensemble.followers()[0]
+    log, client = enabled(host.replica), host.client()
+    client.send.set_data(b"/missing", b"x" * 1000)
+    client.send.delete(b"/gone")
+    client.send.multi(Ops.create(b"/no/parent", b"x" * 1000))
+    hold_disks(ensemble, [*ensemble.followers(), ensemble.leader()], 400)
+    assert [entry.path for entry in log.latest] == [b"/missing", b"/gone", b"/no/parent"]
 
 
 def test_a_sync_that_waits_for_the_leader_blames_the_quorum() -> None:

@@ -40,7 +40,7 @@ from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, st
 from zkstore.replica.leading.proposal_queue import ProposalQueue
 from zkstore.replica.leading.sessions import LeaderSessions
 from zkstore.replica.outcomes import changes_by_operation
-from zkstore.replica.proposal import OPERATION_BYTES, Proposal, RemoteRequester, Requester
+from zkstore.replica.proposal import OPERATION_BYTES, REQUEST_HEAD_BYTES, Proposal, RemoteRequester, Requester
 from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.state import ReplicaState
 
@@ -85,9 +85,11 @@ class LeaderWrites:
             proposal.request = body.rest()
         zxid = self._queue.proposed_zxid + 1
         context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, is_local)
+        start: i64 = body.offset
         try:
             proposal.txn = self._prepare(requester, proposal, context, body)
         except (MultiFailedError, RequestError, TruncatedRecordError) as error:
+            proposal.request = proposal.request or body.data[start : min(body.end, start + REQUEST_HEAD_BYTES)]
             self._fail(proposal, context, error)
         proposal.size += OPERATION_BYTES * len(proposal.operations)
         self._queue.propose(proposal)

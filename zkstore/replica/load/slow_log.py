@@ -31,6 +31,7 @@ PER_SECOND_MAX: Final = 50
 PER_CLIENT_MAX: Final = 5
 
 _NEVER_MS: Final = 1 << 59
+_MULTI_HEADER_BYTES: Final = 9
 _SPANS_MAX: Final = 1_024
 _TICK_MS_MAX: Final = 150  # If a tick takes longer to come, the server stands still.
 
@@ -122,10 +123,10 @@ class SlowLog:
     # --- slow requests ----------------------------------------------------------------------------
 
     def add_write(self, connection: ClientConnection, proposal: Proposal, now_ms: int) -> None:
-        """Add a write that has just been committed. A multi is listed with its first path, and a failure with none."""
+        """Add a write that has just been committed. A multi is listed with its first path."""
         if self._admits(connection, now_ms - proposal.started_ms + proposal.queued_ms, now_ms):
             paths = paths_of(proposal.txn)
-            part = Part(operation_name(proposal.opcode), shortened(paths[0]) if paths else b"")
+            part = Part(operation_name(proposal.opcode), shortened(paths[0]) if paths else _requested_path(proposal))
             turn_ms, disk_ms, quorum_ms = self._divide(proposal.started_ms, now_ms)
             size = max(0, proposal.size - OPERATION_BYTES * len(proposal.operations))
             self._add(connection, part, size, (turn_ms + proposal.queued_ms, disk_ms, quorum_ms, 0), now_ms)
@@ -193,6 +194,12 @@ def describe(connection: ClientConnection, frame: bytes) -> tuple[Part, int]:
     opcode, size = connection.opcode_at(frame, 0), int.from_bytes(frame[:4])
     first = parts_of(opcode, Reader(frame, 8 + connection.xid_bytes, min(len(frame), 4 + size)))[0]
     return Part(operation_name(opcode), first.path), size
+
+
+def _requested_path(proposal: Proposal) -> bytes:
+    """Return the first path of a failed write, whose txn has none. Every operation begins like a delete."""
+    start = _MULTI_HEADER_BYTES if proposal.opcode == Opcode.MULTI else 0
+    return parts_of(Opcode.DELETE, Reader(proposal.request, start))[0].path
 
 
 def _overlap_ms(spans: deque[tuple[int, int]], begin_ms: int, end_ms: int) -> int:
