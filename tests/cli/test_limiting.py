@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +17,7 @@ from zkstore.client import connect_blocking
 from zkstore.errors import ClientError
 from zkstore.model.acl import digest_id
 from zkstore.model.client_limits import LIMITS
+from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble, Server
 
 Capture = pytest.CaptureFixture[str]
@@ -85,6 +87,42 @@ def test_an_operator_who_refuses_everybody_has_a_way_back(server: Server, capsys
         assert client.exists("/")
 
 
+def test_a_terminal_is_asked_before_everybody_is_refused(
+    server: Server, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keyboard = io.StringIO("\ny\n")
+    monkeypatch.setattr(keyboard, "isatty", lambda: True)
+    monkeypatch.setattr("sys.stdin", keyboard)
+    with pytest.raises(SystemExit, match="1"):
+        main(["refuse", "10.0.0.9/0", "--server", server.address])
+    assert "ALL IPv4 clients" in capsys.readouterr().err
+    assert targets(capsys, server) == []
+    for words in (["10.0.0.9/0"], ["10.0.0.0/8"], ["::/0", "--yes"]):
+        run(capsys, server, "refuse", *words)
+    assert dict(targets(capsys, server)).keys() == {"0.0.0.0/0", "10.0.0.0/8", "::/0"}
+
+
+def test_a_limit_on_a_missing_znode_says_so(server: Server, capsys: Capture) -> None:
+    for target in ("/shpo", "/", "10.0.0.7"):
+        assert main(["limit", target, "10", "--server", server.address]) == 0
+        assert ("there is no znode" in capsys.readouterr().out) == (target == "/shpo")
+
+
+def test_a_closed_http_port_of_another_machine_names_its_setting(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(admin_ports, "is_local", lambda _: False)
+    assert main(["lift", "/a", "--server", f"http://127.0.0.1:{free_ports(1)[0]}"]) == 1
+    assert "admin.serverAddress" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("command", "missing"), [("lead", "SERVER"), ("end", "SESSION")])
+def test_a_bare_command_does_not_ask_for_addresses(command: str, missing: str, capsys: Capture) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main([command])
+    assert capsys.readouterr().err.endswith(f"required: {missing}\n")
+
+
 @pytest.mark.parametrize("is_ephemeral", [False, True])
 def test_a_stranger_who_has_made_the_parent_prevents_nothing(
     server: Server, capsys: Capture, is_ephemeral: bool
@@ -111,7 +149,7 @@ def test_a_restored_directory_starts_without_limits(server: Server, capsys: Capt
         (["limit", "/a", "0"], "the rate is"),
         (["limit", "/a", "5", "--for", "5"], "no duration"),
         (["refuse", "/a"], "only an address"),
-        (["end", "bob"], "is no target"),
+        (["end", "bob"], "named by its id"),
     ],
 )
 def test_bad_input_is_wrong_usage(server: Server, capsys: Capture, words: list[str], said: str) -> None:

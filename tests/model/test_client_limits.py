@@ -46,6 +46,7 @@ def test_a_target_has_one_spelling(given: object, target: str) -> None:
         (Action.LIMIT, {"target": "/a", "rate": 1, "duration_s": 0}, "duration_s is"),
         (Action.REFUSE, {"target": "/a"}, "only an address"),
         (Action.END, {"target": "10.0.0.7"}, "named by its id"),
+        (Action.END, {"target": "10.0.0.7:4123"}, "named by its id.*zkstore top --clients"),
         (Action.END, {"target": "1a2b"}, "write 0x1a2b"),
         (Action.END, {"target": 1 << 64}, "more than 64 bits"),
     ],

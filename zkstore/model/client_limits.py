@@ -100,11 +100,15 @@ class ClientLimit(NamedTuple):
 
 def parse(action: Action, fields: Mapping[str, object], who: str) -> ClientLimit:
     """Make a limit from the fields `target`, `rate` and `duration_s`. Raises ValueError, which says what is wrong."""
-    target, rate, duration = parse_target(fields.get("target")), fields.get("rate"), fields.get("duration_s")
+    given = fields.get("target")
+    if action is Action.END and type(given) is not int and not _NUMBER.fullmatch(str(given)):
+        raise ValueError(
+            f"a session is named by its id, such as 0x100003a2b4c0007, not by {quoted(given)};"
+            " `zkstore top --clients` shows each client's"
+        )
+    target, rate, duration = parse_target(given), fields.get("rate"), fields.get("duration_s")
     if action is Action.REFUSE and target.kind is not Kind.ADDRESS:
         raise ValueError(f"only an address or a network can be refused, not the {target}")
-    if action is Action.END and target.kind is not Kind.SESSION:
-        raise ValueError(f"a session is named by its id, such as 0x100003a2b4c0007, not by the {target}")
     duration_s = None if duration is None else parse_int(duration, "duration_s", 1, _DURATION_S_MAX)
     return ClientLimit(action, target, _parse_rate(rate) if action is Action.LIMIT else None, duration_s, who)
 
@@ -130,7 +134,7 @@ def parse_target(given: object) -> Target:
         if (network := network_of(name if scheme == "ip" else given)) is not None:
             return Target(Kind.ADDRESS, str(network.network_address if network.num_addresses == 1 else network))
         if (match := _WITH_PORT.fullmatch(given)) and network_of(host := match[1] or match[2]):
-            raise ValueError(f"a client's port changes with each connection; name {host} alone, or the session's id")
+            raise ValueError(f"a client's port changes with each connection; name {host} alone")
     fault = "the target is missing" if given is None else f"{quoted(given)} is no target"
     raise ValueError(
         f"{fault}; name a session (0x100003a2b4c0007), an address (10.0.0.7, 10.0.0.0/24), an identity (digest:bob) or"

@@ -168,7 +168,10 @@ class AdminClient:
         except TimeoutError:
             raise AdminError(f"no answer within {self._timeout_s:g} s") from None
         except (OSError, UnicodeError) as error:
-            raise AdminError(f"HTTP port {port.address.port}: {connect_errors.describe(error)}") from None
+            reason = connect_errors.describe(error)
+            if isinstance(error, ConnectionRefusedError) and not is_local(port.address):
+                reason += "; if the server runs, open that port with admin.serverAddress, or run this on its machine"
+            raise AdminError(f"HTTP port {port.address.port}: {reason}") from None
         except (HTTPException, ValueError):
             raise AdminError(f"port {port.address.port} does not speak HTTP") from None
         finally:

@@ -41,4 +41,7 @@ def _rate(text: str) -> float | str:
 def _describe(fields: common.Fields) -> str:
     limit = fields["limit"]
     until = common.until_text(limit)
-    return f"limited {limit['kind']} {limit['target']} to {limit['rate']} requests a second on each server, {until}"
+    text = f"limited {limit['kind']} {limit['target']} to {limit['rate']} requests a second on each server, {until}"
+    if fields.get("is_missing"):
+        text += f"\nthere is no znode {limit['target']} now; if that is a typo, remove the limit with `zkstore lift`"
+    return text

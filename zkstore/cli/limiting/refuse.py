@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Final
 
 from zkstore.cli.limiting import common
+from zkstore.model.client_limits import network_of
 
+_WIDEST_USUAL_BITS: Final = 8
 _NOTES: Final = """\
 The clients' sessions expire after their timeout. The links between servers and the HTTP port stay open, so
 `zkstore lift` works even from a refused address.
@@ -22,9 +25,24 @@ def main(arguments: list[str]) -> int:
     )
     parser.add_argument("target", metavar="ADDRESS", help="an IP address, or ADDRESS/BITS")
     common.add_duration(parser, "1h")
+    parser.add_argument("--yes", action="store_true", help="do not ask at a terminal before refusing a huge network")
     options = parser.parse(arguments)
+    if not options.yes and not _is_meant(options.target):
+        parser.exit(1, f"{parser.prog}: nobody was refused\n")
     body = {"target": options.target, "duration_s": options.duration_s}
     return common.change(parser, options, "refuse", body, _describe)
+
+
+def _is_meant(target: str) -> bool:
+    """Ask at a terminal about a network so wide that its length is likely a typo. Scripts are not asked."""
+    network = network_of(target.removeprefix("ip:"))
+    if network is None or network.prefixlen >= _WIDEST_USUAL_BITS or not (sys.stdin and sys.stdin.isatty()):
+        return True
+    whom = (
+        f"all clients from {network[0]} to {network[-1]}" if network.prefixlen else f"ALL IPv{network.version} clients"
+    )
+    print(f"This refuses {whom}, and their sessions expire. Go on? [y/N] ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 def _describe(fields: common.Fields) -> str:

@@ -59,8 +59,11 @@ class _Call(Call):
         return fields
 
     async def limit(self, given: Fields) -> Fields:
-        """Set a target's rate."""
-        return await self._set(client_limits.parse(Action.LIMIT, given, self.who))
+        """Set a target's rate. A subtree need not exist yet, but the reply tells, because that may be a typo."""
+        limit = client_limits.parse(Action.LIMIT, given, self.who)
+        fields = await self._set(limit)
+        is_missing = limit.target.kind is Kind.SUBTREE and limit.target.text.encode() not in self._replica.tree.records
+        return {**fields, "is_missing": is_missing}
 
     async def refuse(self, given: Fields) -> Fields:
         """Refuse an address."""
