@@ -10,6 +10,7 @@ from playwright.sync_api import Browser, Page, expect
 
 import zkstore.web
 from tests.web.browsers import chromium
+from zkstore.model.escaping import escape_line
 from zkstore.web import assets
 
 pytestmark = pytest.mark.thorough
@@ -659,7 +660,7 @@ def test_a_flood_that_has_stopped_is_pointed_out_and_its_minute_can_be_shown(pag
       const client = (port, requests, path) =>
         ({{ session: `0x${{port}}`, address: `a:${{port}}`, operation: "getData", path, ...usage(requests) }});
       const others = Array.from({{ length: 99 }}, (_, number) => client(number + 2, 200, "/calm"));
-      const flood = client(1, 5000, "/<b>hot</b>");
+      const flood = {{ ...client(1, 5000, "/<b>hot</b>"), is_busy: true }};
       const minutes = [flood, others[0]].map((busiest, at) =>
         ({{ time_ms: 60_000 + at * 600_000, busiest, ...usage(at ? 19_800 : 24_800) }}));
       window.fetch = async (url) => {{
@@ -667,6 +668,7 @@ def test_a_flood_that_has_stopped_is_pointed_out_and_its_minute_can_be_shown(pag
         const load = {{
           time_ms: 670_000, minute_ms: isPast ? 60_000 : null, minutes, servers: [], paths: [], slow: [],
           total: {{ ...minutes[isPast ? 0 : 1], writes: 0 }}, clients: isPast ? [flood, ...others] : others,
+          standout: isPast ? flood : null,
         }};
         const health = {{ faults: [], notes: [] }};
         return new Response(JSON.stringify({{ load, health, warnings: [], txns: [], data_bytes: 0, disk_bytes: 0 }}));
@@ -683,6 +685,25 @@ def test_a_flood_that_has_stopped_is_pointed_out_and_its_minute_can_be_shown(pag
     [now], [then] = page.evaluate(script)
     assert now.startswith("At ") and now.endswith(then)
     assert then == "a:1 caused 20% of the load5,000 requests/s · mostly getData /<b>hot</b>"
+
+
+def test_names_are_escaped_as_in_a_terminal(page: Page) -> None:
+    name = "".join(chr(code) for code in range(0x2100) if chr(code) not in "\t\n\r\\") + "👩‍💻"
+    script = f"""(name) => {{{assets.script("dom")} return $dom.h("a", {{}}, name).textContent; }}"""
+    assert page.evaluate(script, name) == escape_line(name)
+
+
+@pytest.mark.parametrize("width", [390, 900])
+def test_a_locks_long_name_takes_one_line_and_keeps_its_number(page: Page, width: int) -> None:
+    dress(page, width=width)
+    script = f"""(paths) => {{{assets.script("changes")}
+      const changes = paths.map((path) => ["created", path]);
+      document.body.replaceChildren($changes.txnShown({{ changes, count: 2, time_ms: 1, zxid: "0x1" }}));
+      return [...document.querySelectorAll(".change")].map((each) => each.offsetHeight);
+    }}"""
+    short, long = page.evaluate(script, ["/a", f"/locks/_c_{'0f-' * 40}-lock-0000000007"])
+    assert short == long
+    expect(page.get_by_text("-lock-0000000007", exact=True)).to_be_in_viewport(ratio=0.99)
 
 
 def dress(page: Page, *, width: int) -> None:

@@ -54,7 +54,6 @@ async def _poll(hosts: str) -> None:
     async with connect(hosts, auth=[("digest", b"reports:made-up")]) as client:
         while True:
             await client.get(CONFIG)
-            await trio.sleep(0.001)
 
 
 def _shoot(program: str, link: str, file: Path) -> None:

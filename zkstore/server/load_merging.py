@@ -10,6 +10,8 @@ Row = dict[str, Any]
 USAGE: Final = ("work_ms", "requests", "bytes", "events", "watches")
 """The figures of a client or a path, which add up across servers."""
 
+_BUSY_REQUESTS: Final = 1_000
+_BUSY_WORK_MS: Final = 100  # in a second, so a tenth of a server
 _SUMS: Final = (*USAGE, "writes", "slow_requests", "outstanding", "connections")
 _OF_SERVER: Final = ("server_id", "mode", "duration_ms", "shows_paths", "slow_ms")
 
@@ -30,12 +32,15 @@ def merged(reports: Mapping[str, Row], minute_ms: int | None) -> Row:
     paths = grouped(rows("paths"), lambda row: row["pattern"])
     for path in paths:
         del path["server"]
+    clients = sorted(rows("clients"), key=_work, reverse=True)
+    total = _total([report["total"] for report in answered.values()])
     return {
         "time_ms": max((report["time_ms"] for report in answered.values()), default=None),
         "minute_ms": minute_ms,
         "servers": [_server(name, report) for name, report in reports.items()],
-        "total": _total([report["total"] for report in answered.values()]),
-        "clients": sorted(rows("clients"), key=_work, reverse=True),
+        "total": total,
+        "clients": clients,
+        "standout": _standout(clients, total),
         "paths": paths,
         "slow": sorted(rows("slow"), key=lambda row: row["time_ms"], reverse=True),
         "minutes": [
@@ -67,7 +72,20 @@ def _total(of_servers: Sequence[Row]) -> Row:
 
 def _busiest(of_servers: Sequence[Row]) -> Row | None:
     clients = ({**row["busiest"], "server": row["server"]} for row in of_servers if row["busiest"])
-    return max(clients, key=_work, default=None)
+    busiest = max(clients, key=_work, default=None)
+    return busiest and {**busiest, "is_busy": _is_busy(busiest)}
+
+
+def _is_busy(client: Row) -> bool:
+    """On an idle server, even a client with a large share is not worth a notice."""
+    return client["kind"] != "others" and (client["requests"] >= _BUSY_REQUESTS or _work(client) >= _BUSY_WORK_MS)
+
+
+def _standout(clients: Sequence[Row], total: Row) -> Row | None:
+    """Return the first of the sorted clients if it is busy, and at most two others come near it."""
+    ranked = [client for client in clients if client["kind"] != "others"]
+    least_ms = max([_work(total) / 20, *(3 * _work(fourth) for fourth in ranked[3:4])])
+    return ranked[0] if ranked and _is_busy(ranked[0]) and _work(ranked[0]) >= least_ms else None
 
 
 def _server(name: str, report: Row) -> Row:

@@ -9,7 +9,7 @@ import pytest
 
 from zkstore.cli.top import layout
 from zkstore.cli.top.layout import GROUPS, VIEWS, Choices
-from zkstore.cli.top.live import press
+from zkstore.cli.top.live import KEYS, press
 from zkstore.cli.top.program import parse_minute
 from zkstore.server.load_merging import USAGE, Row, merged
 
@@ -55,6 +55,22 @@ def screen(load: Row, choices: Choices, width: int = 80, height: int = 23) -> li
 
 def first_row(lines: list[str], heading: str) -> list[str]:
     return lines[1 + next(at for at, line in enumerate(lines) if line.startswith(heading))].split()
+
+
+def test_the_help_fits_80_columns() -> None:
+    assert max(map(len, KEYS.splitlines())) <= 80
+
+
+@pytest.mark.parametrize(
+    ("requests", "work_ms", "count", "stands_out"),
+    [(400, 20, 1, False), (2000, 20, 1, True), (5, 300, 3, True), (2000, 20, 4, False)],
+)
+def test_only_a_busy_client_among_lighter_ones_gets_advice_and_a_notice(
+    requests: int, work_ms: int, count: int, stands_out: bool
+) -> None:
+    load = merged({"a": report(*(client(port, work_ms, requests=requests) for port in range(count)))}, None)
+    assert (load["standout"] is not None) == stands_out
+    assert ("zkstore limit" in screen(load, Choices())[-1]) == stands_out
 
 
 def test_one_client_is_in_the_singular() -> None:

@@ -18,7 +18,6 @@ VIEWS: Final = ("overview", "clients", "paths", "slow", "hour")
 _HEADINGS: Final = {"time": "TIME", "requests": "REQ/s", "bytes": "B/s", "events": "EVT/s", "watches": "WATCH"}
 _WARNINGS_MAX: Final = 3
 _WIDE: Final = 120  # From this width on, there is room for a client's session, identity and server.
-_HEAVY_WORK_MS: Final = 2  # A second's work of more than a thousand reads.
 _TEXT_MIN: Final = 12
 
 
@@ -113,8 +112,8 @@ def _notes(load: Row, width: int) -> list[Line]:
 
 def _advice(load: Row) -> list[Line]:
     """Return the command that slows the busiest session, if that causes much load."""
-    client = next((row for row in load["clients"] if row["kind"] == "session"), None)
-    if client is None or _is_delayed(client) or client["work_ms"] < max(_HEAVY_WORK_MS, load["total"]["work_ms"] / 4):
+    client = load["standout"]
+    if client is None or client["kind"] != "session" or _is_delayed(client):
         return []
     return [Line(f"To slow the busiest: zkstore limit {client['session']} 100; or use zkstore end", ("cyan",))]
 

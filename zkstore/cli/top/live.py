@@ -23,7 +23,8 @@ from zkstore.server.load_merging import Row
 
 KEYS: Final = """\
   1 2 3 4 5    overview, clients, paths, slow log, each minute of the last hour
-  t r b e w    sort by time, requests, bytes, events or watches; s takes the next
+  t r b e w    sort by time, requests, bytes, events or watches
+  s            sort by the next of these
   g            group clients by session, address or identity
   left, right  the minute before or after; , and . do the same
   p            the peak: the minute with the busiest client of the last hour

@@ -2,7 +2,7 @@ import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { serverNow } from "./clock.js";
 import { counted, exactTime, passed, size, time } from "./display.js";
-import { button, fill, h } from "./dom.js";
+import { button, escaped, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { go, link } from "./router.js";
 import { TxnFeed } from "./txn_feed.js";
@@ -22,6 +22,8 @@ const WHAT = /** @type {Record<string, string>} */ ({ created: "new", deleted: "
 
 /** How many of a txn's changes are listed before the rest are collapsed. */
 const SHOWN = 5;
+const PATH_WHOLE = 48;
+const PATH_END = 16;
 
 /** The changes at and below a znode: either txn by txn, or between a point in time and now. */
 export class ChangesView {
@@ -109,7 +111,11 @@ export class ChangesView {
 
 /** @param {[string, string]} change */
 function changeShown([what, path]) {
-  return h("div", {}, h("span", { class: `tag ${what}` }, NAMES[what] ?? what), " ", h("a", { href: link({ view: "tree", path, at: "", tab: "history" }) }, path));
+  // A long path loses its middle, such as a lock's UUID. Its end has the sequence number.
+  const letters = [...path];
+  const shown = letters.length <= PATH_WHOLE ? path : [letters.slice(0, -PATH_END), letters.slice(-PATH_END)].map((half) => h("span", {}, half.join("")));
+  const name = h("a", { href: link({ view: "tree", path, at: "", tab: "history" }), title: escaped(path), "aria-label": path }, shown);
+  return h("div", { class: "change" }, h("span", { class: `tag ${what}` }, NAMES[what] ?? what), " ", name);
 }
 
 /** @param {any} txn */

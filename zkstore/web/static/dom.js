@@ -28,7 +28,18 @@ function fit(children) {
   return children
     .flat()
     .filter((child) => child !== null && child !== undefined && child !== false)
-    .map((child) => (child instanceof Node ? child : String(child)));
+    .map((child) => (child instanceof Node ? child : escaped(String(child))));
+}
+
+/** The characters of `model/escaping.py`: controls would show as boxes, and an override would reverse the text beside it. */
+const UNSAFE = /(?![\t\n\r])[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu;
+
+/** @param {string} text */
+export function escaped(text) {
+  return text.replace(UNSAFE, (each) => {
+    const hex = each.charCodeAt(0).toString(16);
+    return hex.length > 2 ? `\\u${hex.padStart(4, "0")}` : `\\x${hex.padStart(2, "0")}`;
+  });
 }
 
 /** @param {Element} element @param {Record<string, any>} props */

@@ -4,7 +4,7 @@ import { ChangesView } from "./changes.js";
 import { DeletedView } from "./deleted.js";
 import { attempt, dialog, leave, note } from "./dialog.js";
 import { join, nameOf, parentOf, renewTimes } from "./display.js";
-import { button, fill, h, icon } from "./dom.js";
+import { button, escaped, fill, h, icon } from "./dom.js";
 import { showLimits } from "./fallbacks.js";
 import { Live } from "./live.js";
 import { OverviewView } from "./overview.js";
@@ -87,7 +87,7 @@ async function show() {
   showLimits(limits);
   timeline.draw();
   timeline.element.hidden = !place.at && VIEWS.some(([name, , needsServer]) => needsServer && name === place.view); // they do not show history
-  document.title = `${place.view === "tree" ? place.path : VIEWS.find(([name]) => name === place.view)?.[1]} – zkstore ${about.name}`;
+  document.title = `${place.view === "tree" ? escaped(place.path) : VIEWS.find(([name]) => name === place.view)?.[1]} – zkstore ${about.name}`;
   main.classList.toggle("has-znode", place.path !== "/" || Boolean(place.tab));
   if (place.view === "tree") {
     if (main.firstElementChild !== treeView) fill(main, treeView);

@@ -149,20 +149,17 @@ function warnings({ warnings, load, health }) {
 /** Return the clients by their load. A sum of many light sessions must not hide the heaviest one. @param {any} load @returns {any[]} */
 const ranked = (load) => load.clients.toSorted((/** @type {any} */ one, /** @type {any} */ other) => Number(one.kind === "others") - Number(other.kind === "others"));
 
-/** On an idle server, even a client with a large share is not worth a notice. @param {any} client */
-const isBusy = (client) => client.kind !== "others" && (client.requests >= 100 || client.work_ms >= 10);
-
-/** Name the busiest client, if at most two others come near it. @param {any} load */
+/** Name the client that the server found to stand out. @param {any} load */
 function standout(load) {
-  const [first, , , fourth] = ranked(load).filter((each) => each.kind !== "others");
-  if (!first || !isBusy(first) || first.work_ms < 0.05 * load.total.work_ms || first.work_ms < 3 * (fourth?.work_ms ?? 0)) return null;
+  const first = load.standout;
+  if (!first) return null;
   const share = ` ${load.minute_ms ? "caused" : "causes"} ${percent(first.work_ms, load.total.work_ms)} of the load`;
   return h("div", { class: "notice standout" }, h("p", {}, h("strong", {}, clientName(first), share), described(first, load)), clientActions(first));
 }
 
 /** Point to the minute with the busiest client of the hour, if that was far busier than any is in the time shown. @param {any} load */
 function peak(load) {
-  const [top] = load.minutes.filter((/** @type {any} */ each) => each.busiest && isBusy(each.busiest)).sort((/** @type {any} */ one, /** @type {any} */ other) => other.busiest.work_ms - one.busiest.work_ms);
+  const [top] = load.minutes.filter((/** @type {any} */ each) => each.busiest?.is_busy).sort((/** @type {any} */ one, /** @type {any} */ other) => other.busiest.work_ms - one.busiest.work_ms);
   const [first] = ranked(load);
   if (!top || top.time_ms === load.minute_ms || top.busiest.work_ms < 2 * (first?.work_ms ?? 0)) return null;
   const share = ` caused ${percent(top.busiest.work_ms, top.work_ms)} of the load`;

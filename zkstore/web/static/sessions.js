@@ -19,6 +19,7 @@ export class SessionsView {
     this.element = h("section", { class: "pane wide", "aria-label": "Sessions" });
     this.query = { session: "", filter: "", sort: "work_ms", order: "descending", first: 0, count: ROWS };
     this.above = h("div", { class: "part" });
+    this.limits = h("div", { class: "part" });
     this.list = h("div", { class: "part" });
     this.count = h("span", { class: "quiet" });
     this.typing = 0;
@@ -27,7 +28,7 @@ export class SessionsView {
       this.typing = window.setTimeout(() => this.change({ filter: target.value, first: 0 }), 200);
     };
     const filter = h("input", { type: "search", class: "filter", placeholder: "Filter by address, session or user", "aria-label": "Filter the sessions", oninput });
-    this.parts = [h("div", { class: "title" }, h("h1", {}, "Sessions"), this.count, filter), this.above, this.list];
+    this.parts = [h("div", { class: "title" }, h("h1", {}, "Sessions"), this.count, filter), this.above, this.list, this.limits];
     const ask = () => Promise.all([apiGet("sessions", this.query), askLimits()]);
     this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits));
   }
@@ -57,8 +58,8 @@ export class SessionsView {
       this.above,
       troubles.map((/** @type {string} */ trouble) => h("p", { class: "alarm" }, `${trouble}, so its clients lack their details.`)),
       selected ? card(selected) : session && h("p", { class: "quiet box" }, `Session ${session} has ended.`),
-      limitsShown(limits),
     );
+    refill(this.limits, limitsShown(limits));
     const heads = Object.entries(COLUMNS).map(([name, text]) => {
       const isAscending = name === sort ? order !== "ascending" : ASCENDING.includes(name);
       const onclick = () => this.change({ sort: name, order: isAscending ? "ascending" : "descending", first: 0 });

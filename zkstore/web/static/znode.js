@@ -261,7 +261,8 @@ async function value(body, znode, at, figures, chosen) {
     for (const each of formats.children) each.setAttribute("aria-pressed", String(each.textContent === format));
     try {
       const text = await show(data, format);
-      fill(shown, format === "json" && text.length < COLOURED_MAX ? coloured(text) : text);
+      // Plain text is not escaped, so that it can be copied. In JSON, an escape means the same.
+      fill(shown, format === "json" && text.length < COLOURED_MAX ? coloured(text) : new Text(text));
       shown.classList.remove("wrong");
     } catch (error) {
       fill(shown, /** @type {Error} */ (error).message);
