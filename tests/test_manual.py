@@ -128,11 +128,15 @@ def test_code_can_be_copied_from_a_terminal() -> None:
 
 @pytest.mark.parametrize(
     ("word", "topic"),
-    [("snapshot", "history"), ("TLS", "security"), ("watches", "basics"), ("limit", "limits"), ("load.md#top", "load")],
+    [("snapshot", "inspect"), ("TLS", "security"), ("watches", "basics"), ("limit", "limits"), ("load.md#top", "load")],
 )
 def test_a_keyword_shows_its_page(word: str, topic: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([word]) == 0
     assert capsys.readouterr().out == manual.page(topic)
+
+
+def test_every_command_has_a_page() -> None:
+    assert [command for command in COMMANDS if manual.find(command) is None] == ["manual"]
 
 
 def test_every_keyword_belongs_to_one_page() -> None:
