@@ -23,6 +23,10 @@ pytestmark = pytest.mark.thorough
 _ACKNOWLEDGES_WITHOUT_WRITING = """
 from zkstore.storage.journal import Journal
 Journal.write = lambda *_: None
+# A checkpoint that is ahead of the log would make the server notice the loss first, and refuse to start.
+import sys
+if "serve" in sys.argv:
+    sys.argv += ["--checkpoint-txns=100000000", f"--history-bytes-max={1 << 32}"]
 """
 
 
