@@ -1033,9 +1033,10 @@ class Session:
 
 async def _close_on(connection: ServerConnection) -> None:
     """Close the connection's session, and ignore all other replies."""
+    xid = 0x7FFFFFFF  # In the log, a closeSession with the xid 0 is an expiry.
     with suppress(ConnectionLossError):
-        await connection.send(jute.buffer(RequestHeader(0, Opcode.CLOSE_SESSION).encode()))
-        while not any(frame.startswith(jute.int32(0)) for frame in await connection.receive()):
+        await connection.send(jute.buffer(RequestHeader(xid, Opcode.CLOSE_SESSION).encode()))
+        while not any(frame.startswith(jute.int32(xid)) for frame in await connection.receive()):
             pass
 
 
