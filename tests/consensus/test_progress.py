@@ -28,7 +28,7 @@ def stall_leader(world: World, leader: int = 3) -> None:
     world[leader].propose()
     world.run(SYNC_MS)
     assert world[leader].peer.role == LEADING
-    world.run(TICK_MS // 2 + 100)
+    world.run(TICK_MS + 100)
     world.held = []
     assert "nothing was committed" in warnings(world[leader])[0]
 
@@ -50,11 +50,11 @@ def test_a_follower_whose_disk_hangs_counts_as_missing_until_it_has_caught_up() 
 def test_a_follower_that_stores_too_slowly_is_dropped_and_the_leader_says_so() -> None:
     world = ensemble()
     world[1].is_slow = True
-    for _ in range(13):
+    for _ in range(14):
         write(world, 1_000)
         world[1].step_disk()
     assert (in_sync(world), world[1].peer.role) == ({2}, LOOKING)
-    assert "server 1 is 11000 ms behind" in warnings(world[3])[0]
+    assert "server 1 is 12000 ms behind" in warnings(world[3])[0]
     recover(world, world[1])
 
 
@@ -101,7 +101,7 @@ def test_a_pause_of_the_whole_machine_causes_no_election_if_the_servers_notice_i
 def test_a_machine_that_is_always_busy_still_gives_up_a_silent_leader() -> None:
     world = ensemble()
     world[3].is_up = False
-    for _ in range(22):
+    for _ in range(24):
         world[1].call("on_resumed", 600)
         world.run(600, step_ms=600)
     assert world[1].peer.leader_id != 3
@@ -124,7 +124,7 @@ def test_a_leader_steps_down_if_the_links_from_both_followers_get_stuck(stuck: l
     world.send = lambda me, link, message: (me, link) in lost or send(me, link, message)
     for server_ids in stuck:
         lost |= {end for end in world.ends if end[0] in server_ids}
-        world.run(SYNC_MS + TICK_MS)
+        world.run(SYNC_MS + TICK_MS + 500)
     world.check_agreement()
     assert world.leader() is world[leader]
 

@@ -27,6 +27,8 @@ SLOW_DISK_MS: Final = 200
 STALLED_DISK_MS: Final = 600
 """How long a disk that stands still may hold up clients before its server gives up its role."""
 
+_RETRANSMISSION_MS: Final = 1_000  # The lowest limit that Linux accepts for the pause between two of them.
+
 
 class PeerSettings(NamedTuple):
     """The settings of one peer. Durations are in milliseconds and sizes in bytes.
@@ -98,8 +100,11 @@ class PeerSettings(NamedTuple):
 
     @property
     def silence_ms(self) -> int:
-        """How long to wait for another server. An outage may begin just before the next heartbeat is due."""
-        return self.sync_ms + self.ping_ms
+        """How long to wait for another server.
+
+        An outage may begin just before a heartbeat is due, and TCP notices its end only at the next retransmission.
+        """
+        return self.sync_ms + self.ping_ms + min(_RETRANSMISSION_MS, self.sync_ms // 5)
 
 
 class DurableState(NamedTuple):

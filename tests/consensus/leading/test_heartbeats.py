@@ -19,11 +19,11 @@ def test_learners_are_pinged_every_half_tick_with_what_is_committed_and_sent() -
 
 def test_a_leader_without_a_quorum_of_living_voters_steps_down() -> None:
     script = leading(2, 3)
-    for probe in range(1, 12):
+    for probe in range(1, 13):
         script.pass_ms(1_000)
         script.receive(3, m.Pong(m.PONG, probe, 0, ()))
-    assert script.hung_up(20) == "server 2 was silent for 11000 ms" and script.core.leaving is None
-    for _ in range(11):
+    assert script.hung_up(20) == "server 2 was silent for 12000 ms" and script.core.leaving is None
+    for _ in range(12):
         script.pass_ms(1_000)
     assert "no quorum" in (script.core.leaving or "")
 

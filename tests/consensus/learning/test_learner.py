@@ -79,10 +79,10 @@ def test_a_leader_that_names_no_epoch_or_is_silent_is_left() -> None:
     script.pass_ms(900)
     assert script.core.leaving == "server 3 sent no epoch within 20000 ms"
     script = LearnerScript().syncing()
-    script.pass_ms(10_999)
+    script.pass_ms(11_999)
     assert script.core.leaving is None
     script.pass_ms(1)
-    assert script.core.leaving == "the leader, server 3, was silent for 11000 ms"
+    assert script.core.leaving == "the leader, server 3, was silent for 12000 ms"
 
 
 def test_a_refusal_ends_the_role_with_the_leaders_reason() -> None:

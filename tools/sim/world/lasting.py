@@ -19,7 +19,6 @@ _WRITES_PER_TICK: Final = 2
 _PACKET_BYTES: Final = 1_200
 _LARGE_BYTES: Final = 1_500
 _SMALL_BYTES: Final = 300
-_RETRANSMISSION_MS: Final = 250
 
 
 class LastingWorld(World):
@@ -57,7 +56,7 @@ class LastingWorld(World):
                 period_ms = random.randrange(case.tick_ms // 4, 7 * case.tick_ms)
                 fault_injection.inject(self, fx.Flap(at_ms=0, server=me, for_ms=case.calm_ms, period_ms=period_ms))
             case lasting.SHORT_OUTAGE:
-                for_ms = self._sync_us // 1000 - 2 * _RETRANSMISSION_MS
+                for_ms = self._sync_us // 1000 - 1
                 fault_injection.inject(self, fx.Partition(0, random.choice((for_ms, for_ms // 2)), (me,)))
             case lasting.BROKEN_ROUTES:
                 for pair in random.sample(sorted(routes), random.randint(1, len(routes))):
