@@ -33,7 +33,7 @@ def _an_acknowledgement_before_the_disk(patch: Patch) -> None:
         replica = self.replica
         if self._writing and replica.has_outstanding:
             replica.commit_to(replica.role.queue.proposed_zxid)
-            self.client_port.flush()
+            self.client_port.settle()
 
     def written(self: MiniWorld, replica: Any, segment: Segment) -> None:
         if replica is self.replica:
