@@ -13,9 +13,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
+import trio
 
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore.client import connect_blocking
+from zkstore.client import connect, connect_blocking
+from zkstore.errors import ConnectionLossError
+from zkstore.testing.crash_test.ledger import Ledger
 from zkstore.testing.servers import Server
 
 pytestmark = pytest.mark.thorough
@@ -66,6 +69,21 @@ def test_a_server_that_acknowledges_before_it_writes_is_caught(tmp_path: Path) -
         report = report_of(process, 1)
     assert "writes were acknowledged, but" in report["problems"][0]
     assert Path(report["kept_folder"], "ledger.json").exists()
+
+
+@pytest.mark.trio
+async def test_an_outage_between_two_writes_is_noticed(zk_server: Server) -> None:
+    class BetweenWrites(Ledger):
+        async def _write_next(self, client: object, path: str) -> None:
+            if path.endswith("/0"):
+                await trio.to_thread.run_sync(zk_server.crash)
+                with trio.CancelScope(shield=True):
+                    await trio.to_thread.run_sync(zk_server.start)
+            await trio.sleep_forever()
+
+    async with connect(zk_server.address) as client:
+        with trio.fail_after(DEADLINE_S), pytest.raises(ConnectionLossError):
+            await BetweenWrites().write(client)
 
 
 @pytest.mark.parametrize("loses_data", [False, True])

@@ -20,6 +20,7 @@ import trio
 from zkstore.client import Client
 from zkstore.errors import (
     BadVersionError,
+    ConnectionLossError,
     NoNodeError,
     ZkStoreError,
 )
@@ -97,7 +98,15 @@ class Ledger:
                 errors.append(error)
             writers.cancel_scope.cancel()
 
+        async def watch_connection() -> None:
+            """Notice an outage that begins while no write is in flight. The client would reconnect without an error."""
+            async for state in client.states():
+                if not state.is_connected:
+                    errors.append(ConnectionLossError())
+                    writers.cancel_scope.cancel()
+
         async with trio.open_nursery() as writers:
+            writers.start_soon(watch_connection)
             for number in range(_WRITERS):
                 writers.start_soon(keep_writing, f"{self.path}/{number}")
         if errors:
