@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.waiting import wait_until
+from tools.harness.turns import SteppingClock
 from zkstore.cli.main import main as any_command
 from zkstore.cli.top.program import main
 from zkstore.client import connect_blocking
@@ -58,6 +59,12 @@ def top(capsys: Capture, *arguments: str) -> dict[str, Any]:
 
 
 def test_the_busiest_client_and_its_path_are_named_now_and_in_their_minute(server: Server, capsys: Capture) -> None:
+    def count_steps(service: Service) -> None:
+        """By the real clock, any request during which the machine is busy would make its client the busiest."""
+        turns, clock = service.replica.turns, SteppingClock(100_000)
+        clock.now_ns, turns.clock = turns.clock(), clock
+
+    server.run(count_steps)
     with connect_blocking(server.address) as quiet, connect_blocking(server.address) as busy:
         quiet.create("/hot", b"x" * 100_000)
         for _ in range(50):
