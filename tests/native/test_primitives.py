@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import errno
+import os
 import socket
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from inspect import getmembers, isfunction
+from pathlib import Path
 from random import Random
 from types import MappingProxyType, ModuleType
 from typing import Any
@@ -17,6 +19,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.trials import trials
+from zkstore.common.system import sync_data
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.txns import CreateTxn, DeleteTxn
 from zkstore.native import primitives
@@ -57,7 +60,7 @@ ARGUMENTS: dict[str, st.SearchStrategy[tuple[Any, ...]]] = {
     "value_of": st.tuples(TABLES | TABLES.map(MappingProxyType), st.sampled_from([b"", b"a"])),
     "item_at": st.tuples(st.none() | st.lists(DATA) | st.lists(DATA).map(tuple), st.integers(0, 3)),
 }
-ON_SOCKETS = {"receive_each", "send_each"}
+WITH_IO = {"receive_each", "send_each", "write_and_sync"}
 
 
 def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tuple[object, ...]:
@@ -75,7 +78,7 @@ def test_there_is_only_one_empty_tuple(extension: ModuleType) -> None:
 
 def test_every_primitive_is_compared() -> None:
     defined = {name for name, each in getmembers(primitives, isfunction) if each.__module__ == primitives.__name__}
-    assert defined == ARGUMENTS.keys() | ON_SOCKETS
+    assert defined == ARGUMENTS.keys() | WITH_IO
 
 
 @pytest.mark.parametrize("name", ARGUMENTS)
@@ -155,3 +158,16 @@ def test_each_socket_takes_all_a_part_or_nothing(body: ModuleType, pairs: Pairs)
     assert (full, closed, counts) == (-errno.EAGAIN, -errno.EPIPE, list(map(len, outputs[3:])))
     assert [end.recv(1 << 20) for end in theirs[2:]] == [bytes(part), *outputs[3:]]
     assert 0 < part < 1 << 20
+
+
+def test_a_write_with_its_sync_gives_the_errno_of_the_step_that_fails(body: ModuleType, tmp_path: Path) -> None:
+    path, other = tmp_path / "written", tmp_path / "other"
+    other.touch()
+    with path.open("wb") as file, other.open("rb") as linked, Path(os.devnull).open("wb") as without_sync:
+        assert body.write_and_sync(file.fileno(), memoryview(b"cd"), 2, linked.fileno(), sync_data) == 0
+        assert body.write_and_sync(file.fileno(), memoryview(b"ab"), 0, -1, sync_data) == 0
+        assert body.write_and_sync(linked.fileno(), memoryview(b"x"), 0, -1, sync_data) == errno.EBADF
+        assert body.write_and_sync(without_sync.fileno(), memoryview(b"x"), 0, -1, sync_data) == errno.EINVAL
+        other.unlink()
+        assert body.write_and_sync(file.fileno(), memoryview(b"x"), 0, linked.fileno(), sync_data) == errno.ENOENT
+    assert path.read_bytes() == b"abcd"

@@ -87,6 +87,7 @@ def test_what_is_left_of_earlier_records_after_the_newest_is_no_damage(tmp_path:
 
 
 @pytest.mark.parametrize("habit", ["refuses the flag", "refuses the write", "writes a part"])
+@pytest.mark.python_alone
 def test_the_journal_is_the_same_whatever_a_file_system_makes_of_direct_writes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, habit: str
 ) -> None:
@@ -113,6 +114,7 @@ def test_the_journal_is_the_same_whatever_a_file_system_makes_of_direct_writes(
     assert found(expected) == history.segments
 
 
+@pytest.mark.python_alone
 def test_short_records_bypass_the_cache_in_whole_pages_and_readers_see_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -358,3 +358,12 @@ def test_a_full_disk_refuses_appends_and_keeps_what_it_has(
     log = Log(small_disk / "log")
     assert list(log.read(0)) == history.segments[: appended + 1]
     log.close()
+
+
+def test_no_append_is_acknowledged_once_the_table_has_been_deleted(tmp_path: Path, history: History) -> None:
+    log = Log(tmp_path)
+    log.append(history.fill(1))
+    (tmp_path / "data.mdb").unlink()
+    with pytest.raises(StorageError, match="removed while it was in use"):
+        log.append(history.fill(1))
+    log.close()

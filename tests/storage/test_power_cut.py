@@ -164,6 +164,7 @@ def test_after_an_unclean_shutdown_a_missing_journal_is_noticed(tmp_path: Path, 
 # --- refused or cut off -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.python_alone
 def test_what_the_journal_had_no_space_for_never_comes_back(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -224,6 +225,7 @@ def test_a_log_starts_on_a_full_disk_and_takes_more_once_there_is_space(small_di
     assert restarted(path) == history.segments
 
 
+@pytest.mark.python_alone
 def test_a_full_disk_that_copies_on_write_costs_appends_and_no_more(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -306,6 +308,7 @@ def test_a_power_cut_in_the_middle_of_cutting_off_leaves_all_or_nothing_cut(tmp_
     log.close()
 
 
+@pytest.mark.python_alone
 def test_an_append_waits_once_for_the_journal_and_generations_end_where_segments_may_not_come_back(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -338,6 +341,7 @@ def test_an_append_waits_once_for_the_journal_and_generations_end_where_segments
 # --- a disk that fails --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.python_alone
 def test_an_append_whose_failure_cannot_be_recorded_stops_the_server(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -352,6 +356,7 @@ def test_an_append_whose_failure_cannot_be_recorded_stops_the_server(
     assert restarted(tmp_path)[:1] == history.segments[:1]
 
 
+@pytest.mark.python_alone
 def test_a_disk_that_did_not_keep_an_append_stops_the_server(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:

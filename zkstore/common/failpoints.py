@@ -95,7 +95,7 @@ FAILPOINTS: Final[Mapping[str, Failpoint]] = {
         # --- the log ---
         ("log.open.found", "the log and its journal are read, and nothing is written yet", ()),
         ("log.journal.before_write", "segments are about to be written to the journal", _WRITING),
-        ("log.journal.before_sync", "segments are written to the journal, but not synced yet", _SYNCING),
+        ("log.journal.before_sync", "segments are in the journal, and its sync has not returned yet", _SYNCING),
         ("log.journal.after_sync", "segments are on disk in the journal", ()),
         ("log.settle.before_write", "segments are about to be flushed to the log's table", _WRITING),
         ("log.settle.before_sync", "the flush to the log's table is about to be committed", _WRITING),

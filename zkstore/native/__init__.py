@@ -4,7 +4,7 @@ There is only one source, which is plain typed Python. A module marks its hot fu
 `@compiled`, and ends with `use_compiled(__name__)`. That call replaces them with what Cython made of them. Without the
 extension, or with ZKSTORE_COMPILED=false, it does nothing. The choice holds for the whole process.
 
-    primitives.py, primitives.h   the few routines on bytes and sockets that have a body in both languages
+    primitives.py, primitives.h   the few routines on bytes, sockets and files that have a body in both languages
     translation.py                turns a module into Cython's input, and has the rules for compiled code
     checks.py                     finds the code that breaks them
     units.py                      joins the translated modules into a few translation units

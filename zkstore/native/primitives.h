@@ -4,6 +4,8 @@
 #include <stdint.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 typedef long i64;
 _Static_assert(sizeof(i64) == 8, "the extension needs a 64-bit platform");
@@ -13,6 +15,7 @@ enum { STAT_BYTES = 68, COUNTS_BYTES = 32, SOCKETS_AT_ONCE = 32 };
 #define AT PyBytes_AS_STRING
 #define NEW(size) PyBytes_FromStringAndSize(NULL, size)
 #define SHARED static __attribute__((unused))
+#define RETRIED(call) ({ i64 result; while ((result = (call)) < 0 && errno == EINTR) {} result; })
 #define REQUIRE(condition, failure) if (__builtin_expect(!(condition), 0)) return refuse(#condition), failure
 
 SHARED __attribute__((cold)) void refuse(const char *condition) {
@@ -221,6 +224,23 @@ SHARED PyObject *send_each(PyObject *given_sockets, PyObject *given_outputs) {
     Py_XDECREF(outputs);
     if (PyErr_Occurred()) Py_CLEAR(counts);
     return counts;
+}
+
+SHARED i64 write_and_sync(i64 descriptor, PyObject *content, i64 at, i64 linked, PyObject *Py_UNUSED(sync)) {
+    Py_buffer view;
+    struct stat status;
+    int code = 0;
+    if (PyObject_GetBuffer(content, &view, PyBUF_SIMPLE)) return -1;
+    Py_BEGIN_ALLOW_THREADS
+    if (linked >= 0) code = RETRIED(fstat(linked, &status)) ? errno : status.st_nlink ? 0 : ENOENT;
+    for (i64 written = 0, count; !code && written < view.len; written += count) {
+        count = RETRIED(pwrite(descriptor, (char *)view.buf + written, view.len - written, at + written));
+        if (count < 0) code = errno;
+    }
+    if (!code && RETRIED(fdatasync(descriptor))) code = errno;
+    Py_END_ALLOW_THREADS
+    PyBuffer_Release(&view);
+    return code;
 }
 
 SHARED PyObject *new_tuple(PyObject *kind, PyObject *fields) {

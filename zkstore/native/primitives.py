@@ -1,4 +1,4 @@
-"""The routines on bytes and sockets that compiled code calls in C. They decide nothing.
+"""The routines on bytes, sockets and files that compiled code calls in C. They decide nothing.
 
 Each has a second body in `primitives.h`, and `tests/native/test_primitives.py` compares the two. Both raise
 `struct.error` for a field outside of its bytes, and for a number that does not fit its field.
@@ -6,8 +6,10 @@ Each has a second body in `primitives.h`, and `tests/native/test_primitives.py` 
 
 from __future__ import annotations
 
+import errno
 import io
-from collections.abc import Mapping, Sequence
+import os
+from collections.abc import Callable, Mapping, Sequence
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -148,3 +150,21 @@ def send_each(sockets: list[socket], outputs: list[bytes]) -> list[int]:
         except OSError as error:
             counts.append(-(error.errno or 0))
     return counts
+
+
+def write_and_sync(descriptor: i64, content: memoryview, at: i64, linked: i64, sync: Callable[[int], None]) -> i64:
+    """Write all of `content` at an offset, and sync the file. Return 0 or an errno. C releases the GIL only once.
+
+    If the file that is open at `linked` has been deleted, nothing is written, and the errno is ENOENT. -1 skips that.
+    `sync` is this system's fdatasync. C calls that of Linux directly.
+    """
+    try:
+        if linked >= 0 and not os.fstat(linked).st_nlink:
+            return errno.ENOENT
+        written = 0
+        while written < len(content):  # Short writes happen only if the disk is nearly full.
+            written += os.pwrite(descriptor, content[written:], at + written)
+        sync(descriptor)
+    except OSError as error:
+        return error.errno or errno.EIO
+    return 0

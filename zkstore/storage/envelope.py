@@ -6,10 +6,12 @@ Only the length is ever read, to find the next row in a journal record. The segm
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from struct import Struct
 from typing import Final
 
 from zkstore.common.checksum import crc32
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.segment import Segment
 from zkstore.storage.journal_generation import KEY_BYTES
 
@@ -19,10 +21,23 @@ _CHECK: Final = Struct(">I")
 ENVELOPE_BYTES: Final = _FIELDS.size + _CHECK.size
 
 
+@compiled
+def header(segment: Segment, key: bytes) -> bytes:
+    """Return the envelope alone."""
+    fields = _FIELDS.pack(key, segment.prev_zxid, segment.crc, len(segment.data))
+    return fields + _CHECK.pack(crc32(fields))
+
+
+@compiled
 def wrap(segment: Segment, key: bytes) -> bytes:
     """Return the *row* that the log stores: the envelope followed by the segment."""
-    fields = _FIELDS.pack(key, segment.prev_zxid, segment.crc, len(segment.data))
-    return b"".join((fields, _CHECK.pack(crc32(fields)), segment.data))
+    return header(segment, key) + segment.data
+
+
+@compiled
+def wrap_all(segments: Sequence[Segment], key: bytes) -> bytes:
+    """Return the rows of these segments, one after the other."""
+    return b"".join([wrap(segment, key) for segment in segments])
 
 
 def unwrap(stored: bytes) -> bytes:
@@ -33,3 +48,6 @@ def unwrap(stored: bytes) -> bytes:
 def row_bytes(rows: bytes, at: int) -> int:
     """Return the length of the row at offset `at`, including its envelope."""
     return ENVELOPE_BYTES + int(_FIELDS.unpack_from(rows, at)[3])
+
+
+use_compiled(__name__)

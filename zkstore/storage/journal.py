@@ -32,6 +32,7 @@ from zkstore.common import failpoints, system
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import write_and_sync
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope
@@ -55,11 +56,14 @@ _pack_crc: Final = _CRC.pack
 _PAYLOAD_BYTES: Final[i64] = SECTOR_BYTES - _CRC.size
 _ZEROS: Final[bytes] = bytes(_PAYLOAD_BYTES)
 _PAGE_BYTES: Final = 4096
-_PAGE_SECTORS: Final = _PAGE_BYTES // SECTOR_BYTES
+_PAGE_SECTORS: Final[i64] = _PAGE_BYTES // SECTOR_BYTES
 _FILE_HEADER: Final = Struct(">QI")
 _RECORD_HEADER: Final = Struct(f">{KEY_BYTES}sII")
+_RECORD_HEADER_BYTES: Final[i64] = _RECORD_HEADER.size
+_REFUSED_CODES: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 
 
+@compiled
 class Journal:
     """The journal file, open for writing.
 
@@ -67,17 +71,19 @@ class Journal:
     StorageError if the file cannot be opened or created.
     """
 
+    __slots__ = ("_aligned", "_blank_crcs", "_descriptor", "_direct", "_is_in_doubt", "_length", "_next_sector", "path")
+
     def __init__(self, path: Path) -> None:
         self.path = path
         if not path.exists() or path.stat().st_size <= _PAGE_BYTES:  # The file was emptied after a stop.
             replace_file(path, _blank())
         with storage_errors(path):
             self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
-            self._length = os.fstat(self._descriptor).st_size
+            self._length: i64 = os.fstat(self._descriptor).st_size
         self._direct = system.open_direct(path)
         self._aligned = memoryview(mmap.mmap(-1, _DIRECT_BYTES_MAX))  # O_DIRECT needs an aligned buffer.
         self._blank_crcs = _blank_crcs()[: self._length // SECTOR_BYTES]
-        self._next_sector = self._length // SECTOR_BYTES
+        self._next_sector: i64 = self._length // SECTOR_BYTES
         self._is_in_doubt = False
 
     @property
@@ -85,14 +91,19 @@ class Journal:
         """Whether the last write failed, but its record may be on disk anyway."""
         return self._is_in_doubt
 
-    def has_room(self, size: int) -> bool:
+    @compiled
+    def has_room(self, size: i64) -> bool:
         """Return whether a record with `size` bytes of rows can be written now."""
         return size <= RECORD_BYTES_MAX and self._next_sector + _record_sectors(size) <= self._length // SECTOR_BYTES
 
-    def write(self, key: bytes, rows: bytes) -> None:
-        """Write one record and fsync it. After an OSError the record may or may not be on disk; see `is_in_doubt`."""
+    @compiled
+    def write(self, key: bytes, rows: bytes, table_descriptor: i64 = -1) -> None:
+        """Write one record and fsync it. After an OSError the record may or may not be on disk; see `is_in_doubt`.
+
+        Raises FileNotFoundError if the table's file has been deleted, because no start would read the record.
+        """
         failpoints.hit("log.journal.before_write")
-        self._write(self._next_sector, _RECORD_HEADER.pack(key, len(rows), crc32(rows)) + rows)
+        self._write(self._next_sector, _RECORD_HEADER.pack(key, len(rows), crc32(rows)) + rows, table_descriptor)
         self._next_sector += _record_sectors(len(rows))
         failpoints.hit("log.journal.after_sync")
 
@@ -122,36 +133,32 @@ class Journal:
             os.close(self._direct)
             self._direct = None
 
-    def _write(self, sector: int, content: bytes) -> None:
-        at = sector * SECTOR_BYTES
+    @compiled
+    def _write(self, sector: i64, content: bytes, table_descriptor: i64 = -1) -> None:
         pages = encode_sectors(sector, content)
         # Pad to whole pages. A disk may have 4 KiB sectors, and for a partial page the cache would have to read first.
-        end = sector + len(pages) // SECTOR_BYTES
-        pages = _ZEROS.join((pages, *self._blank_crcs[end : end + -end % _PAGE_SECTORS]))
+        end: i64 = sector + len(pages) // SECTOR_BYTES
+        pages = _ZEROS.join([pages, *self._blank_crcs[end : _whole_pages(end)]])
         try:
-            written = self._write_direct(pages, at)
-            while written < len(pages):  # Short writes happen only if the disk is nearly full.
-                written += os.pwrite(self._descriptor, pages[written:], at + written)
+            if code := self._write_pages(pages, sector * SECTOR_BYTES, table_descriptor):
+                raise OSError(code, os.strerror(code))
             failpoints.hit("log.journal.before_sync")
-            system.sync_data(self._descriptor)
         except OSError:
             self._is_in_doubt = self._may_be_on_disk(sector, content)
             raise
         self._is_in_doubt = False
 
-    def _write_direct(self, pages: bytes, at: int) -> int:
-        """Write with O_DIRECT, if that is possible and faster. Return the number of bytes written."""
-        size = len(pages)
-        if self._direct is None or size > _DIRECT_BYTES_MAX:
-            return 0
-        self._aligned[:size] = pages
-        try:
-            return os.pwrite(self._direct, self._aligned[:size], at)
-        except OSError as error:
-            if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP):
-                raise
-        self._close_direct()  # Some file systems accept the flag, and refuse the writes.
-        return 0
+    @compiled
+    def _write_pages(self, pages: bytes, at: i64, table_descriptor: i64) -> i64:
+        """Write and sync, with O_DIRECT if that is possible and faster. Return 0 or an errno."""
+        if self._direct is not None and len(pages) <= _DIRECT_BYTES_MAX:
+            aligned = self._aligned[: len(pages)]
+            aligned[:] = pages
+            code = write_and_sync(self._direct, aligned, at, table_descriptor, system.sync_data)
+            if code not in _REFUSED_CODES:
+                return code
+            self._close_direct()  # Some file systems accept the flag, and refuse the writes.
+        return write_and_sync(self._descriptor, memoryview(pages), at, table_descriptor, system.sync_data)
 
     def _may_be_on_disk(self, sector: int, content: bytes) -> bool:
         """Return whether the whole record may be on disk. A partial record is harmless, because it fails its CRC."""
@@ -215,13 +222,20 @@ def _blank_crcs() -> list[bytes]:
     return [_CRC.pack(crc32(_ZEROS, sector)) for sector in range(JOURNAL_BYTES // SECTOR_BYTES)]
 
 
-def _sectors(size: int) -> int:
-    return -(-size // _PAYLOAD_BYTES)
+@compiled
+def _sectors(size: i64) -> i64:
+    return (size + _PAYLOAD_BYTES - 1) // _PAYLOAD_BYTES
 
 
-def _record_sectors(size: int) -> int:
+@compiled
+def _whole_pages(sectors: i64) -> i64:
+    return (sectors + _PAGE_SECTORS - 1) // _PAGE_SECTORS * _PAGE_SECTORS
+
+
+@compiled
+def _record_sectors(size: i64) -> i64:
     """Return how many sectors a record with `size` bytes of rows occupies, rounded up to whole pages."""
-    return -(-(_RECORD_HEADER.size + size) // (_PAGE_SECTORS * _PAYLOAD_BYTES)) * _PAGE_SECTORS
+    return _whole_pages(_sectors(_RECORD_HEADER_BYTES + size))
 
 
 @compiled
@@ -258,8 +272,8 @@ def _rows(payloads: list[bytes], at: int, key: bytes) -> bytes:
     if at >= len(payloads) or not payloads[at].startswith(key):
         return b""
     _, length, crc = _RECORD_HEADER.unpack_from(payloads[at])
-    record = b"".join(payloads[at : at + _sectors(_RECORD_HEADER.size + length)])
-    rows = record[_RECORD_HEADER.size : _RECORD_HEADER.size + length]
+    record = b"".join(payloads[at : at + _sectors(_RECORD_HEADER_BYTES + length)])
+    rows = record[_RECORD_HEADER_BYTES : _RECORD_HEADER_BYTES + length]
     return rows if len(rows) == length and crc32(rows) == crc else b""
 
 

@@ -69,6 +69,8 @@ class Environment:
 
     Attributes:
         is_blank: the environment is read-only, and its databases were never created.
+        allows_writes: the state on disk is known, so writes are allowed.
+        descriptor: the open `data.mdb`, or -1 if the environment is read-only or closed.
 
     Raises DamageError if the files are corrupt, DiskFullError, and StorageError for other failures.
     """
@@ -86,8 +88,8 @@ class Environment:
         syncs_batches: bool = True,
     ) -> None:
         self.path = path
-        self._is_trusted = True
-        self._descriptor = -1
+        self.allows_writes = True
+        self.descriptor = -1
         self._write_lock = Lock()
         self._views: _ReadViews | None = None
         file = path / "data.mdb"
@@ -123,7 +125,7 @@ class Environment:
             if not checks_pages:
                 self._check_not_truncated(file)
             if not read_only:
-                self._descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
+                self.descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
                 self._extend_file()
             self.is_blank = read_only and self._env.stat()["entries"] == 0
             self.databases = self._open_databases(() if self.is_blank else databases, read_only)
@@ -140,12 +142,12 @@ class Environment:
 
     def close(self) -> None:
         """Unmap and close the files. Closing twice is harmless."""
-        if self._descriptor >= 0:
+        if self.descriptor >= 0:
             self._extend_file()
         self._env.close()
-        if self._descriptor >= 0:
-            os.close(self._descriptor)
-            self._descriptor = -1
+        if self.descriptor >= 0:
+            os.close(self.descriptor)
+            self.descriptor = -1
 
     def write(self, change: Callable[[Any], T]) -> T:
         """Run `change` in one atomic write batch, which is durable when this returns.
@@ -174,12 +176,7 @@ class Environment:
 
     def disable_writes(self) -> None:
         """Reject all further writes, because the state on disk is unknown."""
-        self._is_trusted = False
-
-    @property
-    def allows_writes(self) -> bool:
-        """Whether the state on disk is known, so that writes are allowed."""
-        return self._is_trusted
+        self.allows_writes = False
 
     def begin(self) -> Any:
         """Begin a write batch that outlives this call. The caller must translate LMDB's errors and `grow` the map."""
@@ -227,12 +224,12 @@ class Environment:
         """Fsync everything that was written. Raises DiskFullError, GivenUpError and StorageError."""
         file = self.path / "data.mdb"
         with storage_errors(file):
-            paced_io.sync(self._descriptor, file, urgency)
+            paced_io.sync(self.descriptor, file, urgency)
 
     def begin_sync(self) -> None:
         """Start the writeback of committed pages, without waiting for it. Raises DiskFullError and StorageError."""
         with storage_errors(self.path / "data.mdb"):
-            system.begin_writeback(self._descriptor)
+            system.begin_writeback(self.descriptor)
 
     def copy_to(self, file: Path, urgency: paced_io.Urgency) -> int:
         """Write and sync a compacted copy of the environment, and return its CRC-32.
@@ -272,11 +269,11 @@ class Environment:
 
     def check_writable(self) -> None:
         """Raise StorageError if an earlier write failed, or if the file has been deleted."""
-        if not self._is_trusted:
+        if not self.allows_writes:
             raise StorageError(
                 "writes are disabled because the disk failed", where=self.path, advice="Start the server again"
             )
-        if self._descriptor >= 0 and os.fstat(self._descriptor).st_nlink == 0:
+        if self.descriptor >= 0 and os.fstat(self.descriptor).st_nlink == 0:
             self.disable_writes()
             raise StorageError(
                 "the file was removed while it was in use, so nothing that is written would be kept",
@@ -302,8 +299,8 @@ class Environment:
         """Extend the file to its last page, so that the next open needs no child process."""
         needed = self._needed_bytes()
         with suppress(OSError):
-            if os.fstat(self._descriptor).st_size < needed:
-                os.ftruncate(self._descriptor, needed)
+            if os.fstat(self.descriptor).st_size < needed:
+                os.ftruncate(self.descriptor, needed)
 
     def _needed_bytes(self) -> int:
         pages: int = self._env.info()["last_pgno"] + 1

@@ -54,7 +54,7 @@ class LogEnvironment(Environment):
             sync_file(file)
             # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
             descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
-            os.dup2(descriptor, self._descriptor, inheritable=False)
+            os.dup2(descriptor, self.descriptor, inheritable=False)
             os.close(descriptor)
             try:
                 map_bytes = self.map_bytes
@@ -66,7 +66,7 @@ class LogEnvironment(Environment):
                 self.disable_writes()
                 raise
             self._env, self.databases = opened._env, opened.databases
-            os.close(opened._descriptor)
+            os.close(opened.descriptor)
 
 
 class LogRewriter:

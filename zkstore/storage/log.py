@@ -177,13 +177,13 @@ class Log:
         with self._journal_lock:
             if self._must_end_generation:
                 self._end_generation()
-            journal_ = self._writable_journal
-            if journal_.has_room(size):
+            journal_ = self._journal
+            if journal_ is not None and self._env.allows_writes and journal_.has_room(size):
                 self._write_ahead(journal_, segments)
                 self.unflushed.extend(segments)
             else:
                 self._flush(segments)
-            self.end = SegmentEnd(end_zxid, end_crc)
+            self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # Its constructor is slow.
         failpoints.hit("log.append.after_sync")
 
     def read(self, after_zxid: int) -> Iterator[Segment]:
@@ -335,7 +335,7 @@ class Log:
             journal_draft.unlink(missing_ok=True)
             journal_ = unused.enter_context(closing(Journal(journal_draft)))
             journal_.begin(state.generation.number)
-            journal_.write(key, b"".join([envelope.wrap(segment, key) for segment in state.unflushed]))
+            journal_.write(key, envelope.wrap_all(state.unflushed, key))
             replace_file(generation_draft, journal_generation.content_of(state.generation))
             generation = unused.enter_context(closing(GenerationFile(generation_draft)))
             try:
@@ -523,10 +523,11 @@ class Log:
     def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
         """Write segments to the journal. Raises DiskFullError and StorageError, as `append` does."""
         key = self._generation.current.key
-        self._env.check_writable()
         try:
-            journal_.write(key, b"".join([envelope.wrap(segment, key) for segment in segments]))
+            journal_.write(key, envelope.wrap_all(segments, key), self._env.descriptor)
         except OSError as error:
+            if isinstance(error, FileNotFoundError):
+                self._env.check_writable()
             failpoints.hit("log.append.after_failure")
             failure = to_storage_error(error, journal_.path)
             if not isinstance(failure, DiskFullError):

@@ -14,7 +14,9 @@ from itertools import groupby
 from struct import Struct
 from typing import Final
 
-CHUNK_BYTES: Final = 4096 - 16
+from zkstore.native import compiled, i64, use_compiled
+
+CHUNK_BYTES: Final[i64] = 4096 - 16
 """One page, minus LMDB's page header."""
 
 _ZXID: Final = Struct(">Q")
@@ -38,11 +40,15 @@ def zxid_of(key: bytes) -> int:
     return int(_ZXID.unpack_from(key)[0])
 
 
-def split(zxid: int, row: bytes) -> list[tuple[bytes, bytes]]:
-    """Split a row into (key, chunk) pairs, in key order."""
-    pieces = [(_ZXID.pack(zxid), row[:CHUNK_BYTES])]
-    for number, at in enumerate(range(CHUNK_BYTES, len(row), CHUNK_BYTES), 1):
-        pieces.append((_NUMBERED.pack(zxid, number), row[at : at + CHUNK_BYTES]))
+@compiled
+def split(zxid: int, row: bytes, head: bytes = b"") -> list[tuple[bytes, bytes | memoryview]]:
+    """Split a row, with a short `head` before it, into (key, chunk) pairs in key order. Only the first is a copy."""
+    first_bytes: i64 = CHUNK_BYTES - len(head)
+    pieces: list[tuple[bytes, bytes | memoryview]] = [(_ZXID.pack(zxid), head + row[:first_bytes])]
+    if len(row) > first_bytes:
+        view = memoryview(row)
+        for number, at in enumerate(range(first_bytes, len(row), CHUNK_BYTES), 1):
+            pieces.append((_NUMBERED.pack(zxid, number), view[at : at + CHUNK_BYTES]))
     return pieces
 
 
@@ -54,3 +60,6 @@ def joined(pieces: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes
 
 def _row_key(piece: tuple[bytes, bytes]) -> bytes:
     return piece[0][:KEY_BYTES]
+
+
+use_compiled(__name__)

@@ -124,7 +124,9 @@ class SegmentTable:
 
     def put(self, segments: Sequence[Segment], key: bytes) -> None:
         """Append segments, in envelopes with the generation key `key`."""
-        rows = [row for each in segments for row in row_chunks.split(each.first_zxid, envelope.wrap(each, key))]
+        rows = [
+            row for each in segments for row in row_chunks.split(each.first_zxid, each.data, envelope.header(each, key))
+        ]
 
         def put_all(batch: Any) -> None:
             """Write all rows in one batch. Zxids only grow, so LMDB can append them."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,8 +16,8 @@ from tools.crash.powercut import loads
 from tools.crash.powercut.campaign import Campaign
 from zkstore.common import system
 from zkstore.errors import DiskFullError
+from zkstore.native.primitives import write_and_sync
 from zkstore.storage import checkpoint, durable_files, journal, lmdb_env, paced_io, quarantine, retention, snapshots
-from zkstore.storage.journal import Journal
 from zkstore.storage.lmdb_env import Environment
 from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.log import Log
@@ -33,24 +34,19 @@ def nothing(*_: object, **__: object) -> None:
 
 
 def _direct_write_not_synced(patch: Patch) -> None:
-    def write_direct(self: Journal, pages: bytes, at: int) -> int:
-        written = writing(self, pages, at)
-        if written and at:
-            patch.setattr(os, "fdatasync", lambda _: patch.setattr(os, "fdatasync", syncing))
-        return written
-
-    writing, syncing = Journal._write_direct, os.fdatasync
-    patch.setattr(Journal, "_write_direct", write_direct)
+    _records_not_synced(patch, os.O_DIRECT)
 
 
 def _append_not_synced(patch: Patch) -> None:
-    def write(self: Journal, key: bytes, rows: bytes) -> None:
-        with patch.context() as once:
-            once.setattr(os, "fdatasync", nothing)
-            writing(self, key, rows)
+    _records_not_synced(patch, 0)
 
-    writing = Journal.write
-    patch.setattr(Journal, "write", write)
+
+def _records_not_synced(patch: Patch, direct_flag: int) -> None:
+    def write(descriptor: int, pages: memoryview, at: int, linked: int, sync: Callable[[int], None]) -> int:
+        is_skipped = at and fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_DIRECT == direct_flag
+        return write_and_sync(descriptor, pages, at, linked, nothing if is_skipped else sync)
+
+    patch.setattr(journal, "write_and_sync", write)
 
 
 def _lmdb_not_synced(patch: Patch) -> None:
@@ -186,9 +182,10 @@ SLOW = {_snapshot_removal_not_synced, _log_purged_up_to_checkpoint}
 
 def _quick_and_slow() -> Iterator[Any]:
     for mutate in MUTANTS:
-        yield pytest.param(
-            mutate, id=mutate.__name__.strip("_"), marks=pytest.mark.long if mutate in SLOW else pytest.mark.thorough
-        )
+        marks = [pytest.mark.long if mutate in SLOW else pytest.mark.thorough]
+        if mutate in (_direct_write_not_synced, _append_not_synced):
+            marks.append(pytest.mark.python_alone)
+        yield pytest.param(mutate, id=mutate.__name__.strip("_"), marks=marks)
 
 
 @pytest.mark.parametrize("mutate", list(_quick_and_slow()))
