@@ -14,6 +14,7 @@ from random import Random
 from types import MappingProxyType, ModuleType
 from typing import Any
 
+import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -23,6 +24,7 @@ from zkstore.common.system import sync_data
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.txns import CreateTxn, DeleteTxn
 from zkstore.native import primitives
+from zkstore.protocol.opcodes import Opcode
 
 EDGES = [sign * (1 << bits) + by for bits in (0, 31, 32, 62) for sign in (1, -1) for by in (-1, 0, 1)]
 WORDS = st.sampled_from([*EDGES, -(1 << 63), (1 << 63) - 1]) | st.integers(-(1 << 63), (1 << 63) - 1)
@@ -34,6 +36,7 @@ TABLES = st.dictionaries(st.sampled_from([b"", b"a"]), DATA)
 FIELDS = st.sampled_from([struct.pack(">I", word % (1 << 32)) for word in EDGES]) | st.binary(min_size=4, max_size=4)
 RECORDS = st.lists(FIELDS, min_size=16, max_size=21).map(b"".join)
 ENDS = st.sampled_from([68, 72, 76]) | st.integers(STAT_BYTES, 90) | st.just((1 << 63) - 1)  # An image has a Stat.
+VALUES = st.recursive(DATA | WORDS | st.booleans() | st.text(), lambda each: st.lists(each) | st.tuples(each, each))
 
 
 @st.composite
@@ -56,6 +59,7 @@ ARGUMENTS: dict[str, st.SearchStrategy[tuple[Any, ...]]] = {
     "new_image": st.tuples(DATA, WORDS, WORDS, WORDS),
     "with_data": st.tuples(RECORDS, ENDS, DATA, WORDS, WORDS, COUNTS),
     "with_children": st.tuples(RECORDS, ENDS, COUNTS, COUNTS, WORDS),
+    "packed": st.tuples(VALUES, st.just(msgpack.packb)),
     "new_tuple": st.tuples(st.sampled_from([tuple, CreateTxn, DeleteTxn, list]), st.lists(DATA).map(tuple)),
     "value_of": st.tuples(TABLES | TABLES.map(MappingProxyType), st.sampled_from([b"", b"a"])),
     "item_at": st.tuples(st.none() | st.lists(DATA) | st.lists(DATA).map(tuple), st.integers(0, 3)),
@@ -74,6 +78,21 @@ def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tupl
 def test_there_is_only_one_empty_tuple(extension: ModuleType) -> None:
     empty = ()
     assert extension.new_tuple(tuple, empty) is empty
+
+
+def test_c_packs_like_msgpack_on_both_sides_of_every_change_of_width(extension: ModuleType) -> None:
+    numbers = [sign * (1 << bits) + by for bits in range(63) for sign in (1, -1) for by in (-1, 0, 1)]
+    lengths = (0, 15, 16, 31, 32, 255, 256, 65_535, 65_536)
+    sequences = [each for length in lengths for each in (b"b" * length, "s" * length, [-1 << 63] * length)]
+    for value in (*numbers, *sequences, Opcode.CHECK_STAT, DeleteTxn(4, 0, 0, 0, b"/a")):
+        assert extension.packed(value, None) == msgpack.packb(value)
+
+
+def test_c_leaves_other_values_to_msgpack(extension: ModuleType) -> None:
+    endless: list[object] = []
+    endless.append(endless)
+    for value in (1 << 63, "é", 0.5, {1: 2}, memoryview(b"a"), endless):
+        assert extension.packed((1, [value], 2), lambda _: b"left") == b"left"
 
 
 def test_every_primitive_is_compared() -> None:

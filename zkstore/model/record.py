@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 import msgpack
 
 from zkstore.common.checksum import crc32
+from zkstore.common.packing import pack
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import INT32, pack_int32
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, children_created
@@ -59,8 +60,8 @@ def make(
     else:
         image = pack_int32(len(data)) + data + STAT.pack(*stat)
     if has_overflowed:
-        return image + _packed(owner, acl, True)
-    return image if acl == OPEN_ACL and owner == stat[7] else image + _packed(owner, acl)
+        return image + pack((owner, acl, True))
+    return image if acl == OPEN_ACL and owner == stat[7] else image + pack((owner, acl))
 
 
 @compiled
@@ -70,12 +71,7 @@ def new(data: bytes | None, zxid: i64, time_ms: i64, acl: AclEntries | None, own
     image = new_image(data, zxid, time_ms, shown_owner)
     if owner == shown_owner and (acl is None or acl == OPEN_ACL):
         return image
-    return image + _packed(owner, OPEN_ACL if acl is None else acl)
-
-
-def _packed(*extras: object) -> bytes:
-    packed: bytes = msgpack.packb(extras)
-    return packed
+    return image + pack((owner, OPEN_ACL if acl is None else acl))
 
 
 @compiled

@@ -10,7 +10,7 @@
 typedef long i64;
 _Static_assert(sizeof(i64) == 8, "the extension needs a 64-bit platform");
 
-enum { STAT_BYTES = 68, COUNTS_BYTES = 32, SOCKETS_AT_ONCE = 32 };
+enum { STAT_BYTES = 68, COUNTS_BYTES = 32, SOCKETS_AT_ONCE = 32, HEAD_BYTES_MAX = 9, DEPTH_MAX = 16 };
 
 #define AT PyBytes_AS_STRING
 #define NEW(size) PyBytes_FromStringAndSize(NULL, size)
@@ -61,10 +61,16 @@ SHARED PyObject *slice_of(PyObject *data, i64 start, i64 stop) {
 }
 #define PySequence_GetSlice slice_of
 
+/* Siblings tend to follow each other. They share one parent object, so dicts hash it once and find it by identity. */
 SHARED PyObject *parent_of(PyObject *path) {
+    static PyObject *last;
     REQUIRE(path != Py_None, NULL);
     const char *slash = memrchr(AT(path), '/', size_of(path));
-    return slash && slash > AT(path) ? PyBytes_FromStringAndSize(AT(path), slash - AT(path)) : PyBytes_FromString("/");
+    i64 size = slash ? slash - AT(path) : 0;
+    if (!size) return PyBytes_FromString("/");
+    if (!last || size != size_of(last) || memcmp(AT(last), AT(path), size))
+        Py_XSETREF(last, PyBytes_FromStringAndSize(AT(path), size));
+    return Py_XNewRef(last);
 }
 
 SHARED int contains(PyObject *data, PyObject *part) {
@@ -161,6 +167,72 @@ SHARED PyObject *with_children(PyObject *record, i64 end, i64 changes, i64 diffe
     put32(counts, get32(counts) + changes);
     put64(put32(counts + 20, num_children), zxid);
     return made;
+}
+
+static inline int is_array(PyObject *value) { return PyTuple_Check(value) || PyList_Check(value); }
+
+/* Return an upper bound for a value's size in msgpack, or -1 if `put_packed` does not know one of its types. */
+SHARED i64 packed_bound(PyObject *value, int depth) {
+    i64 size = 0;
+    if (PyBytes_Check(value)) size = size_of(value);
+    else if (PyUnicode_Check(value) && PyUnicode_IS_COMPACT_ASCII(value)) size = PyUnicode_GET_LENGTH(value);
+    else if (is_array(value) && depth < DEPTH_MAX)
+        for (PyObject **item = PySequence_Fast_ITEMS(value), **end = item + Py_SIZE(value); item < end; item++) {
+            i64 part = PyLong_CheckExact(*item) ? HEAD_BYTES_MAX : packed_bound(*item, depth + 1);
+            if (part < 0) return -1;
+            size += part;
+        }
+    else if (value != Py_None && !PyLong_Check(value)) return -1;
+    return fits_int32(size) ? HEAD_BYTES_MAX + size : -1;
+}
+
+/* Write the tag `first + order`, and a number in 2 ** order bytes. This needs room for HEAD_BYTES_MAX. */
+static inline char *put_head(char *at, int first, int order, i64 number) {
+    *at = (char)(first + order);
+    put64(at + 1, (i64)((uint64_t)number << (64 - (8 << order))));
+    return at + 1 + (1 << order);
+}
+static inline char *put8(char *at, i64 value) { *at = (char)value; return at + 1; }
+static inline int order_of(uint64_t number) { return number >> 32 ? 3 : number >> 16 ? 2 : number >> 8 ? 1 : 0; }
+
+/* Return NULL for an integer that is no signed word. */
+static inline char *put_integer(char *at, PyObject *value) {
+    int overflow;
+    i64 number = PyLong_AsLongAndOverflow(value, &overflow);
+    if (overflow) return NULL;
+    if (-32 <= number && number < 128) return put8(at, number);
+    if (number > 0) return put_head(at, 0xcc, order_of(number), number);
+    return put_head(at, 0xd0, order_of(~(uint64_t)number << 1), number);
+}
+
+SHARED char *put_packed(char *at, PyObject *value) {
+    if (PyBytes_Check(value))
+        return put(put_head(at, 0xc4, order_of(size_of(value)), size_of(value)), AT(value), size_of(value));
+    if (value == Py_None) return put8(at, 0xc0);
+    if (PyLong_Check(value)) return PyBool_Check(value) ? put8(at, 0xc2 + (value == Py_True)) : put_integer(at, value);
+    if (PyUnicode_Check(value)) {
+        i64 size = PyUnicode_GET_LENGTH(value);
+        at = size < 32 ? put8(at, 0xa0 + size) : put_head(at, 0xd9, order_of(size), size);
+        return put(at, PyUnicode_DATA(value), size);
+    }
+    i64 count = Py_SIZE(value);
+    at = count < 16 ? put8(at, 0x90 + count) : put_head(at, 0xdb, count >> 16 ? 2 : 1, count);
+    for (PyObject **item = PySequence_Fast_ITEMS(value); at && count--; item++)
+        at = PyLong_CheckExact(*item) ? put_integer(at, *item) : put_packed(at, *item);
+    return at;
+}
+
+/* No Python code runs between the two passes, so the value cannot change. */
+SHARED PyObject *packed(PyObject *value, PyObject *packb) {
+    i64 bound = packed_bound(value, 0);
+    if (bound >= 0) {
+        PyObject *made = NEW(bound);
+        if (!made) return NULL;
+        char *end = put_packed(AT(made), value);
+        if (end) return _PyBytes_Resize(&made, end - AT(made)) ? NULL : made;
+        Py_DECREF(made);
+    }
+    return PyObject_CallOneArg(packb, value);
 }
 
 /* Look up the descriptors of `count` sockets. Return 0 on an error. */

@@ -18,6 +18,8 @@ from zkstore.native import i64
 if TYPE_CHECKING:
     from socket import socket
 
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
 _Tuple = TypeVar("_Tuple", bound=tuple[object, ...])
 
 _pack_int32: Final = Struct(">i").pack
@@ -115,6 +117,11 @@ def with_children(record: bytes, end: i64, changes: i64, difference: i64, zxid: 
     return b"".join((record[:at], counts, record[end:]))
 
 
+def packed(value: object, packb: Callable[[object], bytes]) -> bytes:
+    """Return `packb(value)`, given msgpack's function. C calls it only for types that txns do not usually have."""
+    return packb(value)
+
+
 def new_tuple(kind: type[_Tuple], fields: tuple[object, ...]) -> _Tuple:
     """Return a NamedTuple with these fields, which must be complete. This skips its Python constructor."""
     return tuple.__new__(kind, fields)
@@ -125,7 +132,7 @@ def item_at(fields: Sequence[object], index: i64) -> object:
     return fields[index]
 
 
-def value_of(table: Mapping[bytes, object], key: bytes) -> object:
+def value_of(table: Mapping[_Key, _Value], key: _Key) -> _Value | None:
     """Return `table.get(key)`."""
     return table.get(key)
 

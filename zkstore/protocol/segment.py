@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgpack
 
 from zkstore.common.checksum import crc32
+from zkstore.common.packing import pack
 from zkstore.errors import DamageError, FormatTooNewError
 from zkstore.model.origins import Origin, OriginNote
 from zkstore.model.txns import MULTI, RECORDS, Txn
@@ -62,10 +63,10 @@ def encode(
     """Encode one or more txns and their origin notes as a segment."""
     assert txns, "a segment has at least one txn"
     assert prev_zxid < first_zxid, "a segment comes after the one before it"
-    body: bytes = msgpack.packb(txns)
+    body = pack(txns)
     version = _WITHOUT_NOTES
     if notes:
-        noted: bytes = msgpack.packb(notes)
+        noted = pack(notes)
         body = _LENGTH.pack(len(noted)) + noted + body
         version = FORMAT_VERSION
     header = _HEADER.pack(_MAGIC, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, len(txns), len(body))

@@ -1,0 +1,17 @@
+"""Encodes msgpack on the write path."""
+
+from __future__ import annotations
+
+from msgpack import packb
+
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import packed
+
+
+@compiled
+def pack(value: object) -> bytes:
+    """Return what `msgpack.packb` does. Compiled, it is several times faster for tuples, and copies bytes only once."""
+    return packed(value, packb)
+
+
+use_compiled(__name__)
