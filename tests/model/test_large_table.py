@@ -130,6 +130,7 @@ def test_a_tree_that_has_shrunk_has_plain_dicts_again() -> None:
 
 def test_a_large_capture_has_each_changed_znode_once() -> None:
     tree = large_tree(2 * MOST)
+    tree.mark_dirty([b"/1/e"])  # A checkpoint may have it, then.
     grow(tree, changed(b"/0", b"x"), deleted(b"/1/e"))
     capture, taken = tree.begin_capture(), []
     while znodes := capture.take(10):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from zkstore.errors import DamageError
 from zkstore.model import apply
@@ -262,6 +264,40 @@ def test_a_capture_does_not_see_what_happens_after_it_began(tree: Tree) -> None:
     assert capture.sessions == {SESSION: (1, b"")}
     assert dict(capture.take(100)) == expected
     assert tree.dirty_count == 4
+
+
+def test_a_znode_that_comes_and_goes_between_two_captures_is_in_neither(tree: Tree) -> None:
+    tree.begin_capture()
+    tree.end_capture()
+    grow(tree, created(b"/a"), created(b"/b"), deleted(b"/b"))
+    grow(tree, changed(b"/a", b"x"))
+    grow(tree, deleted(b"/a"))
+    assert list(tree.begin_capture().paths) == [b"/"]
+
+
+@given(st.lists(st.sampled_from(["a", "b", "aa", "ab", "begin", "end", "abandon"]), min_size=8))
+@example(["a", "begin", "end", "a", "a", "a"])
+@example(["a", "begin", "end", "a", "begin", "a", "abandon", "a"])
+@example(["a", "begin", "end", "a", "begin", "a", "a", "abandon"])
+def test_the_captures_that_ended_add_up_to_the_tree(steps: list[str]) -> None:
+    """A step of letters is a segment, in which each of these znodes is created, or deleted if it exists."""
+    tree, capture = Tree.new(), None
+    stored: dict[bytes, bytes | None] = {}
+    for step in (*steps, "end", "begin", "end"):
+        if step == "begin":
+            capture = capture or tree.begin_capture()
+        elif step not in ("end", "abandon"):
+            for path in (b"/%c" % letter for letter in step.encode()):
+                apply.apply(tree, tree.zxid + 1, deleted(path) if path in tree.records else created(path))
+            tree.seal()
+        elif capture is not None:
+            if step == "end":
+                stored.update(capture.take(100))
+                tree.end_capture()
+            else:
+                tree.abandon_capture()
+            capture = None
+    assert {path: record for path, record in stored.items() if record} == tree.records
 
 
 def test_slices_are_of_the_asked_size_and_together_everything_once(tree: Tree) -> None:

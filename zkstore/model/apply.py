@@ -15,7 +15,6 @@ from typing import cast
 from zkstore.model import quotas
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
-from zkstore.model.deferred_counts import LONG_BYTES
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import CONFIG, parent_of
 from zkstore.model.quota_paths import QUOTA_ROOT
@@ -37,7 +36,7 @@ from zkstore.model.txns import (
     Txn,
 )
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import with_children, with_data
+from zkstore.native.primitives import has_at, with_data
 
 
 @compiled
@@ -48,10 +47,10 @@ def create(tree: Tree, zxid: i64, txn: CreateTxn) -> bytes:
     parent = parent_of(path)
     record = records_.new(data, zxid, txn.time_ms, txn.acl, txn.owner)
     tree.add(path, parent, record)
-    _count_child(tree, parent, zxid, 1)
+    tree.deferred_counts.add(tree.records, tree.touched, parent, 1, zxid)
     if txn.kind == CREATE_OVERFLOWING:
         _flip_counter_sign(tree, zxid, parent)
-    if tree.quotas or path.startswith(QUOTA_ROOT):
+    if tree.quotas or has_at(path, QUOTA_ROOT, 0):
         quotas.created(tree, path, len(data) if data else 0)
         return tree.records[path]  # A quota stats znode has just had its data computed.
     return record
@@ -63,7 +62,7 @@ def delete(tree: Tree, zxid: i64, path: bytes) -> None:
     parent = parent_of(path)
     data_bytes: i64 = records_.image_end(tree.records[path]) - IMAGE_OVERHEAD if tree.quotas else 0
     tree.remove(path, parent)
-    _count_child(tree, parent, zxid, -1)
+    tree.deferred_counts.add(tree.records, tree.touched, parent, -1, zxid)
     if tree.quotas:
         quotas.deleted(tree, path, data_bytes)
 
@@ -72,7 +71,7 @@ def delete(tree: Tree, zxid: i64, path: bytes) -> None:
 def set_data(tree: Tree, zxid: i64, txn: SetDataTxn) -> bytes:
     """Set a znode's data and version, and return the new record."""
     path: bytes = txn.path
-    if path in tree.deferred_counts.owed:
+    if tree.deferred_counts.owed and path in tree.deferred_counts.owed:
         tree.flush_counts()
     before: bytes = tree.records[path]
     after = with_data(before, records_.image_end(before), txn.data, zxid, txn.time_ms, txn.version)
@@ -149,17 +148,6 @@ def apply_segment(tree: Tree, first_zxid: i64, txns: Sequence[Txn]) -> None:
     for index, txn in enumerate(txns):
         apply(tree, first_zxid + index, txn)
     tree.seal()
-
-
-@compiled
-def _count_child(tree: Tree, parent: bytes, zxid: i64, difference: i64) -> None:
-    """Update a parent's cversion, numChildren and pzxid after a child was created or deleted."""
-    before: bytes = tree.records[parent]
-    if len(before) > LONG_BYTES and tree.deferred_counts.is_active:
-        tree.deferred_counts.add(parent, 1, difference, zxid)
-    else:
-        tree.touched.setdefault(parent, before)
-        tree.records[parent] = with_children(before, records_.image_end(before), 1, difference, zxid)
 
 
 def _flip_counter_sign(tree: Tree, zxid: int, path: bytes) -> None:

@@ -1,9 +1,9 @@
-"""Defers the Stat updates of parents with large data to the end of a segment.
+"""Defers the Stat updates of parents to the end of a segment.
 
 A record is a single bytes object, so creating or deleting a child copies and checksums the parent's data. That is
 expensive for a parent of a megabyte, and closing one session may delete thousands of its children. So while a segment
 is applied, the changes to a large parent are accumulated here. They are written to its record when the segment ends, or
-before the record is read.
+before the record is read. So are those of any parent whose children change one after another, as in most multis.
 """
 
 from __future__ import annotations
@@ -14,11 +14,25 @@ from zkstore.common.checksum import crc32
 from zkstore.model.large_table import Table
 from zkstore.model.record import image_end
 from zkstore.model.stat import CVERSION_FROM_END
-from zkstore.native import compiled, use_compiled
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import with_children
 
 LONG_BYTES: Final = 4096
-"""The record size above which updates are deferred. Copying a smaller record costs no more than deferring."""
+"""The record size above which even a single update is deferred. Copying a smaller record costs no more."""
+
+
+@compiled
+@final
+class Owed:
+    """The number of changes to one parent's children, the change in their number, and the last zxid."""
+
+    __slots__ = ("changes", "difference", "zxid")
+
+    @compiled
+    def __init__(self) -> None:
+        self.changes: i64 = 0
+        self.difference: i64 = 0
+        self.zxid: i64 = 0
 
 
 @compiled
@@ -28,14 +42,15 @@ class DeferredCounts:
 
     Attributes:
         is_active: Whether updates are being deferred, which is from `begin` to the end of the segment.
-        owed: For each parent's path: (number of changes, change in the number of children, last zxid).
+        owed: The deferred updates, by the parent's path.
     """
 
-    __slots__ = ("_heads", "is_active", "owed")
+    __slots__ = ("_heads", "_last_parent", "is_active", "owed")
 
     def __init__(self) -> None:
         self.is_active: bool = False
-        self.owed: dict[bytes, tuple[int, int, int]] = {}
+        self.owed: dict[bytes, Owed] = {}
+        self._last_parent: bytes = b""
         # For parents of which only the counts have changed: the cached CRC of the path and the record's prefix.
         self._heads: dict[bytes, int] = {}
 
@@ -44,20 +59,32 @@ class DeferredCounts:
         """Start deferring updates, at the start of a segment."""
         self.is_active = True
 
-    def add(self, parent: bytes, changes: int, difference: int, zxid: int) -> None:
-        """Record that children of `parent` were created or deleted."""
-        owed = self.owed.get(parent)
-        if owed is not None:
-            changes, difference = changes + owed[0], difference + owed[1]
-        self.owed[parent] = changes, difference, zxid
+    @compiled
+    def add(
+        self, records: Table[bytes], touched: dict[bytes, bytes | None], parent: bytes, difference: i64, zxid: i64
+    ) -> None:
+        """Update a parent's cversion, numChildren and pzxid after a child was created or deleted, now or later."""
+        owed: Owed | None = self.owed.get(parent) if self.owed else None
+        if owed is None:
+            before: bytes = records[parent]
+            if not self.is_active or (len(before) <= LONG_BYTES and parent != self._last_parent):
+                self._last_parent = parent
+                touched.setdefault(parent, before)
+                records[parent] = with_children(before, image_end(before), 1, difference, zxid)
+                return
+            owed = self.owed[parent] = Owed()
+        owed.changes += 1
+        owed.difference += difference
+        owed.zxid = zxid
 
+    @compiled
     def flush(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> None:
         """Write the deferred updates to the records."""
+        owed: Owed
         for path, owed in self.owed.items():
-            before = records[path]
-            if path not in touched:
-                touched[path] = before
-            records[path] = with_children(before, image_end(before), *owed)
+            before: bytes = records[path]
+            touched.setdefault(path, before)
+            records[path] = with_children(before, image_end(before), owed.changes, owed.difference, owed.zxid)
         self.owed = {}
 
     @compiled
@@ -66,7 +93,7 @@ class DeferredCounts:
 
         Return the previous records of the parents that are not in `touched`, and their change to the tree's digest.
         """
-        self.is_active = False
+        self.is_active, self._last_parent = False, b""
         if self._heads:
             for path in self._heads.keys() & touched.keys():
                 del self._heads[path]
@@ -76,9 +103,9 @@ class DeferredCounts:
         difference = 0
         for path, before in counted.items():
             end = image_end(before)
-            changes, by, zxid = self.owed.pop(path)
+            owed: Owed = self.owed.pop(path)
             at = end - CVERSION_FROM_END
-            after = records[path] = with_children(before, end, changes, by, zxid)
+            after = records[path] = with_children(before, end, owed.changes, owed.difference, owed.zxid)
             head = self._heads.get(path)
             if head is None:
                 head = self._heads[path] = crc32(memoryview(before)[:at], crc32(path))

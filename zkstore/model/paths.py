@@ -14,7 +14,7 @@ from typing import Final
 from zkstore.errors import BadArgumentsError
 from zkstore.model.stat import COUNTER_MAX
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import contains, is_printable, numbered
+from zkstore.native.primitives import is_plain_path, numbered
 from zkstore.native.primitives import parent_of as parent_of
 
 ROOT: Final = b"/"
@@ -40,13 +40,7 @@ def text_of(path: bytes) -> str:
 @compiled
 def check(path: bytes) -> None:
     """Raise BadArgumentsError unless `path` is absolute and all of its names are legal."""
-    if path == ROOT:
-        return
-    if not path.startswith(ROOT) or path.endswith(ROOT) or contains(path, b"//"):
-        raise BadArgumentsError(path)
-    if contains(path, b"/.") and _has_relative_name(path):
-        raise BadArgumentsError(path)
-    if not is_printable(path) and not _is_legal_text(path):
+    if not is_plain_path(path) and invalid_reason(path):
         raise BadArgumentsError(path)
 
 
@@ -62,21 +56,18 @@ def _is_legal_text(path: bytes) -> bool:
         return False  # Apache's server would read U+FFFD here, which no path may contain.
 
 
+@compiled
 def invalid_reason(path: bytes) -> str:
     """Return a readable reason why `check` rejects a path, or "" if the path is valid."""
-    try:
-        check(path)
-    except BadArgumentsError:
-        if not path.startswith(ROOT):
-            return "it does not begin with a slash"
-        if path.endswith(ROOT):
-            return "it ends with a slash"
-        if contains(path, b"//"):
-            return "it has two slashes in a row"
-        if _has_relative_name(path):
-            return "a znode cannot be named . or .."
-        return "it has a character that no znode's name may have"
-    return ""
+    if not path.startswith(ROOT):
+        return "it does not begin with a slash"
+    if path.endswith(ROOT) and path != ROOT:
+        return "it ends with a slash"
+    if b"//" in path:
+        return "it has two slashes in a row"
+    if b"/." in path and _has_relative_name(path):
+        return "a znode cannot be named . or .."
+    return "" if _is_legal_text(path) else "it has a character that no znode's name may have"
 
 
 @compiled

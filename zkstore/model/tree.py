@@ -32,7 +32,7 @@ from zkstore.model.sessions import SessionRecord as SessionRecord
 from zkstore.model.sessions import session_digest as session_digest
 from zkstore.model.stat import OWNER_FROM_END, Stat
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int64_at
+from zkstore.native.primitives import int64_at, value_of
 
 ACLS_HELD_MAX: Final = 16
 
@@ -40,6 +40,7 @@ DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
 """A tree's digest is a sum modulo 2**64."""
 
 _SLICE: Final = 256
+_UNCAPTURED_MAX: Final = 16_384
 
 READ_ONLY_ACL: Final = (Acl(1, "world", "anyone"),)
 
@@ -86,6 +87,7 @@ class Tree:
     __slots__ = (
         "_capture",
         "_dirty",
+        "_uncaptured",
         "acls_held",
         "children",
         "data_bytes",
@@ -124,6 +126,8 @@ class Tree:
         self.deferred_counts: DeferredCounts = DeferredCounts()
         self.on_seal: list[Callable[[Mapping[bytes, bytes | None]], None]] = []
         self._dirty: Table[bytes | None] = {}  # the records that the next checkpoint must write
+        # Some of the newest dirty paths, which no checkpoint has. Locks and queue items are gone before the next one.
+        self._uncaptured: set[bytes] = set()
         self._capture: Capture | None = None
 
     @classmethod
@@ -255,7 +259,7 @@ class Tree:
     @compiled
     def acl(self, path: bytes) -> tuple[Acl, ...]:
         """Return the ACL of an existing znode."""
-        extras = self.special.get(path) if self.special else None
+        extras = value_of(self.special, path)
         return OPEN_ACL if extras is None else extras.acl
 
     def stored_owner(self, path: bytes) -> int:
@@ -299,11 +303,13 @@ class Tree:
             self.reapable.pop(path, None)
             self.overflowed.pop(path, None)
 
+    @compiled
     def open_session(self, session_id: int, session: SessionRecord) -> None:
         """Add a session."""
         self.sessions[session_id] = session
         self.digest = self.digest + session_digest(session_id, session) & DIGEST_MASK
 
+    @compiled
     def close_session(self, session_id: int) -> None:
         """Remove a session. Closing one twice is harmless."""
         session = self.sessions.pop(session_id, None)
@@ -322,8 +328,11 @@ class Tree:
         counted, difference = self.deferred_counts.end(self.records, self.touched)
         change: i64 = difference
         for path, before in self.touched.items():
+            after = self.records.get(path)
+            if before is None and after is None:
+                continue
+            self._note_dirty(path, before, after)
             path_crc = crc32(path)
-            after = self._dirty[path] = self.records.get(path)
             if after is not None:
                 change += crc32(after, path_crc)
             if before is not None:
@@ -338,6 +347,19 @@ class Tree:
             self._fit_tables()
 
     @compiled
+    def _note_dirty(self, path: bytes, before: bytes | None, after: bytes | None) -> None:
+        if after is None and path in self._uncaptured:
+            self._uncaptured.remove(path)
+            del self._dirty[path]
+            return
+        count: i64 = len(self._dirty)
+        self._dirty[path] = after
+        if before is None and len(self._dirty) > count:
+            if len(self._uncaptured) >= _UNCAPTURED_MAX:
+                self._uncaptured.clear()
+            self._uncaptured.add(path)
+
+    @compiled
     def _fit_tables(self) -> None:
         self.records = fitted(self.records, is_ordered=False)
         self.special = fitted(self.special, is_ordered=False)
@@ -349,6 +371,7 @@ class Tree:
     def mark_dirty(self, paths: Iterable[bytes]) -> None:
         """Make the next capture include these znodes."""
         for path in paths:
+            self._uncaptured.discard(path)
             self._dirty[path] = self.records.get(path)
         self._dirty = fitted(self._dirty, is_ordered=False)
 
@@ -359,6 +382,7 @@ class Tree:
         records.clear()
         self.children.clear()
         self._dirty.clear()
+        self._uncaptured.clear()
 
     # --- capturing for a checkpoint ---------------------------------------------------------------
 
@@ -381,6 +405,7 @@ class Tree:
             ephemerals=sum(map(len, self.ephemerals.values())),
         )
         self._dirty = {}
+        self._uncaptured.clear()
         return self._capture
 
     def end_capture(self) -> None:
@@ -435,7 +460,7 @@ class Tree:
 @compiled
 def _add_to(index: Any, key: bytes | int, path: bytes) -> None:
     """Add a new path to a list in `children` or in `ephemerals`."""
-    paths: PathList | None = index.get(key)
+    paths: PathList | None = value_of(index, key)
     if paths is None:
         index[key] = {path: None}
     elif not isinstance(paths, dict):

@@ -73,14 +73,17 @@ SHARED PyObject *parent_of(PyObject *path) {
     return Py_XNewRef(last);
 }
 
-SHARED int contains(PyObject *data, PyObject *part) {
+static inline int has_at(PyObject *data, PyObject *part, i64 at) {
     REQUIRE(data != Py_None && part != Py_None, -1);
-    return memmem(AT(data), size_of(data), AT(part), size_of(part)) != NULL;
+    return has_field(data, at, size_of(part)) && !memcmp(AT(data) + at, AT(part), size_of(part));
 }
 
-SHARED int is_printable(PyObject *data) {
-    for (i64 at = 0, size = size_of(data); at < size; at++)
-        if ((unsigned char)(AT(data)[at] - 0x20) > 0x5e) return 0;
+SHARED int is_plain_path(PyObject *path) {
+    if (!size_of(path) || AT(path)[0] != '/') return 0;
+    for (const char *at = AT(path), *end = at + size_of(path); at < end; at++) {
+        if ((unsigned char)(*at - 0x20) > 0x5e) return 0;
+        if (*at == '/' && (at + 1 == end || at[1] == '/' || at[1] == '.')) return 0;
+    }
     return 1;
 }
 

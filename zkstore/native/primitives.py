@@ -54,14 +54,15 @@ def parent_of(path: bytes) -> bytes:
     return path.rpartition(b"/")[0] or b"/"
 
 
-def contains(data: bytes, part: bytes) -> bool:
-    """Return whether `part` occurs in `data`."""
-    return data.find(part) >= 0
+def has_at(data: bytes, part: bytes, at: i64) -> bool:
+    """Return whether `part` occurs in `data` at this offset from the start."""
+    return at >= 0 and data.startswith(part, at)
 
 
-def is_printable(data: bytes) -> bool:
-    """Return whether all bytes are ASCII, and none is a control character."""
-    return not data.translate(None, _PRINTABLE)
+def is_plain_path(path: bytes) -> bool:
+    """Return whether a path is absolute and printable ASCII, and has no name that is empty or begins with a dot."""
+    has_plain_names = path[-1:] != b"/" and path.find(b"//") < 0 and path.find(b"/.") < 0
+    return path[:1] == b"/" and has_plain_names and not path.translate(None, _PRINTABLE)
 
 
 def numbered(path: bytes, counter: i64) -> bytes:

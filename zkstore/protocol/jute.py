@@ -17,7 +17,7 @@ from zkstore.errors import TruncatedRecordError
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.integers import INT32, pack_int32
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int64_at
+from zkstore.native.primitives import has_at, int64_at
 
 T = TypeVar("T")
 
@@ -122,7 +122,7 @@ class Reader:
     @compiled
     def acl(self) -> AclList:
         """Read a vector of ACL entries. The common open ACL is recognised without decoding it."""
-        if self.data.startswith(_OPEN_ACL_BYTES, self.offset, self.end):
+        if has_at(self.data, _OPEN_ACL_BYTES, self.offset) and self.offset + len(_OPEN_ACL_BYTES) <= self.end:
             self.offset += len(_OPEN_ACL_BYTES)
             return OPEN_ACL
         count = self.count()

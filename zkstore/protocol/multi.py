@@ -13,10 +13,10 @@ from typing import Final, NamedTuple, cast
 
 from zkstore.errors import MarshallingError, ProtocolError
 from zkstore.model.integers import INT32
-from zkstore.native import compiled, use_compiled
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import KEEPER_READS, KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.opcodes import KEEPER_READS, KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode, int_set
 from zkstore.protocol.records import (
     CreateRequest,
     CreateTtlRequest,
@@ -49,12 +49,17 @@ _HEADER_BYTES: Final = 9
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""
 
-_WRITES: Final = frozenset(
-    {*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.DELETE, Opcode.SET_DATA, Opcode.CHECK}
-    | KEEPER_WRITES
+_WRITES: Final = int_set(
+    *PLAIN_CREATES,
+    *KEEPER_WRITES,
+    Opcode.CREATE_CONTAINER,
+    Opcode.CREATE_TTL,
+    Opcode.DELETE,
+    Opcode.SET_DATA,
+    Opcode.CHECK,
 )
-_READS: Final = frozenset({Opcode.GET_DATA, Opcode.GET_CHILDREN})
-_KEEPER_READS: Final = _READS | KEEPER_READS | {Opcode.EXISTS, Opcode.GET_CHILDREN2}
+_READS: Final = int_set(Opcode.GET_DATA, Opcode.GET_CHILDREN)
+_KEEPER_READS: Final = int_set(*_READS, *KEEPER_READS, Opcode.EXISTS, Opcode.GET_CHILDREN2)
 _RESULT_HEADERS: Final[dict[int, bytes]] = {each: _HEADER.pack(each, False, 0) for each in _WRITES | _KEEPER_READS}
 _RESULT_HEADERS[Opcode.CREATE_CONTAINER] = _RESULT_HEADERS[Opcode.CREATE_TTL] = _RESULT_HEADERS[Opcode.CREATE2]
 
@@ -78,9 +83,8 @@ _RESPONSES: Final[dict[int, type[OpResponse] | None]] = {
     Opcode.GET_CHILDREN_RECURSIVE: ChildrenResponse,
 }
 
-_FLAGS: Final = frozenset(CreateMode)
 _TTL_FLAGS: Final = frozenset({CreateMode.TTL, CreateMode.TTL_SEQUENTIAL})
-_CONTAINER: Final = int(CreateMode.CONTAINER)
+_CONTAINER: Final = int(CreateMode.CONTAINER)  # The highest of the flags without a TTL.
 _CREATE_IF_NOT_EXISTS: Final = int(Opcode.CREATE_IF_NOT_EXISTS)
 
 
@@ -154,24 +158,46 @@ def decode_ops(reader: Reader, *, is_read: bool, as_keeper: bool = False) -> lis
     Raises `MarshallingError` for an operation that is not allowed there, a null path, an invalid create flag or a
     missing terminator. Raises `TruncatedRecordError` for an incomplete operation.
     """
+    opcodes, requests = decode_parts(reader, is_read=is_read, as_keeper=as_keeper)
+    return [Op(opcodes[index], requests[index]) for index in range(len(opcodes))]
+
+
+@compiled
+def decode_parts(reader: Reader, *, is_read: bool, as_keeper: bool = False) -> tuple[tuple[int, ...], list[Operation]]:
+    """Like `decode_ops`, but return the opcodes and the requests apart, which saves an object for each."""
     allowed = _WRITES if not is_read else _KEEPER_READS if as_keeper else _READS
-    ops: list[Op] = []
+    opcodes: list[int] = []
+    requests: list[Operation] = []
     while reader.offset < reader.end:
         start = reader.skip(_HEADER_BYTES)
         if reader.data[start + 4]:
-            return ops
-        (opcode,) = INT32.unpack_from(reader.data, start)
+            return tuple(opcodes), requests
+        opcode: i64 = INT32.unpack_from(reader.data, start)[0]
         if opcode not in allowed:
             raise MarshallingError
-        ops.append(_op(opcode, cast("Operation", decode_operation(opcode, reader))))
+        request: Operation = cast("Operation", decode_operation(opcode, reader))
+        if request.path is None:
+            raise MarshallingError
+        if type(request) is CreateTtlRequest and request.flags not in _TTL_FLAGS:  # Then it is a plain create.
+            opcode = Opcode.CREATE_CONTAINER if request.flags == _CONTAINER else Opcode.CREATE
+            request = CreateRequest(*request[:4])
+        elif type(request) is CreateRequest:
+            opcode = _create_opcode(opcode, request)
+        opcodes.append(opcode)
+        requests.append(request)
     raise MarshallingError
+
+
+@compiled
+def result_header(opcode: int) -> bytes:
+    """Return what precedes the response in a successful result."""
+    return _RESULT_HEADERS.get(opcode) or _HEADER.pack(opcode, False, 0)
 
 
 @compiled
 def encode_result(opcode: int, body: bytes) -> bytes:
     """Encode a successful result from the opcode and the encoded response, which is b"" for delete and check."""
-    header: bytes = _RESULT_HEADERS.get(opcode) or _HEADER.pack(opcode, False, 0)
-    return header + body
+    return result_header(opcode) + body
 
 
 def encode_error(code: int) -> bytes:
@@ -186,23 +212,16 @@ def encode_failed_read(opcode: int, code: int) -> bytes:
 
 
 @compiled
-def _op(opcode: int, request: Operation) -> Op:
-    """Validate and normalise an operation. In a multi, a create's flags take precedence over its opcode.
-
-    The flags alone decide whether it creates a container. A TTL znode needs the createTTL opcode, which carries the
-    TTL, and that opcode without a TTL flag is a plain create.
-    """
-    if request.path is None:
-        raise MarshallingError
+def _create_opcode(opcode: i64, request: CreateRequest) -> i64:
+    """Validate the flags of a create without a TTL. In a multi, they take precedence over its opcode."""
     if opcode == _CREATE_IF_NOT_EXISTS:
-        return Op(opcode, request)  # It has no variants, and the leader checks its flags.
-    if type(request) is CreateTtlRequest and request.flags not in _TTL_FLAGS:
-        opcode, request = Opcode.CREATE, CreateRequest(*request[:4])
-    elif type(request) is CreateRequest and (request.flags not in _FLAGS or request.flags in _TTL_FLAGS):
+        return opcode  # It has no variants, and the leader checks its flags.
+    flags: i64 = request.flags
+    if not 0 <= flags <= _CONTAINER:
         raise MarshallingError
-    if type(request) is CreateRequest and request.flags == _CONTAINER:
-        opcode = Opcode.CREATE_CONTAINER
-    return Op(opcode, request)
+    if flags == _CONTAINER:
+        return Opcode.CREATE_CONTAINER
+    return opcode
 
 
 def _encode(result: Result) -> bytes:

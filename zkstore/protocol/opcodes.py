@@ -56,6 +56,11 @@ class Opcode(IntEnum):
     CLOSE_SESSION = -11
 
 
+def int_set(*members: int) -> frozenset[int]:
+    """Return a set of plain ints. A look-up of a small number is several times faster there than among enum members."""
+    return frozenset(map(int, members))
+
+
 KEEPER_READS: Final = frozenset({Opcode.FILTERED_LIST, Opcode.LIST_WITH_STAT_AND_DATA, Opcode.GET_CHILDREN_RECURSIVE})
 CONDITIONAL_WRITES: Final = frozenset({Opcode.CREATE_IF_NOT_EXISTS, Opcode.REMOVE_RECURSIVE, Opcode.TRY_REMOVE})
 """Keeper's writes, for which the request does not tell how many znodes change."""
@@ -63,20 +68,18 @@ CONDITIONAL_WRITES: Final = frozenset({Opcode.CREATE_IF_NOT_EXISTS, Opcode.REMOV
 KEEPER_WRITES: Final = CONDITIONAL_WRITES | {Opcode.CHECK_NOT_EXISTS, Opcode.CHECK_STAT}
 KEEPER_OPCODES: Final = KEEPER_READS | KEEPER_WRITES
 
-WRITES: Final = frozenset(
-    {
-        Opcode.CREATE,
-        Opcode.CREATE2,
-        Opcode.CREATE_CONTAINER,
-        Opcode.CREATE_TTL,
-        Opcode.DELETE,
-        Opcode.SET_DATA,
-        Opcode.SET_ACL,
-        Opcode.MULTI,
-        Opcode.RECONFIG,
-        Opcode.CLOSE_SESSION,
-        *KEEPER_WRITES,
-    }
+WRITES: Final = int_set(
+    Opcode.CREATE,
+    Opcode.CREATE2,
+    Opcode.CREATE_CONTAINER,
+    Opcode.CREATE_TTL,
+    Opcode.DELETE,
+    Opcode.SET_DATA,
+    Opcode.SET_ACL,
+    Opcode.MULTI,
+    Opcode.RECONFIG,
+    Opcode.CLOSE_SESSION,
+    *KEEPER_WRITES,
 )
 """The requests that go through the leader. The client's own server replies to all others."""
 
@@ -103,7 +106,7 @@ class CreateMode(IntEnum):
     TTL_SEQUENTIAL = 6
 
 
-EPHEMERAL_MODES: Final = frozenset({CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL})
+EPHEMERAL_MODES: Final = int_set(CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL)
 """The modes that create a znode owned by a session."""
 
 STATE_SYNC_CONNECTED: Final = 3

@@ -209,7 +209,7 @@ class ChildrenCache:
     @compiled
     def note_deleted(self, parent: bytes, path: bytes) -> None:
         """Record that a child was deleted. After many deletions, the listing is dropped, which frees their paths."""
-        listing: _Listing | None = self._listings.get(parent)
+        listing: _Listing | None = self._listings.get(parent) if self._listings else None
         if listing is not None:
             listing.deleted.add(path)
             if len(listing.deleted) > min(_CHANGES_AT_ONCE, (listing.count + len(listing.unencoded)) // 2):

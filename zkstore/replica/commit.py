@@ -32,8 +32,8 @@ from zkstore.model.watches import EventType, Notification, Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import sized
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.multi import TERMINATOR, encode_result
-from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES, Opcode
+from zkstore.protocol.multi import TERMINATOR, result_header
+from zkstore.protocol.opcodes import CONDITIONAL_WRITES, KEEPER_WRITES, Opcode
 from zkstore.protocol.responses import event_frame
 from zkstore.protocol.segment import Segment
 from zkstore.replica.clients.events import may_receive, withhold
@@ -49,13 +49,15 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 _CREATE: Final = int(Opcode.CREATE)
+_CHECK: Final = int(Opcode.CHECK)
+_FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))
+_CONNECTING: Final = ConnectionState.CONNECTING
 _NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
 _CHANGES_PER_YIELD: Final[i64] = 32
 _CREATED: Final = EventType.NODE_CREATED
 _DELETED: Final = EventType.NODE_DELETED
 _DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
 _CHILDREN_CHANGED: Final = EventType.NODE_CHILDREN_CHANGED
-_CHANGES: Final = (SetDataTxn, CreateTxn, DeleteTxn, SetAclTxn)
 
 
 @compiled
@@ -157,8 +159,8 @@ class Committer:
         txn = proposal.txn
         self._tree.zxid = zxid
         is_awaited: bool = isinstance(proposal.connection, ClientConnection)
-        if type(txn) in _CHANGES:
-            body = self._change(cast("Change", txn), zxid, proposal.opcode if is_awaited else _NO_REPLY)
+        if type(txn) is SetDataTxn or type(txn) is CreateTxn or type(txn) is DeleteTxn or type(txn) is SetAclTxn:
+            body = self._change(txn, zxid, proposal.opcode if is_awaited else _NO_REPLY)
         elif type(txn) is MultiTxn:
             body = self._multi(proposal.operations if is_awaited else (), proposal.outcomes, txn, zxid)
         elif type(txn) is ReconfigTxn:
@@ -245,12 +247,13 @@ class Committer:
 
     @compiled
     def _delete(self, path: bytes, zxid: i64) -> None:
-        parent, acl = parent_of(path), self._tree.acl(path)
+        parent = parent_of(path)
+        acl = self._tree.acl(path) if self._watches.concerns(path, parent) else None
         apply.delete(self._tree, zxid, path)
         self._replica.children_cache.note_deleted(parent, path)
         self._outstanding.retire(path, zxid)
         self._outstanding.retire(parent, zxid)
-        if self._watches.concerns(path, parent):
+        if acl is not None:
             self._notify(_DELETED, path, parent, acl, zxid)
 
     @compiled
@@ -307,28 +310,33 @@ class Committer:
         results = []
         done: i64 = 0
         reader = Reader(outcomes)
+        header = b""
+        opcode: i64
+        previous: i64 = _NO_REPLY
         for opcode in operations:
-            body = b""
-            if opcode in CONDITIONAL_WRITES:
+            if opcode != previous:
+                header, previous = result_header(opcode), opcode
+            results.append(header)
+            if opcode < _FIRST_OF_KEEPER and opcode != _CHECK:  # A check changes nothing, so it is not in the txn.
+                results.append(self._change(changes[done], zxid, opcode))
+                done += 1
+            elif opcode in CONDITIONAL_WRITES:
                 for _ in range(reader.int32()):
                     self._change(changes[done], zxid, _NO_REPLY)
                     done += 1
-                body = reader.buffer() or b""
-            elif opcode not in CHECKS:  # A check changes nothing, so it is not in the txn.
-                body = self._change(changes[done], zxid, opcode)
-                done += 1
-            results.append(encode_result(opcode, body))
+                results.append(reader.buffer() or b"")
         assert done == len(changes), "a multi's request and its txn differ"
         results.append(TERMINATOR)
         return b"".join(results)
 
     # --- sessions -------------------------------------------------------------------------------
 
-    def _create_session(self, proposal: Proposal, txn: CreateSessionTxn, zxid: int) -> None:
+    @compiled
+    def _create_session(self, proposal: Proposal, txn: CreateSessionTxn, zxid: i64) -> None:
         apply.apply(self._tree, zxid, txn)
         self._replica.role.on_session_opened(txn.session_id, txn.timeout_ms, proposal)
         connection = proposal.connection
-        if isinstance(connection, ClientConnection) and connection.state == ConnectionState.CONNECTING:
+        if isinstance(connection, ClientConnection) and connection.state is _CONNECTING:
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
         elif not txn.timeout_ms:
             # After a tombstone, a client must not go on as if it still had its ephemerals.

@@ -42,7 +42,7 @@ from zkstore.protocol.messages import (
     SyncRequest,
     identities_bytes,
 )
-from zkstore.protocol.multi import decode_ops
+from zkstore.protocol.multi import decode_parts
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ConnectRequest
 from zkstore.replica import local_sessions
@@ -328,7 +328,7 @@ def _batch(forwards: list[Forward]) -> Forward | Forwards:
 def _operations(body: Reader) -> tuple[int, ...]:
     """Return a multi's opcodes, which its reply needs. For a malformed multi, the leader supplies the reply."""
     try:
-        return tuple([op.opcode for op in decode_ops(body, is_read=False)])
+        return decode_parts(body, is_read=False)[0]
     except (RequestError, TruncatedRecordError):
         return ()
 

@@ -95,13 +95,15 @@ class ChangeRecord:
 class Outstanding:
     """The change records of one tree, by path."""
 
-    __slots__ = ("_by_parent", "_changes", "_new_ephemerals", "_tree", "_undo")
+    __slots__ = ("_added", "_by_parent", "_changes", "_new_ephemerals", "_tree", "_undo")
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self._changes: dict[bytes, ChangeRecord] = {}
         self._new_ephemerals: dict[int, dict[bytes, int]] = {}
-        self._undo: dict[bytes, ChangeRecord | None] | None = None
+        # Within a multi: the paths whose records it has added, and the earlier state of those that it has changed.
+        self._added: list[bytes] | None = None
+        self._undo: dict[bytes, ChangeRecord] = {}
         # The changed paths by parent. Few multis need this index, so it is built on demand, and ends with the multi.
         self._by_parent: dict[bytes, dict[bytes, None]] | None = None
 
@@ -119,6 +121,7 @@ class Outstanding:
         change: ChangeRecord | None = self._changes.get(path)
         if change is not None:
             return change if change.exists else None
+        self._tree.flush_counts()
         record: bytes | None = self._tree.records.get(path)
         if record is None:
             return None
@@ -167,13 +170,19 @@ class Outstanding:
     @compiled
     def change(self, path: bytes, record: ChangeRecord, zxid: i64) -> None:
         """Store a znode's record as that of txn `zxid`. Only then may the caller modify it."""
-        if self._undo is not None and path not in self._undo:
-            before: ChangeRecord | None = self._changes.get(path)
-            self._undo[path] = None if before is None else before._copy()
-            if self._by_parent is not None:
-                self._by_parent.setdefault(parent_of(path), {})[path] = None
+        if record.zxid == zxid:
+            return
+        stored: ChangeRecord = record if record.zxid else self._changes.setdefault(path, record)
+        if self._added is not None:
+            if not stored.zxid:
+                self._added.append(path)
+                if self._by_parent is not None:
+                    self._by_parent.setdefault(parent_of(path), {})[path] = None
+            elif stored.zxid != zxid:
+                self._undo[path] = stored._copy()
+        if stored is not record:  # The znode is created again.
+            self._changes[path] = record
         record.zxid = zxid
-        self._changes[path] = record
 
     @compiled
     def retire(self, path: bytes, zxid: i64) -> None:
@@ -206,6 +215,7 @@ class Outstanding:
                 if not counts:
                     del self._new_ephemerals[session_id]
 
+    @compiled
     def ephemeral_candidates(self, session_id: int) -> tuple[Collection[bytes], Collection[bytes]]:
         """Return a session's applied and its proposed ephemerals, without copying. Some may be about to be deleted."""
         return self._tree.ephemerals.get(session_id, ()), self._new_ephemerals.get(session_id, ())
@@ -214,12 +224,16 @@ class Outstanding:
     def ephemerals(self, session_id: int) -> list[bytes]:
         """Return the ephemeral znodes that a session will own after all outstanding txns."""
         held = self._tree.ephemerals.get(session_id, {})
-        new = [each for each in self._new_ephemerals.get(session_id, ()) if each not in held]
         owned = []
-        for path in list(held) + new:
+        change: ChangeRecord | None
+        for path in held:
             # Avoid `get`: most have no change record, and it would build one.
-            change: ChangeRecord | None = self._changes.get(path)
-            if path in held if change is None else change.exists and change.owner == session_id:
+            change = self._changes.get(path)
+            if change is None or (change.exists and change.owner == session_id):
+                owned.append(path)
+        for path in self._new_ephemerals.get(session_id, ()):
+            change = self._changes.get(path)
+            if path not in held and change is not None and change.exists and change.owner == session_id:
                 owned.append(path)
         return owned
 
@@ -227,23 +241,22 @@ class Outstanding:
 
     @compiled
     def begin(self) -> None:
-        """Start recording changes, so that they can be rolled back."""
-        self._undo = {}
+        """Start recording the changes of a new txn, so that they can be rolled back."""
+        self._added = []
 
     @compiled
     def commit(self) -> None:
         """Keep the changes made since `begin`."""
-        self._undo = self._by_parent = None
+        self._added = self._by_parent = None
+        self._undo.clear()
 
     def rollback(self) -> None:
         """Undo the changes made since `begin`."""
-        assert self._undo is not None, "rollback without begin"
-        for path, before in self._undo.items():
-            if before is None:
-                del self._changes[path]
-            else:
-                self._changes[path] = before
-        self._undo = self._by_parent = None
+        assert self._added is not None, "rollback without begin"
+        for path in self._added:
+            del self._changes[path]
+        self._changes.update(self._undo)
+        self.commit()
 
 
 use_compiled(__name__)

@@ -13,12 +13,13 @@ from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model.acl import OPEN_ACL, build_index
 from zkstore.model.paths import parent_of
 from zkstore.model.record import image_end
+from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
-from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.opcodes import WRITES, Opcode, int_set
 from zkstore.protocol.records import (
     FilteredListRequest,
     ListWithDataRequest,
@@ -53,9 +54,9 @@ _WHO_AM_I: Final = int(Opcode.WHO_AM_I)
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
 _GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
 _REMOVE_RECURSIVE: Final = int(Opcode.REMOVE_RECURSIVE)
-_CHECKING_OWN_ACL: Final = frozenset({Opcode.SET_DATA, Opcode.SET_ACL, Opcode.CHECK})  # The others check the parent's.
-_WITH_ACL: Final = frozenset(
-    {Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.CREATE_IF_NOT_EXISTS, _SET_ACL}
+_CHECKING_OWN_ACL: Final = int_set(Opcode.SET_DATA, Opcode.SET_ACL, Opcode.CHECK)  # The others check the parent's.
+_WITH_ACL: Final = int_set(
+    Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.CREATE_IF_NOT_EXISTS, _SET_ACL
 )
 _LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
 _KEEPER_LISTINGS: Final = frozenset({Opcode.FILTERED_LIST, Opcode.LIST_WITH_STAT_AND_DATA})
@@ -100,7 +101,7 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
         return 0
     cost_ns: i64 = connection.events_ns
     watches: Watches[ClientConnection] = replica.watches
-    if length > _SHALLOW_PATH_BYTES or replica.tree.special or watches.has_many():
+    if length > _SHALLOW_PATH_BYTES or _has_acls(replica.tree) or watches.has_many():
         path: bytes = data[at + 4 : at + 4 + length]
         cost_ns = max(cost_ns, ITEM_NS * watches.count_listed(path))
         cost_ns += _check_ns(replica, connection, path if opcode in _CHECKING_OWN_ACL else parent_of(path))
@@ -115,6 +116,12 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
 
 
 @compiled
+def _has_acls(tree: Tree) -> bool:
+    """Return whether a znode may have an ACL, other than the one that /zookeeper/config has in every tree."""
+    return len(tree.acls_held) > 0 or len(tree.reserved_acls_held) > 1
+
+
+@compiled
 def _number_at(data: bytes, at: i64, end: i64) -> i64:
     """Return a length, count or opcode of a request that may be malformed, or 0 if it is missing or negative."""
     return max(0, int32_at(data, at)) if at + 4 <= end else 0
@@ -126,11 +133,12 @@ def _check_ns(replica: FlowHost, connection: ClientConnection, path: bytes) -> i
 
     A long ACL is indexed now. That can take milliseconds, and a turn can end after it, which a commit cannot.
     """
-    if replica.settings.skip_acl:
+    tree: Tree = replica.tree
+    acl = tree.acl(path)
+    if acl is OPEN_ACL or replica.settings.skip_acl:
         return 0
-    acl = replica.tree.acl(path)
     build_index(acl)
-    return 0 if acl is OPEN_ACL else _LOOK_UP_NS * (len(acl) + len(connection.identities))
+    return _LOOK_UP_NS * (len(acl) + len(connection.identities))
 
 
 @compiled
@@ -143,7 +151,7 @@ def read_ns(replica: FlowHost, connection: ClientConnection, opcode: int, body: 
         return cost_ns + ITEM_NS * len(connection.identities)
     if opcode == _GET_EPHEMERALS:
         return cost_ns + _LOOK_UP_NS * len(replica.tree.ephemerals.get(connection.session_id, ()))
-    if not replica.tree.special:
+    if not _has_acls(replica.tree):
         return cost_ns
     at: i64 = _OPERATION_HEAD_BYTES if opcode == _MULTI_READ else 0
     path: bytes = body[at + 4 : at + 4 + _number_at(body, at, len(body))]

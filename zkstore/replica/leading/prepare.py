@@ -58,8 +58,7 @@ from zkstore.model.txns import (
 )
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import sized
-from zkstore.protocol.multi import Op
-from zkstore.protocol.opcodes import EPHEMERAL_MODES, KEEPER_WRITES, CreateMode, Opcode
+from zkstore.protocol.opcodes import KEEPER_WRITES, CreateMode, Opcode
 from zkstore.protocol.records import (
     CheckStatRequest,
     CheckVersionRequest,
@@ -79,12 +78,12 @@ _WRITE: Final[i64] = acls.WRITE
 _CREATE: Final[i64] = acls.CREATE
 _DELETE: Final[i64] = acls.DELETE
 _ADMIN: Final[i64] = acls.ADMIN
-_MODES: Final = frozenset(CreateMode)
-_SEQUENTIAL: Final = frozenset(
-    {CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL}
-)
-_TTL: Final = frozenset({CreateMode.TTL, CreateMode.TTL_SEQUENTIAL})
-_WITH_ACL: Final = (CreateRequest, CreateTtlRequest, SetAclRequest)
+_EPHEMERAL: Final = int(CreateMode.EPHEMERAL)
+_PERSISTENT_SEQUENTIAL: Final = int(CreateMode.PERSISTENT_SEQUENTIAL)
+_EPHEMERAL_SEQUENTIAL: Final = int(CreateMode.EPHEMERAL_SEQUENTIAL)
+_TTL: Final = int(CreateMode.TTL)
+_TTL_SEQUENTIAL: Final = int(CreateMode.TTL_SEQUENTIAL)
+_MODE_MAX: Final = int(max(CreateMode))
 _NAMED_BY_CLIENT: Final = frozenset({CreateMode.PERSISTENT, CreateMode.EPHEMERAL})
 _CREATE_CONTAINER: Final = int(Opcode.CREATE_CONTAINER)
 _CHECK_NOT_EXISTS: Final = int(Opcode.CHECK_NOT_EXISTS)
@@ -195,10 +194,10 @@ class TxnPreparer:
     @compiled
     def create(self, context: RequestContext, opcode: i64, request: CreateRequest | CreateTtlRequest) -> CreateTxn:
         """Prepare a create, create2, createContainer or createTTL. The txn's path includes any sequence number."""
-        flags = request.flags
-        if flags not in _MODES:
+        flags: i64 = request.flags
+        if not 0 <= flags <= _MODE_MAX:
             raise BadArgumentsError(request.path)
-        if flags in _TTL and not self._extended_types:
+        if flags in (_TTL, _TTL_SEQUENTIAL) and not self._extended_types:
             raise UnimplementedError(request.path)
         owner = _stored_owner(context, opcode, request)
         requested = _not_null(request.path)
@@ -208,7 +207,8 @@ class TxnPreparer:
         if parent is None:
             raise NoNodeError(requested)
         self._check_acl(_CREATE, parent.acl, context, requested)
-        path = paths.sequential(requested, parent.created) if flags in _SEQUENTIAL else requested
+        is_sequential: bool = flags in (_PERSISTENT_SEQUENTIAL, _EPHEMERAL_SEQUENTIAL, _TTL_SEQUENTIAL)
+        path = paths.sequential(requested, parent.created) if is_sequential else requested
         paths.check(path)
         if self._outstanding.get(path) is not None:
             raise NodeExistsError(path)
@@ -416,7 +416,7 @@ class TxnPreparer:
     # --- multi ------------------------------------------------------------------------------------
 
     @compiled
-    def multi(self, context: RequestContext, ops: list[Op]) -> MultiTxn:
+    def multi(self, context: RequestContext, opcodes: tuple[int, ...], requests: list[Operation]) -> MultiTxn:
         """Prepare a multi. Each operation sees the effects of the earlier ones.
 
         On failure, roll back and raise MultiFailedError, or MarshallingError if an operation is malformed.
@@ -425,10 +425,9 @@ class TxnPreparer:
         outcomes: list[bytes] = []
         acl_bytes: i64 = 0
         self._outstanding.begin()
-        op: Op
-        for index, op in enumerate(ops):
-            request = op.request
-            opcode: i64 = op.opcode
+        index: i64
+        for index, request in enumerate(requests):
+            opcode: i64 = opcodes[index]
             try:
                 acl_bytes += stored_acl_bytes(request, context.identities)
                 if acl_bytes > self._multi_acl_bytes_max:
@@ -456,7 +455,7 @@ class TxnPreparer:
         if opcode < _FIRST_OF_KEEPER:
             return self.change(context, opcode, request)
         try:
-            txn = self.multi(context, [Op(opcode, cast("Operation", request))])
+            txn = self.multi(context, (opcode,), [cast("Operation", request)])
         except MultiFailedError as failed:
             raise failed.cause from None
         context.outcomes = context.outcomes or encode_outcome(0, b"")
@@ -558,22 +557,29 @@ class TxnPreparer:
 @compiled
 def stored_acl_bytes(request: object, identities: tuple[Identity, ...]) -> i64:
     """Return the size of the ACL that an operation would store. The open ACL is not stored, so it gives 0."""
-    acl = cast("SetAclRequest", request).acl if type(request) in _WITH_ACL else OPEN_ACL
+    if (
+        type(request) is not CreateRequest
+        and type(request) is not CreateTtlRequest
+        and type(request) is not SetAclRequest
+    ):
+        return 0
+    acl = request.acl
     return 0 if acl is OPEN_ACL or acl == OPEN_ACL else acls.expanded_bytes(acl or (), identities)
 
 
 @compiled
 def _stored_owner(context: RequestContext, opcode: i64, request: CreateRequest | CreateTtlRequest) -> int:
     """Return the owner to store, which encodes the kind of znode. The opcode decides for containers and TTLs."""
+    flags: i64 = request.flags
     if type(request) is CreateTtlRequest:
-        if request.flags not in _TTL or not 1 <= request.ttl_ms <= TTL_MS_MAX:
+        if flags not in (_TTL, _TTL_SEQUENTIAL) or not 1 <= request.ttl_ms <= TTL_MS_MAX:
             raise BadArgumentsError(request.path)
         return ttl_owner(request.ttl_ms)
-    if request.flags in _TTL:
+    if flags in (_TTL, _TTL_SEQUENTIAL):
         raise BadArgumentsError(request.path)
     if opcode == _CREATE_CONTAINER:
         return CONTAINER_OWNER
-    if request.flags not in EPHEMERAL_MODES:
+    if flags not in (_EPHEMERAL, _EPHEMERAL_SEQUENTIAL):
         return 0
     if context.is_local:
         raise EphemeralOnLocalSessionError(request.path)

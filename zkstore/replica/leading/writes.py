@@ -26,7 +26,7 @@ from zkstore.model.txns import (
 )
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.multi import TERMINATOR, Op, decode_ops, encode_error
+from zkstore.protocol.multi import TERMINATOR, Op, decode_parts, encode_error
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import (
     Operation,
@@ -101,22 +101,28 @@ class LeaderWrites:
         opcode, replica = proposal.opcode, self._replica
         if opcode == _RECONFIG:
             return self._queue.reconfiguration.prepare(context, ReconfigRequest.decode(body), self._queue.prepare)
-        ops = request = costs = None
+        requests = request = costs = None
         if opcode == _MULTI:
-            ops = decode_ops(body, is_read=False)
-            proposal.operations = tuple([op.opcode for op in ops])
+            proposal.operations, requests = decode_parts(body, is_read=False)
         else:
             request = decode_operation(opcode, body)
         reserve = self._queue.memory_limit.reserve
         is_flooded = replica.window.size_bytes > _OVERLOAD_FACTOR * replica.window.bytes_max
         if opcode != _DELETE and (is_flooded or reserve is not None):
-            parts = [Op(opcode, cast("Operation", request))] if ops is None else ops
+            parts = (
+                list(map(Op, proposal.operations, requests))
+                if requests is not None
+                else [Op(opcode, cast("Operation", request))]
+            )
             if is_flooded:
                 _check_acl_growth([op.request for op in parts], context.identities, proposal.size)
             if reserve is not None:
                 costs = reserve.check_costs(requester, parts)
         prepare = self._queue.prepare
-        txn = prepare.single(context, opcode, request) if ops is None else prepare.multi(context, ops)
+        if requests is None:
+            txn = prepare.single(context, opcode, request)
+        else:
+            txn = prepare.multi(context, proposal.operations, requests)
         if context.acl_bytes:
             proposal.size += acls.MEMORY_PER_BYTE * context.acl_bytes
         if context.outcomes:
