@@ -260,12 +260,12 @@ FORWARDED_BYTES_MAX: Final = PEER_UNSENT_BYTES_MAX // 4
 Further ones wait at the learner, so that clients cannot fill the link up to `PEER_UNSENT_BYTES_MAX`.
 """
 
-IN_FLIGHT_SEGMENTS_MAX: Final = 64
+IN_FLIGHT_SEGMENTS_MAX: Final = 512
 IN_FLIGHT_BYTES_MAX: Final = 64 << 20
 """The limits for proposed segments that are not yet committed and on the leader's disk.
 
-This is enough to keep disks and links busy. Later writes collect in the next segment, which costs no more than a small
-one.
+This is enough for a segment in each millisecond of a round trip. Later writes collect in the next segment, which costs
+no more than a small one.
 """
 
 EPOCH_COUNTER_MAX: Final = 0xFFFFFFFF - (1 << 20)

@@ -317,8 +317,11 @@ class World:
             effects, node.peer.effects = node.peer.effects, []
             for effect in effects:
                 self.carry_out(node, effect)
-            while not node.is_slow and node.pending_disk:
-                node.step_disk()
+            if not node.is_slow and node.pending_disk:  # `step_disk` would come back here, once for each write.
+                done = node.pending_disk.popleft()
+                node.disk.carry_out(done)
+                node.peer.now_ms = self.now_ms
+                node.peer.on_disk_done(done)
 
     def carry_out(self, node: Node, effect: Effect) -> None:
         me = node.server_id

@@ -7,7 +7,7 @@ import os
 import socket
 import struct
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from inspect import getmembers, isfunction
 from pathlib import Path
 from random import Random
@@ -20,6 +20,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.trials import trials
+from zkstore.common import system
 from zkstore.common.system import sync_data
 from zkstore.model.stat import STAT_BYTES
 from zkstore.model.txns import CreateTxn, DeleteTxn
@@ -64,7 +65,7 @@ ARGUMENTS: dict[str, st.SearchStrategy[tuple[Any, ...]]] = {
     "value_of": st.tuples(TABLES | TABLES.map(MappingProxyType), st.sampled_from([b"", b"a"])),
     "item_at": st.tuples(st.none() | st.lists(DATA) | st.lists(DATA).map(tuple), st.integers(0, 3)),
 }
-WITH_IO = {"receive_each", "send_each", "write_and_sync"}
+WITH_IO = {"wake_and_wait", "receive_each", "send_each", "write_and_sync"}
 
 
 def outcome(function: Callable[..., object], arguments: tuple[Any, ...]) -> tuple[object, ...]:
@@ -190,3 +191,11 @@ def test_a_write_with_its_sync_gives_the_errno_of_the_step_that_fails(body: Modu
         other.unlink()
         assert body.write_and_sync(file.fileno(), memoryview(b"x"), 0, linked.fileno(), sync_data) == errno.ENOENT
     assert path.read_bytes() == b"abcd"
+
+
+def test_a_thread_wakes_another_and_waits_for_it(body: ModuleType) -> None:
+    with closing(system.Wakeup()) as there, closing(system.Wakeup()) as back:
+        assert not body.wake_and_wait(there.sink, back.descriptor, 0)
+        assert body.wake_and_wait(back.sink, there.descriptor, -1)
+        assert body.wake_and_wait(-1, back.descriptor, -1)
+        assert not system.readable([there.descriptor, back.descriptor])

@@ -77,6 +77,8 @@ class World:
     def _read_clock(self) -> None:
         self.replica.now_ms = self.replica.time_ms = self.now_ms
 
+    is_waiting = False
+
     def before_wait(self) -> float:
         self.gather()
         return 0.001

@@ -33,6 +33,7 @@ from contextvars import ContextVar
 from typing import Final, NamedTuple
 
 from zkstore.errors import ConfigError
+from zkstore.native import compiled, use_compiled
 
 logger = logging.getLogger(__name__)
 
@@ -333,14 +334,15 @@ def system_error(code: int) -> OSError:
     return OSError(code, os.strerror(code))
 
 
-def hit(name: str, error_of: Callable[[int], Exception] = system_error) -> None:
+@compiled
+def hit(name: str, error_of: Callable[[int], Exception] | None = None) -> None:
     """Run the actions that are armed for the failpoint `name`. `error_of` builds the exception for an errno."""
     if not _armed:
         return
     assert name in FAILPOINTS, f"{name} is no failpoint"
-    _PROCESS.hit(name, error_of)
+    _PROCESS.hit(name, error_of or system_error)
     if (scope := _scope.get()) is not _PROCESS:
-        scope.hit(name, error_of)
+        scope.hit(name, error_of or system_error)
 
 
 def are_armed() -> bool:
@@ -435,3 +437,6 @@ def _fail(code: int) -> Act:
         raise error_of(code)
 
     return act
+
+
+use_compiled(__name__)

@@ -124,20 +124,20 @@ class _SelectorPoller:
 
 
 class Wakeup:
-    """A descriptor that is readable from `set` to `clear`. Any thread may call `set`."""
+    """A descriptor that is readable from `set` to `clear`. Any thread may call `set`, which writes to `sink`."""
 
     def __init__(self) -> None:
         if (eventfd := getattr(os, "eventfd", None)) is not None:
-            self.descriptor = self._sink = int(eventfd(0))
+            self.descriptor = self.sink = int(eventfd(0))
         else:
-            self.descriptor, self._sink = os.pipe()
+            self.descriptor, self.sink = os.pipe()
         os.set_blocking(self.descriptor, False)
-        os.set_blocking(self._sink, False)
+        os.set_blocking(self.sink, False)
 
     def set(self) -> None:
         """Make the descriptor readable."""
         try:
-            os.write(self._sink, _ONE)
+            os.write(self.sink, _ONE)
         except BlockingIOError:  # A full pipe is readable already.
             return
 
@@ -151,7 +151,7 @@ class Wakeup:
 
     def close(self) -> None:
         """Close the descriptor."""
-        for descriptor in {self.descriptor, self._sink}:
+        for descriptor in {self.descriptor, self.sink}:
             os.close(descriptor)
 
 

@@ -13,9 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping, Set
 from dataclasses import replace
-from functools import partial
 from itertools import chain
-from typing import Final
 
 from zkstore.consensus import enrolment, lineage, local_config
 from zkstore.consensus.effects import (
@@ -46,16 +44,14 @@ from zkstore.consensus.progress import StallKind
 from zkstore.consensus.settings import LATE_DISK_MS, DurableState, PeerSettings
 from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
 from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import new_tuple
 from zkstore.protocol.messages import ENROLLED, FRESH, Lineage, LinkMessage
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import VersionSupport
 
-# Every write creates these effects. This is twice as fast as calling the NamedTuple's class.
-_make_send: Final = partial(tuple.__new__, Send)
-_make_append: Final = partial(tuple.__new__, Append)
-_make_committed: Final = partial(tuple.__new__, Committed)
 
-
+@compiled
 class Core:
     """The state of a peer that outlives its roles.
 
@@ -86,6 +82,16 @@ class Core:
         last_stall: Why this server has lost its role, and when that stall began. None once it has a role again.
         grace_until_ms: Until then no peer times out, because this process has not read its sockets since a pause.
     """
+
+    __slots__ = (
+        "_disk", "_ends", "_incoming_starts", "_last_write_ms", "_queued_ms", "_untimed_segment", "_written_ms",
+        "abilities", "adopted_epoch", "backlog_bytes", "committed_zxid", "config", "config_changes",
+        "disk_requested_ms", "durable", "effects", "end", "enrolment", "ensemble_id", "epoch_starts",
+        "established_peers", "failed_leader", "first_choice", "forked", "given_up_zxid", "gone", "grace_until_ms",
+        "highest_promise", "history", "is_memory_tight", "is_stopped", "known_committed", "last_stall", "leaving",
+        "local_members", "now_ms", "pending", "promised_epoch", "server_id", "settings", "slow_disk_handovers",
+        "znode_count",
+    )  # fmt: skip
 
     def __init__(
         self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, now_ms: int
@@ -131,9 +137,10 @@ class Core:
 
     # --- effects ----------------------------------------------------------------------------------
 
+    @compiled
     def send(self, link: int, message: LinkMessage) -> None:
         """Send a message on a link."""
-        self.effects.append(_make_send((link, message)))
+        self.effects.append(Send(link, message))
 
     def close_link(self, link: int, reason: str) -> None:
         """Close a link."""
@@ -164,11 +171,19 @@ class Core:
         return not self._disk
 
     @property
+    @compiled
+    def disk_queue_length(self) -> int:
+        """The effects in the disk queue."""
+        return len(self._disk)
+
+    @property
+    @compiled
     def disk_wait_ms(self) -> int:
         """How long the disk has been busy without finishing anything."""
         return self.now_ms - self.disk_requested_ms if self._disk else 0
 
     @property
+    @compiled
     def disk_latency_ms(self) -> int:
         """The duration of the disk's last write, or of the current one if that is longer already."""
         return max(self.disk_wait_ms, self._last_write_ms)
@@ -194,6 +209,7 @@ class Core:
         """The promised epoch once the disk queue is drained."""
         return max([self.promised_epoch, *(effect.epoch for effect, _, _ in self._disk if type(effect) is Promise)])
 
+    @compiled
     def _enqueue(self, effect: DiskEffect, point: LogPosition | None = None, size: int = 0) -> None:
         if not self._disk:
             self.disk_requested_ms = self.now_ms
@@ -220,6 +236,7 @@ class Core:
         """Persist the id of the ensemble that this server belongs to."""
         self._enqueue(SetEnsembleId(ensemble_id))
 
+    @compiled
     def append(self, segment: Segment) -> None:
         """Append a segment to the log. The caller has checked that it follows the current end."""
         self.end = (segment.last_zxid, segment.crc)
@@ -227,7 +244,7 @@ class Core:
         self._untimed_segment = segment
         if counter_of(segment.first_zxid) == 1:
             self.epoch_starts = lineage.with_segment(self.epoch_starts, segment)
-        self._enqueue(_make_append((segment,)), self.end, len(segment.data))
+        self._enqueue(new_tuple(Append, (segment,)), self.end, len(segment.data))
 
     def truncate(self, point: LogPosition) -> None:
         """Truncate the log to the end of a segment."""
@@ -262,6 +279,7 @@ class Core:
         self._ends.clear()
         self._enqueue(Install(point[0], sessions, continues), point)
 
+    @compiled
     def finish(self, effect: DiskEffect) -> None:
         """Record that the oldest queued disk effect is durable."""
         assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
@@ -330,6 +348,7 @@ class Core:
 
     # --- the commit point -------------------------------------------------------------------------
 
+    @compiled
     def is_end(self, zxid: int) -> bool:
         """Return whether a segment of this log ends at `zxid`, or the log starts there."""
         ends = self._ends
@@ -340,6 +359,7 @@ class Core:
         point = self.history.end_at_or_before(zxid)
         return point is not None and point[0] == zxid
 
+    @compiled
     def commit_to(self, zxid: int) -> None:
         """Advance the commit point to `zxid`, which must be the end of a segment in this log."""
         if zxid > self.known_committed:
@@ -350,6 +370,7 @@ class Core:
                 self.pending = None
             self.report_committed()
 
+    @compiled
     def report_committed(self) -> None:
         """Report commits up to the durable end, and beyond it if the disk is late."""
         zxid = self.known_committed
@@ -361,7 +382,7 @@ class Core:
             ends = self._ends
             while ends and ends[0] <= zxid:
                 ends.popleft()
-            self.effects.append(_make_committed((zxid,)))
+            self.effects.append(new_tuple(Committed, (zxid,)))
 
     # --- forks ------------------------------------------------------------------------------------
 
@@ -422,6 +443,7 @@ class Core:
         """The voters of the committed configuration and of a pending one."""
         return self.config.voters if self.pending is None else self.config.voters | self.pending[1].voters
 
+    @compiled
     def is_voter(self, server_id: int) -> bool:
         """Return whether the server votes in the committed or the pending configuration."""
         return server_id in self.config.voters or (self.pending is not None and server_id in self.pending[1].voters)
@@ -500,3 +522,6 @@ class Core:
     def epoch_of_log(self) -> int:
         """Return the epoch of the last segment on disk."""
         return epoch_of(self.durable[0])
+
+
+use_compiled(__name__)

@@ -13,7 +13,7 @@ outlives it. Events are method calls, and the owner takes the `effects` after ea
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence, Set
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, final
 
 from zkstore import limits
 from zkstore.common.summary import Summary
@@ -31,6 +31,7 @@ from zkstore.consensus.membership import Member, Membership, PeerAddress
 from zkstore.consensus.progress import Abstention, CatchUp, Stall, StallKind
 from zkstore.consensus.settings import SLOW_DISK_MS, DurableState, PeerSettings
 from zkstore.model.zxid import epoch_of
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
     FOLLOWING,
     LEADING,
@@ -70,6 +71,8 @@ class LearnerStatus(NamedTuple):
     ping_wait_ms: int = 0
 
 
+@compiled
+@final
 class Peer:
     """One server's election and the role that follows it. All calls are cheap, and none blocks.
 
@@ -83,6 +86,13 @@ class Peer:
         time_ms: The wall clock, set by the owner before `tick`.
         possible_peers: The servers that have neither failed a dial nor been refused, set by the owner.
     """
+
+    __slots__ = (
+        "_abstention", "_announced_ms", "_config_changes", "_core", "_election", "_failures", "_first_choice", "_gone",
+        "_has_left_epoch_0", "_is_disk_ok", "_is_electing", "_is_established", "_is_retired", "_is_started",
+        "_last_leader", "_leader", "_leaderless_since_ms", "_learner", "_new_leader", "_next_link", "_replied_ms",
+        "_retry_at_ms", "_started_ms", "_waiting", "possible_peers", "settings", "time_ms",
+    )  # fmt: skip
 
     def __init__(
         self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, now_ms: int
@@ -124,6 +134,7 @@ class Peer:
     def effects(self, effects: list[Effect]) -> None:
         self._core.effects = effects
 
+    @compiled
     def take_effects(self) -> Sequence[Effect]:
         """Remove and return the pending effects, in order."""
         effects = self._core.effects
@@ -178,6 +189,7 @@ class Peer:
         self._core.established_peers = elders
 
     @property
+    @compiled
     def role(self) -> int:
         """LEADING, FOLLOWING or OBSERVING once `Lead` or `Follow` has been emitted, and LOOKING otherwise."""
         if not self._is_established:
@@ -280,6 +292,7 @@ class Peer:
         return local_config.line_of(self.settings.server_id, self.local_members, self.config)
 
     @property
+    @compiled
     def can_propose(self) -> bool:
         """Whether `propose` may be called now."""
         return self._leader is not None and not self._core.is_stopped and self._leader.can_propose
@@ -295,9 +308,16 @@ class Peer:
         return len(self._leader.broadcast.in_flight) if self._leader is not None else 0
 
     @property
+    @compiled
     def backlog_bytes(self) -> int:
         """The bytes queued for the disk. While this is large, the owner should stop reading from the leader."""
         return self._core.backlog_bytes
+
+    @property
+    @compiled
+    def disk_queue_length(self) -> int:
+        """The disk effects that are not done, including those in progress."""
+        return self._core.disk_queue_length
 
     @property
     def disk_wait_ms(self) -> int:
@@ -496,6 +516,7 @@ class Peer:
             core.close_link(link, f"{limits.WAITING_LINKS_MAX} learners are already waiting")
         self._advance()
 
+    @compiled
     def on_message(self, link: int, message: LinkMessage) -> None:
         """Process a message from a link."""
         core = self._core
@@ -536,6 +557,7 @@ class Peer:
             self._leader.on_link_broken(link)
         self._advance()
 
+    @compiled
     def on_disk_done(self, effect: DiskEffect) -> None:
         """Report that the oldest outstanding disk effect is durable."""
         core = self._core
@@ -610,6 +632,7 @@ class Peer:
         self._core.config_committed(membership)
         self._advance()
 
+    @compiled
     def propose(
         self, segment: Segment, claims: Mapping[int, Claims] | None = None, new_config: Membership | None = None
     ) -> None:
@@ -628,9 +651,21 @@ class Peer:
     def confirm(self) -> int:
         """Ask a quorum to confirm leadership (R17). Success is a `Confirmed` with this ticket or a later one."""
         assert self._leader is not None and self._leader.is_established, "only a leader is confirmed"
-        ticket = self._leader.confirm()
+        ticket = self._leader.heartbeats.confirm()
         self._advance()
         return ticket
+
+    @property
+    @compiled
+    def has_unsent_check(self) -> bool:
+        """Whether a call of `confirm` needs one of `send_check` in the next millisecond."""
+        return self._leader is not None and self._leader.heartbeats.has_unsent_check and not self._core.is_stopped
+
+    @compiled
+    def send_check(self) -> None:
+        """Ask the quorum for the confirmations that have waited to share a Ping."""
+        if self._leader is not None and not self._core.is_stopped:
+            self._leader.heartbeats.send_check()
 
     def hand_over(self, *, retires: bool = False) -> None:
         """Transfer leadership if this server leads. A `Look` effect signals completion.
@@ -649,6 +684,7 @@ class Peer:
             self._leader.offer_leadership(server_id)
             self._advance()
 
+    @compiled
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message from the state machine on a link from `Relay` or `Follow`. Drop it if the link is closed."""
         if self._leader is not None:
@@ -693,6 +729,7 @@ class Peer:
 
     # --- role changes -----------------------------------------------------------------------------
 
+    @compiled
     def _advance(self) -> None:
         """Make the role changes that follow from the event just processed."""
         core = self._core
@@ -704,7 +741,11 @@ class Peer:
             # This is by far the most common case. At most there are votes to send.
             if self._election.gossip:
                 self._flush_gossip()
-            return
+        else:
+            self._change_role(must_wait=bool(must_wait))
+
+    def _change_role(self, *, must_wait: bool) -> None:
+        core = self._core
         while not core.is_stopped and self._is_started:
             if core.leaving is not None:
                 self._end_role(core.leaving)
@@ -860,3 +901,6 @@ class Peer:
             self._failures, core.failed_leader = 0, core.server_id
         self._leader = self._learner = None
         self._is_established = self._is_electing = False
+
+
+use_compiled(__name__)

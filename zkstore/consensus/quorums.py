@@ -10,6 +10,8 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from zkstore.native import compiled, use_compiled
+
 
 class Quorums(Protocol):
     """A quorum system over server ids, like ZooKeeper's QuorumVerifier. Ids of non-voters are ignored."""
@@ -88,6 +90,7 @@ class Joint:
         return max(self.old.weight(server_id), self.new.weight(server_id))
 
 
+@compiled
 def agreed_point(quorums: Quorums, points: Mapping[int, int]) -> int | None:
     """Return the highest point that a quorum has reached, given each server's point, or None without a quorum."""
     reached: set[int] = set()
@@ -96,3 +99,6 @@ def agreed_point(quorums: Quorums, points: Mapping[int, int]) -> int | None:
         if quorums.has_quorum(reached):
             return points[server_id]
     return None
+
+
+use_compiled(__name__)

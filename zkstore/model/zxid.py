@@ -1,6 +1,10 @@
 """Zxids, which number the txns: the epoch is in the high 32 bits, and a counter in the low 32."""
 
+from __future__ import annotations
+
 from typing import Final
+
+from zkstore.native import compiled, use_compiled
 
 COUNTER_MAX: Final = 0xFFFFFFFF
 
@@ -10,11 +14,13 @@ def make(epoch: int, counter: int) -> int:
     return epoch << 32 | counter
 
 
+@compiled
 def epoch_of(zxid: int) -> int:
     """Return the epoch in which the txn was proposed."""
     return zxid >> 32
 
 
+@compiled
 def counter_of(zxid: int) -> int:
     """Return the txn's number within its epoch. 0 is the start of the epoch, before its first txn."""
     return zxid & COUNTER_MAX
@@ -38,3 +44,6 @@ def text(zxid: int) -> str:
 def txns_between(zxid: int, later_zxid: int) -> int:
     """Return a lower bound on the txns between two zxids. The lengths of earlier epochs are not known here."""
     return later_zxid - zxid if epoch_of(zxid) == epoch_of(later_zxid) else counter_of(later_zxid)
+
+
+use_compiled(__name__)

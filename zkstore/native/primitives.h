@@ -1,6 +1,7 @@
 /* The C bodies of primitives.py, which documents them. Each checks its bounds, and accepts None for any bytes. */
 #include <endian.h>
 #include <errno.h>
+#include <poll.h>
 #include <stdint.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -343,4 +344,21 @@ SHARED PyObject *value_of(PyObject *table, PyObject *key) {
         return get || (get = PyUnicode_InternFromString("get")) ? PyObject_CallMethodOneArg(table, get, key) : NULL;
     PyObject *value = PyDict_GetItemWithError(table, key);
     return value || !PyErr_Occurred() ? Py_NewRef(value ? value : Py_None) : NULL;
+}
+
+SHARED int wake_and_wait(i64 sink, i64 source, i64 timeout_ms) {
+    REQUIRE(fits_int32(sink) && fits_int32(source) && fits_int32(timeout_ms), -1);
+    struct pollfd awaited = {source, POLLIN, 0};
+    uint64_t one = 1;
+    char cleared[4096];
+    i64 result;
+    Py_BEGIN_ALLOW_THREADS
+    result = sink < 0 ? 0 : write(sink, &one, sizeof one);
+    if (result >= 0 || errno == EAGAIN) {
+        do result = poll(&awaited, 1, timeout_ms); while (result < 0 && errno == EINTR);
+        if (result > 0) result = read(source, cleared, sizeof cleared);
+    }
+    Py_END_ALLOW_THREADS
+    if (result < 0) PyErr_SetFromErrno(PyExc_OSError);
+    return result < 0 ? -1 : result > 0;
 }

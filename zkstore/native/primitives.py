@@ -9,7 +9,10 @@ from __future__ import annotations
 import errno
 import io
 import os
+import select
+import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -176,3 +179,16 @@ def write_and_sync(descriptor: i64, content: memoryview, at: i64, linked: i64, s
     except OSError as error:
         return error.errno or errno.EIO
     return 0
+
+
+def wake_and_wait(sink: i64, source: i64, timeout_ms: i64) -> bool:
+    """Set one `system.Wakeup`, then wait for another and clear it. Return False on a timeout. -1 stands for none.
+
+    C releases the GIL only once. The woken thread would otherwise have to give it back before this one could sleep.
+    """
+    poller = select.poll()
+    poller.register(source, select.POLLIN)
+    if sink >= 0:
+        with suppress(BlockingIOError):  # A full pipe is readable already.
+            os.write(sink, (1).to_bytes(8, sys.byteorder))
+    return bool(poller.poll(timeout_ms) and os.read(source, 4096))

@@ -267,7 +267,9 @@ class _Translator:
             return "object"
         annotation, value = found.node.annotation, found.node.value
         if isinstance(annotation, ast.Subscript):
-            return self._type(annotation.slice, found.source)
+            return self._type(
+                annotation.slice if ast.unparse(annotation.value) == "Final" else annotation, found.source
+            )
         if isinstance(value, ast.Call):
             return {"int": "i64", "frozenset": "frozenset"}.get(ast.unparse(value.func), "object")
         if all(isinstance(each, _ARITHMETIC) for each in ast.walk(value)):

@@ -6,13 +6,15 @@ Decoding validates the type and bounds of every field, so later code does not ha
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final, TypeAlias
 
 import msgpack
 
 from zkstore import limits
+from zkstore.common.packing import pack
 from zkstore.errors import PeerMessageError
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import new_tuple
 from zkstore.protocol import messages
 from zkstore.protocol.messages import (
     ENROLLED,
@@ -87,6 +89,7 @@ def _list(fits: _Check) -> _Check:
     return lambda value: type(value) is tuple and len(value) <= limits.PEER_LIST_MAX and all(map(fits, value))
 
 
+@compiled
 def _are_identities(value: tuple[Any, ...]) -> bool:
     """Validate a client's identities. They come with every forwarded write, so valid ones go into a bounded cache."""
     try:
@@ -103,7 +106,8 @@ def _are_identities(value: tuple[Any, ...]) -> bool:
     return True
 
 
-def _are_claims(value: Any) -> bool:
+@compiled
+def are_claims(value: Any) -> bool:
     """Validate rows of (txn index, ticket, code, body). The checks are inlined, as each forwarded write has a row."""
     if type(value) is not tuple or len(value) > limits.PEER_LIST_MAX:
         return False
@@ -118,7 +122,8 @@ def _are_claims(value: Any) -> bool:
     return True
 
 
-def _are_forwards(value: Any) -> bool:
+@compiled
+def are_forwards(value: Any) -> bool:
     """Validate rows with the fields of a Forward. The checks are inlined, because every write has a row.
 
     The caller has checked the message against PEER_MESSAGE_BYTES_MAX.
@@ -173,7 +178,7 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.SNAPSHOT_BEGIN: (messages.SnapshotBegin, (_ZXID, _CRC, _DIGEST)),
     messages.SNAPSHOT_ROWS: (messages.SnapshotRows, (_rows(_BYTES, _BYTES),)),
     messages.SNAPSHOT_END: (messages.SnapshotEnd, (_SESSIONS,)),
-    messages.PROPOSE: (messages.Propose, (_BYTES, _ZXID, _are_claims)),
+    messages.PROPOSE: (messages.Propose, (_BYTES, _ZXID, lambda value: are_claims(value))),
     messages.NEW_LEADER: (messages.NewLeader, (_EPOCH, _ZXID, _CRC)),
     messages.ENROL: (messages.Enrol, (_EPOCH,)),
     messages.NEW_LEADER_ACK: (messages.NewLeaderAck, (_EPOCH,)),
@@ -187,7 +192,7 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.REFUSAL: (messages.Refusal, (_is_text,)),
     messages.FORWARD: (Forward, (_COUNT, _LONG, _INT, _INT, _BYTES, _IDENTITIES, _PORT)),
     messages.FORWARD_LOCAL: (Forward, (_COUNT, _LONG, _INT, _INT, _BYTES, _IDENTITIES, _PORT)),
-    messages.FORWARDS: (Forwards, (_are_forwards,)),
+    messages.FORWARDS: (Forwards, (lambda value: are_forwards(value),)),
     messages.REVALIDATE: (messages.Revalidate, (_COUNT, _LONG, _INT, _BYTES, _IDENTITIES, _PORT)),
     messages.REVALIDATED: (messages.Revalidated, (_COUNT, _INT)),
     messages.SYNC_REQUEST: (messages.SyncRequest, (_COUNT,)),
@@ -195,17 +200,19 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.QUERY: (messages.Query, (_COUNT, _BYTES)),
     messages.QUERY_REPLY: (messages.QueryReply, (_COUNT, _is_text, _BYTES)),
 }
-"""For each kind of message, its class and the checks for the fields between `kind` and any optional last one."""
+"""For each kind of message, its class and the checks for the fields between `kind` and any optional last one.
 
-_make_forward: Final = partial(tuple.__new__, Forward)
+The lambdas find the compiled functions, which do not exist yet when this table is built.
+"""
 
 
+@compiled
 def encode(message: Message) -> bytes:
     """Encode a message, without a length prefix. An optional field of None is left out, as older releases expect."""
-    data: bytes = msgpack.packb(message[:-1] if message[-1] is None else message)
-    return data
+    return pack(message[:-1] if message[-1] is None else message)
 
 
+@compiled
 def decode(data: bytes) -> Message:
     """Decode a message, and validate the type and bounds of every field.
 
@@ -227,14 +234,14 @@ def decode(data: bytes) -> Message:
         fields = (*fields[:-1], _OPTIONAL[fields[0]](record, fields[-1])) if is_given else (*fields, None)
     elif len(fields) != len(checks) + 1:
         raise PeerMessageError(f"a {record.__name__} with {len(fields)} fields; it has {len(checks) + 1}")
-    if record is Forward and _are_forwards((fields,)):  # On failure, the loop below names the invalid field.
-        return _make_forward(fields)
+    if record is Forward and are_forwards((fields,)):  # On failure, the loop below names the invalid field.
+        return new_tuple(Forward, fields)
     for number, fits in enumerate(checks, 1):
         if not fits(fields[number]):
             raise PeerMessageError(f"{record.__name__}.{record._fields[number]} is {fields[number]!r:.60}")
     if record is Forwards:
-        return Forwards(fields[0], tuple(map(_make_forward, fields[1])))
-    message: Message = tuple.__new__(record, fields)
+        return Forwards(fields[0], tuple([new_tuple(Forward, row) for row in fields[1]]))
+    message: Message = new_tuple(record, fields)
     return message
 
 
@@ -259,3 +266,6 @@ _OPTIONAL: Final[dict[int, Callable[[type, Any], Any]]] = {
     messages.SNAPSHOT_BEGIN: _size,
 }
 """The decoders of the optional last fields."""
+
+
+use_compiled(__name__)

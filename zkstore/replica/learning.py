@@ -88,7 +88,6 @@ class LearnerRole:
     is_serving = True
     is_read_only = False
     unsealed_count = 0
-    has_long_unsealed = False
 
     def __init__(self, replica: ReplicaState, ensemble: OtherServers, link: int) -> None:
         self._replica = replica
@@ -157,6 +156,7 @@ class LearnerRole:
         self._forwarded[ticket] = Proposal(UNKNOWN_TXN, None, 0, opcode, self._replica.now_ms)
         self._unsent.append(Forward(FORWARD_LOCAL, ticket, session_id, 0, opcode, body, identities, 0))
 
+    @compiled
     def send(self) -> None:
         """Send the queued messages in order, as far as the in-flight limit allows."""
         if self._unsent:
@@ -179,6 +179,7 @@ class LearnerRole:
         """Return whether the leader has read a request. It may reply to later ones first, while a session closes."""
         return ticket <= self._claimed_ticket or (ticket not in self._forwarded and ticket not in self._revalidating)
 
+    @compiled
     def _batch_unsent(self) -> None:
         """Batch the unsent writes into one message, or into several if long identities make it too large."""
         unsent, size = self._unsent, self._unsent_bytes
@@ -320,6 +321,7 @@ class LearnerRole:
         """Do nothing: the leader tracks session timeouts."""
 
 
+@compiled
 def _batch(forwards: list[Forward]) -> Forward | Forwards:
     return forwards[0] if len(forwards) == 1 else Forwards(FORWARDS, tuple(forwards))
 

@@ -48,6 +48,7 @@ from zkstore.model.downgrade_request import ORDER
 from zkstore.model.sessions import first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import ReconfigTxn
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol import versions
 from zkstore.protocol.messages import FOLLOWING, LEADING, Ack, LinkMessage, Pong, Vote
 from zkstore.protocol.opcodes import Opcode
@@ -69,6 +70,7 @@ _STALLS_PER_TICK: Final = 4
 _RETRY_MS: Final = 5_000  # The pause between attempts to withdraw a downgrade request.
 
 
+@compiled
 class StateMachine:
     """A consensus peer and a replica, wired together.
 
@@ -79,6 +81,11 @@ class StateMachine:
         were_old: the last recorded result of `old_servers`, or None if there is none. The host keeps it on disk.
         is_stopped: whether a Stop effect was issued. No further effects are executed after that.
     """
+
+    __slots__ = (
+        "_changes", "_end_downgrade_ms", "_handlers", "_installed", "_last_tick_ms", "_leading", "_names_members",
+        "_recorded_version", "effects", "is_stopped", "members", "peer", "replica", "were_old",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -115,17 +122,13 @@ class StateMachine:
         self._end_downgrade_ms = 0
         self._recorded_version = SetEnsembleVersion(self.members.ensemble_version, replica.tree.overflowed_zxid)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
-            Learned: self._learned,
-            Committed: self._committed,
             Dropped: self._dropped,
             Replaced: self._replaced,
             Lead: self._lead,
             Follow: self._follow,
             Look: self._look,
-            Relay: self._relay,
             ProposeNoop: self._fill,
             Confirmed: self._confirmed,
-            Send: self._send,
             Stop: self._stop,
         }
         for segment in tail:
@@ -149,6 +152,7 @@ class StateMachine:
 
     # --- events from the network, the disk and the clock -------------------------------------------
 
+    @compiled
     def set_clocks(self, now_ms: int, time_ms: int) -> None:
         """Set the monotonic clock and the wall clock. Call this before each event."""
         self.peer.now_ms = self.replica.now_ms = now_ms
@@ -208,6 +212,7 @@ class StateMachine:
         self.peer.on_accepted(link)
         self._run_effects()
 
+    @compiled
     def on_message(self, link: int, message: LinkMessage) -> None:
         """Handle a message received on a link."""
         self.peer.on_message(link, message)
@@ -223,6 +228,7 @@ class StateMachine:
         self.peer.on_link_broken(link)
         self._run_effects()
 
+    @compiled
     def on_disk_done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect. For an Install, call `on_installed` instead."""
         if type(effect) is Append:
@@ -272,18 +278,22 @@ class StateMachine:
 
     # --- clients' requests ------------------------------------------------------------------------
 
+    @compiled
     def dispatch(self) -> None:
         """Send pending messages to peers, and refuse writes in read-only mode. Call this after feeding connections."""
+        self.peer.send_check()
         self._run_effects()
         if type(self.replica.role) is ReadOnlyRole:
             self.replica.role.send_refusals()
 
+    @compiled
     def flush(self) -> None:
         """Like `dispatch`, but a leader also proposes its queued writes."""
         self.dispatch()
         while self.propose_next():
             pass
 
+    @compiled
     def propose_next(self) -> bool:
         """Propose one segment. Return False if there is none, this is not the leader, or too much is in flight."""
         leading = self._leading
@@ -306,6 +316,7 @@ class StateMachine:
 
     # --- the `role.OtherServers` interface ------------------------------------------------------------
 
+    @compiled
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message on a link. Do nothing if the link is gone."""
         self.peer.relay(link, message)
@@ -384,9 +395,10 @@ class StateMachine:
 
     # --- effects ----------------------------------------------------------------------------------
 
+    @compiled
     def _run_effects(self) -> None:
         """Execute the peer's effects for the replica, and queue the others for the host, until there are no more."""
-        peer, handlers = self.peer, self._handlers
+        peer = self.peer
         while True:
             role = self.replica.role
             if type(role) is LearnerRole:
@@ -395,24 +407,34 @@ class StateMachine:
             if not effects or self.is_stopped:
                 return
             for effect in effects:
-                handle = handlers.get(type(effect))
-                if handle is None:
-                    self.effects.append(effect)
-                    continue
                 try:
-                    handle(effect)
+                    self._execute(effect)
                 except InvariantError as error:
                     self._stop(Stop(error.invariant, error.zxid, error.text))
                     return
 
-    def _learned(self, effect: Learned) -> None:
-        self._learn(effect.segment, effect.claims)
+    @compiled
+    def _execute(self, effect: Effect) -> None:
+        """Execute an effect, or queue it for the host. Those of every write are called directly."""
+        if type(effect) is Send:
+            self._send(effect)
+        elif type(effect) is Committed:
+            self._committed(effect)
+        elif type(effect) is Learned:
+            self._learn(effect.segment, effect.claims)
+        elif type(effect) is Relay:
+            self._relay(effect)
+        elif type(effect) in self._handlers:
+            self._handlers[type(effect)](effect)
+        else:
+            self.effects.append(effect)
 
+    @compiled
     def _learn(self, segment: Segment, claims: tuple[tuple[int, int, int, bytes], ...]) -> None:
         try:
             txns = self.replica.learn(segment, claims)
             for txn in txns:
-                if isinstance(txn, ReconfigTxn):
+                if type(txn) is ReconfigTxn:
                     changed = membership.parse(txn.data, f"the change of members at {segment.last_zxid:#x}")
                     self._changes.append((segment.last_zxid, changed))
                     self._prepare_for_members(changed)
@@ -450,6 +472,7 @@ class StateMachine:
                 self.effects.append(CloseLink(learner.link, f"server {learner.server_id}: {why}"))
                 self.peer.on_link_broken(learner.link)
 
+    @compiled
     def _committed(self, effect: Committed) -> None:
         self.replica.commit_to(effect.zxid)
         while self._changes and self._changes[0][0] <= effect.zxid:
@@ -506,6 +529,7 @@ class StateMachine:
         self.replica.go_idle(effect.reason, expects_leader=self.peer.expects_leader)
         self.effects.append(effect)
 
+    @compiled
     def _relay(self, effect: Relay) -> None:
         role = self.replica.role
         try:
@@ -517,6 +541,7 @@ class StateMachine:
             self.effects.append(CloseLink(effect.link, f"server {effect.server_id}: {error}"))
             self.peer.on_link_broken(effect.link)
 
+    @compiled
     def _send(self, effect: Send) -> None:
         """Pass a Send to the host. Add to a Pong what the peer does not know: active sessions and memory state.
 
@@ -547,3 +572,6 @@ class StateMachine:
         self._leading = None
         self.effects.append(effect)
         self.replica.go_idle(f"this server stops: {effect.text}")
+
+
+use_compiled(__name__)

@@ -140,10 +140,6 @@ class Role(Protocol):
     def unsealed_count(self) -> int:
         """The number of writes that are not yet in a segment."""
 
-    @property
-    def has_long_unsealed(self) -> bool:
-        """Whether the last of those is a long write."""
-
     def has_session(self, session_id: int) -> bool:
         """Return whether the session is alive."""
 
@@ -196,7 +192,6 @@ class IdleRole:
     is_read_only = False
     outstanding_count = 0
     unsealed_count = 0
-    has_long_unsealed = False
 
     def __init__(self, reason: str) -> None:
         self.reason = reason

@@ -310,6 +310,7 @@ class ReplicaState:
 
     # --- segments ---------------------------------------------------------------------------------
 
+    @compiled
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Queue the next segment, with its proposals, to await its commit."""
         self.load.slow.on_progress(self.oldest_pending_zxid(), self.now_ms)

@@ -42,7 +42,7 @@ class SyncMarker(NamedTuple):
 
 def write_committed(data_dir: Path, zxid: int) -> None:
     """Record the zxid that a member has applied. Raises OSError."""
-    _overwrite(data_dir / COMMITTED, checked_json.encode({"zxid": f"{zxid:#018x}"}))
+    _overwrite(f"{data_dir}/{COMMITTED}", checked_json.encode({"zxid": f"{zxid:#018x}"}))  # This is frequent.
 
 
 def read_committed(data_dir: Path) -> int | None:
@@ -116,7 +116,7 @@ def read_last_backup(data_dir: Path) -> int | None:
     return _read(data_dir / LAST_BACKUP, "time_ms")
 
 
-def _overwrite(path: Path, content: bytes) -> None:
+def _overwrite(path: Path | str, content: bytes) -> None:
     """Write in place, without an fsync. Each file has a fixed length, so this works on most full disks."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:

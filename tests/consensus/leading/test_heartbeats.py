@@ -41,15 +41,32 @@ def test_a_confirmation_needs_a_quorum_that_echoes_a_later_ping() -> None:
     script = leading(2, 3)
     script.pass_ms(1_000)
     script.take()
-    assert script.role.confirm() == 1
+    assert script.role.heartbeats.confirm() == 1
     assert script.sent(20) == [m.Ping(m.PING, 2, 0)]
-    assert script.role.confirm() == 2
+    assert script.role.heartbeats.confirm() == 2
     script.receive(2, m.Pong(m.PONG, 1, 0, ()))
     assert script.all(fx.Confirmed) == [], "that ping was older than the question"
     script.receive(2, m.Pong(m.PONG, 2, 0, ()))
     assert script.all(fx.Confirmed) == [fx.Confirmed(1)], "the second question came after this ping"
     script.receive(3, m.Pong(m.PONG, 3, 0, ()))
     assert script.all(fx.Confirmed) == [fx.Confirmed(1), fx.Confirmed(2)]
+
+
+def test_a_confirmation_does_not_wait_for_the_round_trip_of_another() -> None:
+    script = leading(2, 3)
+    script.pass_ms(1_000)
+    script.take()
+    heartbeats = script.role.heartbeats
+    assert [heartbeats.confirm() for _ in range(3)] == [1, 2, 3]
+    assert heartbeats.has_unsent_check
+    script.core.now_ms += 1
+    heartbeats.send_check()
+    script.core.now_ms += 1
+    heartbeats.confirm()
+    assert script.sent(20) == [m.Ping(m.PING, probe, 0) for probe in (2, 3, 4)]
+    script.receive(2, m.Pong(m.PONG, 3, 0, ()))
+    assert script.all(fx.Confirmed) == [fx.Confirmed(1), fx.Confirmed(3)]
+    assert not heartbeats.has_unsent_check
 
 
 def test_an_echo_of_a_ping_that_was_never_sent_is_refused() -> None:

@@ -7,7 +7,6 @@ import itertools
 import logging
 import socket
 import struct
-import threading
 import time
 import tracemalloc
 from types import SimpleNamespace
@@ -52,28 +51,29 @@ def test_the_port_polls_less_and_less_for_a_slow_client(world: World, monkeypatc
         patch.setattr(time, "perf_counter", itertools.count(step=0.00002).__next__)
         for turn in range(100):
             assert world.port.turn(may_wait=True), turn
-    assert sorted(awake_in) == [0, 1, 3, 7, 15, 31, 63]
+    assert sorted(awake_in) == [1, 3, 7, 15, 31, 63]
     assert [reply.xid for reply in caller.replies()] == list(range(100))
 
 
-def test_the_wait_time_is_recomputed_after_a_write_but_not_after_reads(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def send_meanwhile() -> float:
-        caller.socket.sendall(get_data(next(xids), b"/"))
-        return 10.0
+def test_a_write_costs_one_poll(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    def poll(wait_s: float, most: int) -> list[tuple[int, int]]:
+        caller.socket.sendall(create(next(xids), b"/a"))
+        waits_s.append(wait_s)
+        return epoll.poll(10, most)
 
-    caller, xids = world.join(), iter([1, 4])
-    monkeypatch.setattr(world, "before_wait", send_meanwhile)
+    caller, epoll, xids, waits_s = world.join(), world.port._epoll, itertools.count(), []
+    with monkeypatch.context() as patch:
+        patch.setattr(world.port, "_epoll", SimpleNamespace(poll=poll))
+        for _ in range(4):
+            assert world.port.turn(may_wait=True)
+    assert waits_s == [0.001] * 4
+    assert [reply.xid for reply in caller.replies()] == [0, 1, 2, 3]
+
+
+def test_the_port_does_not_sleep_on_a_batch_that_time_makes_due(world: World) -> None:
+    assert not world.port.turn(may_wait=True)
+    world.is_waiting = True
     assert world.port.turn(may_wait=True)
-    for frame in (get_data(2, b"/"), create(3, b"/a")):
-        late = threading.Timer(0.01, caller.socket.sendall, [frame])  # The port finds nothing at first.
-        late.start()
-        assert world.port.turn(may_wait=True)
-        late.join()
-    assert world.port.turn(may_wait=True)
-    monkeypatch.undo()
-    assert [reply.xid for reply in caller.replies()] == [1, 2, 3, 4]
 
 
 def test_replies_that_become_ready_just_before_the_port_waits_are_sent_first(

@@ -54,6 +54,7 @@ def count_readable(clients: list[socket.socket]) -> int:
     return len(poller.poll(0))
 
 
+@pytest.mark.python_alone
 def test_events_for_many_sockets_go_out_over_several_turns_and_the_writer_is_answered_first(
     port: tuple[World, Join], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -127,7 +127,18 @@ def test_the_window_grows_with_a_lasting_latency_and_shrinks_at_once() -> None:
             world.replica.now_ms += latency_ms
             world.run_disk()
         limits_ms.append(world.replica.window.work_ns_max // 1_000_000)
-    assert limits_ms == [9, 10, 25, 45, 9]
+    assert limits_ms == [14, 16, 65, 180, 9]
+
+
+def test_the_queue_in_a_window_that_never_empties_does_not_count_as_distance() -> None:
+    world = World()
+    window, connection = world.replica.window, world.client().connection
+    window.add(connection, 1, 1)
+    for latency_ms in (0, *[30] * 50):
+        window.add(connection, 1, 1)
+        window.note_commit(latency_ms)
+        window.free(connection, 1, 1)
+    assert window.work_ns_max == limits.WINDOW_NS
 
 
 def test_what_a_client_did_alone_does_not_lower_its_share_later(world: World) -> None:

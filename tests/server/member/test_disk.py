@@ -411,7 +411,7 @@ def test_in_an_ensemble_a_fast_disk_that_stands_still_does_not_hold_the_loop(
     gate, append = threading.Event(), store.append
     disk._latency.is_fast = True
     with monkeypatch.context() as patient:
-        patient.setattr(disks, "_AWAIT_S", DEADLINE_S)
+        patient.setattr(disk, "await_ms", int(DEADLINE_S * 1000))
         assert [report.task for report in disk.submit([first])] == [first]
     disk._latency.is_fast = True
     monkeypatch.setattr(store, "append", lambda segments: gate.wait(DEADLINE_S) and append(segments))
@@ -420,6 +420,7 @@ def test_in_an_ensemble_a_fast_disk_that_stands_still_does_not_hold_the_loop(
     assert [report.task for report in finish_all(disk)] == tasks[1:]
 
 
+@pytest.mark.python_alone
 def test_the_reports_of_a_large_commit_come_in_slices(
     disk: Disk, tasks: list[Append], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -153,7 +153,7 @@ class ModelServer:
                 pending.append(changed)
         self.configs = tuple(pending)
         self.peer = Peer(settings, config, state, self.disk, 0)
-        self.peer._core.__class__ = _ModelCore
+        self.peer._core = _ModelCore(settings, config, state, self.disk, 0)
         self._core.is_disk_slow = False
         self.peer.abilities = dict.fromkeys(self._others(), DEFAULT_SUPPORT)
         self.history = self.disk.points

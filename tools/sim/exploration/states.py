@@ -99,4 +99,5 @@ def _canonical(value: Any, seen: dict[int, int]) -> Any:
 
 
 def _names(value: Any) -> Iterable[str]:
-    return sorted(name for name in vars(value) if name not in _IGNORED and not name.endswith("_ms"))
+    names = (*getattr(value, "__slots__", ()), *getattr(value, "__dict__", ()))
+    return sorted(name for name in names if name not in _IGNORED and not name.endswith("_ms"))

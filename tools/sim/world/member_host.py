@@ -49,6 +49,8 @@ OUTSTANDING_MAX: Final = 300
 """Low enough that a run reaches the limit."""
 
 _HELD_BYTES_MAX: Final = 64 << 20
+_LINGER_US: Final = 50
+_WAIT_US: Final = 1_000
 _TURN_US: Final = 200  # The time between the turns of a busy server.
 
 
@@ -241,6 +243,7 @@ class MemberHost:
     ) -> None:
         self.server_id = settings.server_id
         self.is_turn_scheduled = False
+        self._wait_s = 0.0
         self._disk = disk
         self._context = context
         observer = context.observer
@@ -276,7 +279,8 @@ class MemberHost:
         )
         self.member.context = context
         self.member.life = life
-        self._batching = Batching(self.member, lambda: None)  # The node executes the effects after each event.
+        # The node executes the effects after each event.
+        self._batching = Batching(self.member, lambda: None, lambda: context.client_network.now_us * 1000)
         self.client_port = SimulatedClientPort(context.client_network, self.replica, self._batching.gather)
         self._enforcer = LimitEnforcer(self.replica)
         self._history_reads = HistoryReadQueue(self.replica, context.history_store)
@@ -298,6 +302,13 @@ class MemberHost:
 
     def set_time(self, now_ms: int, time_ms: int) -> None:
         self.member.set_clocks(now_ms, time_ms)
+
+    @property
+    def next_turn_us(self) -> int | None:
+        """How long until a turn is due although nothing happens, or None."""
+        if self.client_port.is_busy:
+            return _TURN_US
+        return (_WAIT_US if self._wait_s else _LINGER_US) if self._batching.is_waiting else None
 
     def take_turn(self) -> None:
         self.is_turn_scheduled = False  # `take_effects` takes the turn, as after every event.
@@ -401,8 +412,7 @@ class MemberHost:
         if self.replica.limiter.is_active:
             self._enforcer.release()
         self.client_port.turn()
-        while not self._batching.before_wait():
-            pass
+        self._wait_s = self._batching.before_wait()
         if self.replica.ready:
             self.client_port.settle()
         effects, member.effects = member.effects, []
@@ -424,9 +434,9 @@ class ServingNode(Node):
         """Give queued work its turn a little later, so that other events and faults come between its slices."""
         super()._step(event, arguments)
         host = self.host
-        if isinstance(host, MemberHost) and not host.is_turn_scheduled and host.client_port.is_busy:
+        if isinstance(host, MemberHost) and not host.is_turn_scheduled and (wait_us := host.next_turn_us):
             host.is_turn_scheduled = True
-            self.world.scheduler.call_in(_TURN_US, self.post, self.life, host.take_turn)
+            self.world.scheduler.call_in(wait_us, self.post, self.life, host.take_turn)
 
     def client_accepted(self, life: int, socket_id: int) -> None:
         """Implements `SimulatedListener`, as do the following methods."""

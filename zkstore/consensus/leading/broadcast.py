@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import chain
+from typing import final
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.learner_handler import LearnerHandler
@@ -20,10 +21,13 @@ from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.quorums import agreed_point
 from zkstore.model.zxid import counter_of, epoch_of, make
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import LEADER_ACK, LeaderAck
 from zkstore.protocol.segment import Segment
 
 
+@compiled
+@final
 class Broadcast:
     """The segments in flight: proposed, but not yet applied.
 
@@ -34,6 +38,8 @@ class Broadcast:
         in_flight: The segments, oldest first.
         in_flight_bytes: The total size of all segments that are kept.
     """
+
+    __slots__ = ("_by_prev_zxid", "_core", "_epoch", "_unwritten", "acked", "in_flight", "in_flight_bytes")
 
     def __init__(self, core: Core) -> None:
         self.acked: dict[int, int] = {}
@@ -48,6 +54,7 @@ class Broadcast:
         return len(self.in_flight)
 
     @property
+    @compiled
     def has_room(self) -> bool:
         """Whether another segment may be proposed."""
         settings = self._core.settings
@@ -57,6 +64,7 @@ class Broadcast:
         )
 
     @property
+    @compiled
     def is_epoch_full(self) -> bool:
         """Whether the epoch has run out of zxids. A high counter left by the previous epoch does not count."""
         zxid = self._core.end[0]
@@ -68,6 +76,7 @@ class Broadcast:
         self._epoch = epoch
         self.acked[self._core.server_id] = self._core.durable[0]
 
+    @compiled
     def propose(self, segment: Segment, new_config: Membership | None) -> None:
         """Append a segment to the log. If it is a reconfiguration, `new_config` is the resulting membership."""
         core, epoch = self._core, self._epoch
@@ -81,18 +90,21 @@ class Broadcast:
         self.add(segment)
         core.append(segment)
 
+    @compiled
     def add(self, segment: Segment) -> None:
         """Count a segment as in flight."""
         self.in_flight.append(segment)
         self._by_prev_zxid[segment.prev_zxid] = segment
         self.in_flight_bytes += len(segment.data)
 
+    @compiled
     def count(self, handle: LearnerHandler) -> None:
         """Count a learner's acknowledgement, provided that it has adopted the epoch and may vote."""
         if handle.has_adopted and handle.has_vote:
             before = self.acked.get(handle.server_id, 0)
             self.acked[handle.server_id] = max(before, handle.acked_zxid)
 
+    @compiled
     def send_leader_ack(self, handle: LearnerHandler) -> None:
         """Tell a follower what is on the leader's disk, if its own acknowledgement is all that a commit still needs."""
         core = self._core
@@ -101,11 +113,12 @@ class Broadcast:
             handle.sent_leader_ack = zxid
             core.send(handle.link, LeaderAck(LEADER_ACK, zxid))
 
+    @compiled
     def _completes_quorum(self, handle: LearnerHandler) -> bool:
         """Return whether the learner may commit on its own. Only the leader commits during a reconfiguration."""
         core = self._core
         is_able = handle.takes_leader_acks and handle.is_up_to_date and handle.has_vote
-        return is_able and core.pending is None and core.config.has_quorum({core.server_id, handle.server_id})
+        return is_able and core.pending is None and core.config.quorums.has_quorum({core.server_id, handle.server_id})
 
     def clear(self) -> None:
         """Discard all segments in flight, because they are lost."""
@@ -113,6 +126,7 @@ class Broadcast:
         self._by_prev_zxid.clear()
         self.in_flight_bytes = 0
 
+    @compiled
     def after(self, zxid: int) -> Segment | None:
         """Return the in-flight segment that follows the one ending at `zxid`, if any."""
         return self._by_prev_zxid.get(zxid)
@@ -124,6 +138,7 @@ class Broadcast:
                 return segment.last_zxid, segment.crc
         return None
 
+    @compiled
     def agreed_zxid(self) -> int:
         """Return the highest zxid up to which a quorum has everything on disk, or 0 if there is none."""
         core = self._core
@@ -140,9 +155,11 @@ class Broadcast:
         # Txns before the reconfiguration need only the old quorum. A reconfiguration has its own segment.
         return both if both >= zxid else zxid - 1
 
+    @compiled
     def _agreed(self, config: Membership) -> int:
         return agreed_point(config.quorums, self.acked) or 0
 
+    @compiled
     def commit(self) -> None:
         """Commit what a quorum has acknowledged. Repeat if that activates a new configuration."""
         core = self._core
@@ -153,6 +170,7 @@ class Broadcast:
             zxid = self.committed_end() if core.config is not decided_by else None
         self.trim()
 
+    @compiled
     def committed_end(self) -> int | None:
         """Return the last end of an in-flight segment that a quorum has, or None if the commit point cannot advance."""
         if self._core.known_committed == self._core.end[0]:
@@ -164,6 +182,7 @@ class Broadcast:
             end = segment.last_zxid
         return end if end > self._core.known_committed else None
 
+    @compiled
     def trim(self) -> None:
         """Drop the segments that are applied and on this server's disk. They can be read from the log."""
         core, in_flight, unwritten = self._core, self.in_flight, self._unwritten
@@ -173,3 +192,6 @@ class Broadcast:
             segment = unwritten.popleft()
             del self._by_prev_zxid[segment.prev_zxid]
             self.in_flight_bytes -= len(segment.data)
+
+
+use_compiled(__name__)

@@ -2,35 +2,52 @@
 
 The leader sends a numbered Ping every half tick. A learner that echoes the number has not followed another leader in
 the meantime. So when a quorum echoes a Ping that was sent after a request, no other server led at the time of that
-request.
+request. Such checks overlap, so that none waits for another's round trip. Those of one millisecond share a Ping.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Mapping
+from typing import final
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.effects import Confirmed
 from zkstore.consensus.leading.learner_handler import WAITING, LearnerHandler
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import PING, Ping
 
 
+@compiled
+@final
 class Heartbeats:
-    """Sends Pings to learners and tracks their Pongs. `due_ms` is the time of the next round."""
+    """Sends Pings to learners and tracks their Pongs.
 
-    def __init__(self, core: Core, handles: dict[int, LearnerHandler]) -> None:
-        self.due_ms = core.now_ms
+    Attributes:
+        due_ms: The time of the next round.
+        has_unsent_check: Whether a leadership check waits for `send_check`.
+    """
+
+    __slots__ = (
+        "_asked_ticket", "_core", "_echoes", "_handles", "_heard_ms", "_pinged_ms", "_probe", "_probes", "due_ms",
+        "has_unsent_check",
+    )  # fmt: skip
+
+    def __init__(self, core: Core, handles: Mapping[int, LearnerHandler]) -> None:
+        self.due_ms = self._pinged_ms = core.now_ms
+        self.has_unsent_check = False
         self._core = core
         self._handles = handles
         self._heard_ms: dict[int, int] = {}
         self._probe = 0
         self._echoes: dict[int, int] = {}
-        self._ticket = self._asked_ticket = 0
+        self._asked_ticket = 0
         # (Ping number, the confirmation ticket that it covers), oldest first.
         self._probes: deque[tuple[int, int]] = deque()
 
     # --- liveness ---------------------------------------------------------------------------------
 
+    @compiled
     def mark_alive(self, server_id: int) -> None:
         """Record that a message has arrived from the server."""
         self._heard_ms[server_id] = self._core.now_ms
@@ -54,8 +71,9 @@ class Heartbeats:
         core = self._core
         self.due_ms = core.now_ms + core.settings.ping_ms
         self._probe += 1
-        settled_ticket = self._probes[-1][1] if self._probes else self._ticket
-        if self._asked_ticket > settled_ticket:
+        self._pinged_ms = core.now_ms
+        if self.has_unsent_check:
+            self.has_unsent_check = False
             self._probes.append((self._probe, self._asked_ticket))
         for handle in self._handles.values():
             if handle.stage != WAITING:
@@ -78,18 +96,27 @@ class Heartbeats:
             if not core.has_quorum({core.server_id} | echoing):
                 return
             self._probes.popleft()
-            self._ticket = ticket
             core.effects.append(Confirmed(ticket))
-        if self._asked_ticket > self._ticket:
-            self.ping()
+        self.send_check()
 
     def confirm(self) -> int:
-        """Return a ticket for a leadership check. A Ping is sent at once, unless a check is already in flight."""
+        """Return a ticket for a leadership check."""
         core = self._core
         self._asked_ticket += 1
         if core.has_quorum({core.server_id}):
-            self._ticket = self._asked_ticket
-            core.effects.append(Confirmed(self._ticket))
-        elif not self._probes:
-            self.ping()
+            self.has_unsent_check = False
+            self._probes.clear()
+            core.effects.append(Confirmed(self._asked_ticket))
+        else:
+            self.has_unsent_check = True
+            self.send_check()
         return self._asked_ticket
+
+    @compiled
+    def send_check(self) -> None:
+        """Send the Ping that a check waits for, unless one of this millisecond is still in flight."""
+        if self.has_unsent_check and (not self._probes or self._core.now_ms > self._pinged_ms):
+            self.ping()
+
+
+use_compiled(__name__)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, final
 
 from zkstore import limits
 from zkstore.consensus import forks
@@ -21,12 +21,13 @@ from zkstore.consensus.leading.broadcast import Broadcast
 from zkstore.consensus.leading.discovery import GATHERING, Discovery
 from zkstore.consensus.leading.handover import DiskMonitor, Handover, follower_latencies_ms
 from zkstore.consensus.leading.heartbeats import Heartbeats
-from zkstore.consensus.leading.learner_handler import PLACED, Claims, LearnerHandler
+from zkstore.consensus.leading.learner_handler import PLACED, RELAYED, Claims, LearnerHandler
 from zkstore.consensus.leading.synchronisation import Synchronisation
 from zkstore.consensus.leading.watchdog import Watchdog
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.progress import StallKind
 from zkstore.consensus.settings import LATE_DISK_MS, STALLED_DISK_MS
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
     ENROL,
     REFUSAL,
@@ -34,8 +35,6 @@ from zkstore.protocol.messages import (
     Ack,
     Enrol,
     EpochAck,
-    Forward,
-    Forwards,
     Join,
     Lineage,
     LinkMessage,
@@ -43,8 +42,6 @@ from zkstore.protocol.messages import (
     Pong,
     Position,
     Refusal,
-    Revalidate,
-    SyncRequest,
     UpToDate,
 )
 from zkstore.protocol.segment import Segment
@@ -54,6 +51,8 @@ SYNCING: Final = 1
 ACTIVE: Final = 2
 
 
+@compiled
+@final
 class Leader:
     """The role of a server that leads, or has been elected to lead.
 
@@ -63,10 +62,16 @@ class Leader:
     Attributes:
         phase: One of the phases above.
         broadcast: The proposals in flight.
+        heartbeats: The Pings, and the leadership checks that they carry.
         is_standalone: Whether the server is standalone.
         is_read_only: Whether the server is the only voter and has no disk space to record the epoch. Clients can
             read, but nothing can be proposed until `disk_ok`.
     """
+
+    __slots__ = (
+        "_discovery", "_disk_monitor", "_handles", "_handover", "_is_epoch_asked", "_is_first_try", "_sync",
+        "_watchdog", "broadcast", "core", "heartbeats", "is_read_only", "is_standalone", "phase",
+    )  # fmt: skip
 
     def __init__(self, core: Core, *, is_successor: bool = False, is_first_try: bool = False) -> None:
         self.core = core
@@ -79,7 +84,7 @@ class Leader:
         self._handover = Handover(core, self.broadcast, self._handles)
         self._disk_monitor = DiskMonitor(core, self.broadcast, self._handles, self._handover, is_successor=is_successor)
         self._is_first_try = is_first_try
-        self._heartbeats = Heartbeats(core, self._handles)
+        self.heartbeats = Heartbeats(core, self._handles)
         self._watchdog = Watchdog(core)
 
     # --- beginning --------------------------------------------------------------------------------
@@ -129,7 +134,7 @@ class Leader:
     @property
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called."""
-        return None if self.is_standalone else self._heartbeats.due_ms
+        return None if self.is_standalone else self.heartbeats.due_ms
 
     # --- links ------------------------------------------------------------------------------------
 
@@ -145,7 +150,7 @@ class Leader:
         """Remove a broken link. Its server counts as alive for one more tick, because it may be reconnecting."""
         handle = self._handles.pop(link, None)
         if handle is not None and handle.has_vote:
-            self._heartbeats.link_lost(handle.server_id)
+            self.heartbeats.link_lost(handle.server_id)
             self._watchdog.note_link_lost(handle)
 
     def _drop(self, handle: LearnerHandler, reason: str) -> None:
@@ -162,6 +167,7 @@ class Leader:
             self._refuse(link, reason)
         self._handles.clear()
 
+    @compiled
     def received(self, link: int, message: LinkMessage) -> None:
         """Process a message from a learner. An unexpected message closes the link instead of raising."""
         handle = self._handles.get(link)
@@ -177,24 +183,27 @@ class Leader:
         if (handle := self._handles.get(link)) is not None and handle.is_up_to_date:
             self._heard(handle)
 
+    @compiled
     def _heard(self, handle: LearnerHandler) -> None:
         handle.heard_ms = self.core.now_ms
         if handle.has_vote:
-            self._heartbeats.mark_alive(handle.server_id)
+            self.heartbeats.mark_alive(handle.server_id)
             # A learner replies only to what has reached it, so here even a Pong shows that the history is flowing.
             if self.phase == SYNCING and handle.stage >= PLACED and not handle.has_adopted:
                 self._watchdog.note_progress()
 
+    @compiled
     def _dispatch(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
         """Dispatch an expected message. Return the reason to close the link, or None."""
+        if type(message) is Ack:
+            return self._acked(handle, message.zxid)
+        if type(message) in RELAYED:
+            self.core.effects.append(Relay(handle.link, handle.server_id, message))
+            return None
+        return self._ponged(handle, message) if type(message) is Pong else self._dispatch_joining(handle, message)
+
+    def _dispatch_joining(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
         match message:
-            case Ack():
-                return self._acked(handle, message.zxid)
-            case Forward() | Forwards() | Revalidate() | SyncRequest():
-                self.core.effects.append(Relay(handle.link, handle.server_id, message))
-                return None
-            case Pong():
-                return self._ponged(handle, message)
             case Join():
                 return self._joined(handle, message)
             case EpochAck():
@@ -228,7 +237,7 @@ class Leader:
         ability = core.abilities.get(join.server_id)
         handle.takes_leader_acks = ability is not None and ability.takes_leader_acks
         if handle.has_vote:
-            self._heartbeats.mark_alive(join.server_id)
+            self.heartbeats.mark_alive(join.server_id)
         elif self.phase != ACTIVE and self._discovery.needs(join.server_id):
             core.leave(f"server {join.server_id} has come back without a vote, and this epoch needs its vote")
             return None
@@ -309,6 +318,7 @@ class Leader:
             self._feed(handle)
         self._hand_over_if_not_voter()
 
+    @compiled
     def _catch_up(self, handle: LearnerHandler) -> str | None:
         """Send a learner the segments that it lacks. Return the reason to close the link, or None."""
         assert self._sync is not None, "learners are fed in synchronisation"
@@ -345,7 +355,7 @@ class Leader:
             return
         if core.known_committed > handle.enrol_above:
             handle.is_enrolled = handle.has_vote = True
-            self._heartbeats.mark_alive(handle.server_id)
+            self.heartbeats.mark_alive(handle.server_id)
             core.send(handle.link, Enrol(ENROL, self.epoch))
             self.broadcast.count(handle)
         elif core.end[0] <= handle.enrol_above:
@@ -354,6 +364,7 @@ class Leader:
     # --- broadcast --------------------------------------------------------------------------------
 
     @property
+    @compiled
     def can_propose(self) -> bool:
         """Whether another segment may be proposed now."""
         return (
@@ -363,6 +374,7 @@ class Leader:
             and (not self._discovery.epoch or not self.broadcast.is_epoch_full)
         )
 
+    @compiled
     def propose(self, segment: Segment, claims: Mapping[int, Claims] | None, new_config: Membership | None) -> None:
         """Log a segment, and send it to every voter that has been sent all earlier ones."""
         assert self.phase == ACTIVE and not self._handover.is_in_progress, "only an established leader proposes"
@@ -417,12 +429,14 @@ class Leader:
         if self.is_read_only:
             self._discovery.resume()
 
+    @compiled
     def _feed(self, handle: LearnerHandler) -> None:
         if self._sync is not None:
             problem = self._catch_up(handle)
             if problem is not None:
                 self._drop(handle, problem)
 
+    @compiled
     def _acked(self, handle: LearnerHandler, zxid: int) -> str | None:
         assert self._sync is not None, "what is acknowledged was sent"
         self._sync.acked(handle, zxid)
@@ -432,12 +446,14 @@ class Leader:
         lacks_nothing = handle.is_up_to_date and handle.sent == self.core.end
         return None if lacks_nothing or handle.link not in self._handles else self._catch_up(handle)
 
+    @compiled
     def _commit(self) -> None:
         """Commit what a quorum has acknowledged, notify the learners, and continue any handover."""
         core = self.core
         if self.phase != ACTIVE:
             return
         before, config = core.known_committed, core.config
+        handle: LearnerHandler
         self.broadcast.commit()
         if self._handles and core.known_committed > before:
             for handle in list(self._handles.values()):
@@ -451,6 +467,7 @@ class Leader:
         if self._handover.is_in_progress:
             self._handover.advance()
 
+    @compiled
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect that this role requested."""
         if isinstance(effect, Append):
@@ -477,8 +494,8 @@ class Leader:
         if self.is_standalone:
             self._check_counter()
             return
-        if core.now_ms >= self._heartbeats.due_ms:
-            self._heartbeats.ping()
+        if core.now_ms >= self.heartbeats.due_ms:
+            self.heartbeats.ping()
         if self.phase == ACTIVE:
             self._watchdog.tick()
         if core.now_ms < core.grace_until_ms:
@@ -492,7 +509,7 @@ class Leader:
             return
         self.broadcast.trim()
         self._resume_learners()
-        alive = self._heartbeats.alive()
+        alive = self.heartbeats.alive()
         if not core.has_quorum(alive):
             core.leave(f"no quorum: of the voters, only {', '.join(map(str, sorted(alive)))} can be reached")
         elif self._is_disk_stuck():
@@ -576,18 +593,14 @@ class Leader:
                 self._drop(handle, reason)
 
     def _ponged(self, handle: LearnerHandler, pong: Pong) -> str | None:
-        if not self._heartbeats.was_sent(pong.probe):
+        if not self.heartbeats.was_sent(pong.probe):
             return self._unexpected(handle, pong)
         handle.echoed(pong.probe)
         if handle.has_adopted and handle.has_vote:
-            self._heartbeats.record_pong(handle.server_id, pong.probe)
+            self.heartbeats.record_pong(handle.server_id, pong.probe)
         if handle.is_up_to_date:
             self.core.effects.append(Relay(handle.link, handle.server_id, pong))
         return None
-
-    def confirm(self) -> int:
-        """Ask a quorum to confirm that this server still leads, and return the ticket of that check."""
-        return self._heartbeats.confirm()
 
     @property
     def is_handing_over(self) -> bool:
@@ -622,3 +635,6 @@ class Leader:
     def handlers(self) -> list[LearnerHandler]:
         """Return the handlers of the learners that have joined."""
         return [handle for handle in self._handles.values() if handle.join is not None]
+
+
+use_compiled(__name__)

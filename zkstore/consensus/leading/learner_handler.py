@@ -15,10 +15,11 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Final
+from typing import Final, final
 
 from zkstore.common.summary import Summary
 from zkstore.consensus.log_reader import LogPosition
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
     ENROLLED,
     Ack,
@@ -48,7 +49,12 @@ FEEDING: Final = 7
 
 BEFORE_ALL: Final = -1
 
+RELAYED: Final = frozenset({Forward, Forwards, Revalidate, SyncRequest})
+"""The messages that a learner sends for its clients. They are for the state machine."""
 
+
+@compiled
+@final
 class LearnerHandler:
     """The leader's state for one learner's link, like ZooKeeper's class of the same name.
 
@@ -77,6 +83,13 @@ class LearnerHandler:
         acks_ms: The acknowledgement latencies, for metrics.
         pings_ms: The number of each Ping that it has not echoed, and when that was sent.
     """
+
+    __slots__ = (
+        "_last_ack_ms", "acked_zxid", "acks_ms", "awaits_log", "claims", "enrol_above", "epoch", "has_adopted",
+        "has_vote", "heard_ms", "is_enrolled", "is_up_to_date", "join", "link", "new_leader", "pings_ms", "point",
+        "sent", "sent_committed", "sent_leader_ack", "serve_from_zxid", "server_id", "stage", "takes_leader_acks",
+        "unacked", "unacked_bytes", "unacked_since_ms",
+    )  # fmt: skip
 
     def __init__(self, link: int, now_ms: int) -> None:
         self.link = link
@@ -107,19 +120,21 @@ class LearnerHandler:
         self.pings_ms: deque[tuple[int, int]] = deque()
         self._last_ack_ms = 0
 
+    @compiled
     def expects(self, message: LinkMessage) -> bool:
         """Return whether the message is valid at this stage."""
+        if type(message) is Ack:
+            # Late Acks can arrive during a snapshot, if the log was purged while the learner was catching up.
+            if self.stage not in (FEEDING, SNAPSHOT, INSTALLING) or message.zxid > self.sent[0]:
+                return False
+            # It may acknowledge txns of this epoch only after it has adopted the epoch.
+            return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader[0]
+        if type(message) in RELAYED:
+            return self.is_up_to_date
+        return self.stage != WAITING if type(message) is Pong else self._expects_while_joining(message)
+
+    def _expects_while_joining(self, message: LinkMessage) -> bool:
         match message:
-            case Ack():
-                # Late Acks can arrive during a snapshot, if the log was purged while the learner was catching up.
-                if self.stage not in (FEEDING, SNAPSHOT, INSTALLING) or message.zxid > self.sent[0]:
-                    return False
-                # It may acknowledge txns of this epoch only after it has adopted the epoch.
-                return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader[0]
-            case Forward() | Forwards() | Revalidate() | SyncRequest():
-                return self.is_up_to_date
-            case Pong():
-                return self.stage != WAITING
             case Join():
                 return self.stage == WAITING
             case EpochAck():
@@ -140,6 +155,7 @@ class LearnerHandler:
         self.stage = JOINED
         self.has_vote = self.is_enrolled = join.enrolment == ENROLLED
 
+    @compiled
     def send(self, zxid: int, size: int, now_ms: int) -> None:
         """Record that a segment of `size` bytes, ending at `zxid`, has been sent."""
         self.unacked.append((zxid, size))
@@ -152,6 +168,7 @@ class LearnerHandler:
         self.unacked_bytes = 0
         self.unacked_since_ms.clear()
 
+    @compiled
     def ack(self, zxid: int, now_ms: int) -> None:
         """Record that the learner has everything up to `zxid` on disk."""
         if zxid > self.acked_zxid:
@@ -161,6 +178,7 @@ class LearnerHandler:
             self._last_ack_ms = now_ms - self.unacked_since_ms.popleft()
             self.acks_ms.add(self._last_ack_ms)
 
+    @compiled
     def latency_ms(self, now_ms: int) -> int:
         """Return how long the last acknowledgement took, or the next one if that is longer already."""
         waits = self.unacked_since_ms
@@ -175,3 +193,6 @@ class LearnerHandler:
     def committed_limit(self) -> int:
         """The highest commit point that the learner may be told: the end of what it has been sent."""
         return self.sent[0] if self.stage == FEEDING else 0
+
+
+use_compiled(__name__)

@@ -15,7 +15,8 @@ the next call of `place` or `feed`.
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, final
 
 from zkstore import limits
 from zkstore.consensus.core import Core
@@ -24,6 +25,7 @@ from zkstore.consensus.leading.broadcast import Broadcast
 from zkstore.consensus.leading.learner_handler import FEEDING, INSTALLING, PLACED, SNAPSHOT, TRUNCATING, LearnerHandler
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
     COMMIT,
     NEW_LEADER,
@@ -43,6 +45,8 @@ _READ_BYTES: Final = 1 << 20
 _TXNS_PER_ZNODE: Final = 2
 
 
+@compiled
+@final
 class Synchronisation:
     """Synchronises all learners of one epoch. The leader's log at the time of creation is the initial history.
 
@@ -51,7 +55,9 @@ class Synchronisation:
         sent_zxid: The highest zxid that has been sent to any learner.
     """
 
-    def __init__(self, core: Core, handles: dict[int, LearnerHandler], broadcast: Broadcast, epoch: int) -> None:
+    __slots__ = ("_broadcast", "_core", "_epoch", "_handles", "_initial", "_progress_ms", "adopted", "sent_zxid")
+
+    def __init__(self, core: Core, handles: Mapping[int, LearnerHandler], broadcast: Broadcast, epoch: int) -> None:
         self.adopted: set[int] = set()
         self.sent_zxid = 0
         self._core = core
@@ -159,11 +165,13 @@ class Synchronisation:
         if handle.has_vote:
             self.adopted.add(handle.server_id)
 
+    @compiled
     def acked(self, handle: LearnerHandler, zxid: int) -> None:
         """Record that the learner has everything up to `zxid` on disk, which advances its window."""
         self._progress_ms = self._core.now_ms
         handle.ack(zxid, self._core.now_ms)
 
+    @compiled
     def feed(self, handle: LearnerHandler) -> str | None:
         """Send the missing segments that fit the learner's window. Return the reason to close the link, or None."""
         if handle.stage != FEEDING:
@@ -187,6 +195,7 @@ class Synchronisation:
             core.send(handle.link, Commit(COMMIT, handle.sent_committed))
         return None
 
+    @compiled
     def _advance_committed(self, handle: LearnerHandler) -> bool:
         """Advance `sent_committed` over the committed segments that were sent. Return whether it changed."""
         committed, sent = self._core.known_committed, handle.sent[0]
@@ -195,6 +204,7 @@ class Synchronisation:
         handle.sent_committed = committed if committed < sent else sent
         return True
 
+    @compiled
     def _next_segments(self, zxid: int) -> list[Segment] | None:
         """Return some segments after `zxid`, or None if they are still being read."""
         segment, history = self._broadcast.after(zxid), self._core.history
@@ -202,6 +212,7 @@ class Synchronisation:
             return [segment]
         return history.read(zxid, _READ_BYTES) if history.prefetch(zxid, _READ_BYTES) else None
 
+    @compiled
     def _send(self, handle: LearnerHandler, segment: Segment) -> None:
         handle.sent = (segment.last_zxid, segment.crc)
         if segment.last_zxid > self.sent_zxid:
@@ -235,3 +246,6 @@ class Synchronisation:
         handle.stage = SNAPSHOT
         core, after_zxid = self._core, max(zxid + 1, self._readable_from(handle))
         core.effects.append(SendSnapshot(handle.link, after_zxid, with_size=core.takes_lineages(handle.server_id)))
+
+
+use_compiled(__name__)

@@ -20,7 +20,7 @@ queues the same disk effects, but replies without waiting for them. `zkstore man
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, final
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.effects import (
@@ -44,6 +44,7 @@ from zkstore.consensus.progress import CatchUp, StallKind
 from zkstore.consensus.settings import STALLED_DISK_MS
 from zkstore.errors import DamageError, FormatTooNewError
 from zkstore.model.zxid import epoch_of, txns_between
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import (
     ACK,
@@ -97,6 +98,8 @@ _REDIAL_MS: Final = 50
 _REPORT_MS: Final = 10_000
 
 
+@compiled
+@final
 class Learner:
     """The role of a server that follows `leader`, or is trying to. Connecting may take up to `dial_ms`.
 
@@ -108,6 +111,13 @@ class Learner:
         stage: One of the stages above.
         is_established: Whether `Follow` has been emitted.
     """
+
+    __slots__ = (
+        "_acked_epoch", "_arriving", "_began_ms", "_deposed_ms", "_dial_at_ms", "_dial_ms", "_dials", "_had_room_ms",
+        "_heard_ms", "_joined_zxid", "_joins_ahead", "_lacking", "_leader_acked_zxid", "_leader_lineage", "_meter",
+        "_ponged_ms", "_probe", "_reported_ms", "_serve_from_zxid", "core", "epoch", "is_established", "leader", "link",
+        "next_link", "stage",
+    )  # fmt: skip
 
     def __init__(self, core: Core, leader: int, first_link: int, dial_ms: int) -> None:
         self.core = core
@@ -283,6 +293,7 @@ class Learner:
 
     # --- messages ---------------------------------------------------------------------------------
 
+    @compiled
     def received(self, link: int, message: LinkMessage) -> None:
         """Process a message from the leader. An unexpected message ends the link and the role."""
         if link != self.link or self.stage == DIALLING:
@@ -303,16 +314,18 @@ class Learner:
         if link == self.link and self.stage == RECEIVING:
             self.core.install_all(slices)
 
+    @compiled
     def _dispatch(self, message: LinkMessage) -> str | None:
         """Dispatch a message. Return the reason to close the link, or None."""
+        if type(message) is Propose:
+            return self._proposed(message)
+        if type(message) is LeaderAck and self.stage == SERVING:
+            return self._leader_acked(message.zxid)
+        return self._committed(message.zxid) if type(message) is Commit else self._dispatch_control(message)
+
+    def _dispatch_control(self, message: LinkMessage) -> str | None:
         core = self.core
         match message:
-            case Propose():
-                return self._proposed(message)
-            case LeaderAck() if self.stage == SERVING:
-                return self._leader_acked(message.zxid)
-            case Commit():
-                return self._committed(message.zxid)
             case Ping():
                 return self._pinged(message)
             case NewEpoch() if self.stage == JOINING:
@@ -352,6 +365,7 @@ class Learner:
     def _unexpected(self, message: LinkMessage) -> str:
         return f"server {self.leader} sent {message!r:.120}, which is unexpected at stage {self.stage}"
 
+    @compiled
     def _reply(self, message: LinkMessage) -> None:
         if self.link is not None:
             self.core.send(self.link, message)
@@ -417,6 +431,7 @@ class Learner:
             return self._unexpected(message)
         return None
 
+    @compiled
     def _proposed(self, message: Propose) -> str | None:
         core = self.core
         if self.stage not in _FEEDABLE:
@@ -437,6 +452,7 @@ class Learner:
             self._meter.add(len(segment.data), segment.last_zxid - segment.first_zxid + 1)
         return self._committed(message.committed_zxid)
 
+    @compiled
     def _check(self, segment: Segment) -> str | None:
         """Return why the segment is invalid here, or None. Segments of the leader's epoch must follow NewLeader."""
         problem = validation.check_segment(self.core, self.leader, segment)
@@ -470,6 +486,7 @@ class Learner:
             self._serve()
         return problem
 
+    @compiled
     def _serve(self) -> None:
         """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
         core = self.core
@@ -478,6 +495,7 @@ class Learner:
             assert self.link is not None
             core.effects.append(Follow(self.epoch, self.leader, self.link, core.is_voter(core.server_id)))
 
+    @compiled
     def _committed(self, zxid: int) -> str | None:
         """Advance the commit point to the leader's. Return the reason to close the link, or None."""
         core = self.core
@@ -489,6 +507,7 @@ class Learner:
         self._serve()
         return None
 
+    @compiled
     def _leader_acked(self, zxid: int) -> str | None:
         """Record what the leader has on disk. Return the reason to close the link, or None."""
         core = self.core
@@ -500,6 +519,7 @@ class Learner:
         self._commit_on_both_disks()
         return None
 
+    @compiled
     def _commit_on_both_disks(self) -> None:
         """Commit what both this server and the leader have on disk. Only a LeaderAck makes the two a quorum."""
         core = self.core
@@ -519,13 +539,18 @@ class Learner:
         self._ponged_ms = self.core.now_ms
         self._reply(Pong(PONG, self._probe, self.core.committed_zxid, ()))
 
+    @compiled
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect. If this server has joined ahead, it may be an earlier role's."""
+        if type(effect) is not Append:
+            self._continue_joining(effect)
+        elif self.core.durable[0] > self._joined_zxid:
+            self._reply(Ack(ACK, self.core.durable[0]))
+            self._commit_on_both_disks()
+
+    def _continue_joining(self, effect: DiskEffect) -> None:
         core = self.core
         match effect:
-            case Append() if core.durable[0] > self._joined_zxid:
-                self._reply(Ack(ACK, core.durable[0]))
-                self._commit_on_both_disks()
             case Promise() if self.stage == PROMISING:
                 self._ack_epoch()
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
@@ -538,7 +563,11 @@ class Learner:
 
     # --- calls from the owner ---------------------------------------------------------------------
 
+    @compiled
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message from the state machine, if the link is still open."""
         if link == self.link and self.is_established:
             self.core.send(link, message)
+
+
+use_compiled(__name__)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from zkstore.consensus.core import Core
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import LOST, NewEpoch, NewLeader
 from zkstore.protocol.segment import Segment
 
@@ -30,6 +31,7 @@ def check_new_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
     return None
 
 
+@compiled
 def check_segment(core: Core, leader: int, segment: Segment) -> str | None:
     """Reject a segment that does not continue this log, because the histories differ or there is a gap."""
     end, first = core.end, segment.first_zxid
@@ -85,3 +87,6 @@ def _refuse(core: Core, leader: int, invariant: str, zxid: int, demand: str) -> 
         core.leave(reason)
     else:
         core.stop(invariant, zxid, f"{reason} (the histories have forked: see `zkstore manual recovery`)")
+
+
+use_compiled(__name__)

@@ -25,7 +25,7 @@ import struct
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol, final
 
 import trio
 
@@ -34,6 +34,7 @@ from zkstore.common import failpoints, system
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
@@ -56,9 +57,8 @@ from zkstore.net.log_throttle import LogThrottle
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.replica.clients.authentication import add_identities, authenticate_certificate
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.flow.batching import Batching
 from zkstore.replica.flow.loop import Arrivals, TurnLoop
-from zkstore.replica.flow.turns import SLICE_NS
+from zkstore.replica.flow.turns import SLICE_NS, Turns
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import ConnectionState, Hold
 
@@ -88,15 +88,35 @@ _IN: Final = system.READABLE
 _OUT: Final = system.WRITABLE
 
 
+class Proposer(Protocol):
+    """A part of `flow.batching.Batching`."""
+
+    is_waiting: bool
+
+    def gather(self) -> None:
+        """Hand on the writes that are due."""
+
+    def before_wait(self) -> float:
+        """Return how many seconds to wait for input."""
+
+
+@compiled
+@final
 class ClientPort:
     """Serves the clients that connect to `listeners`, until it is cancelled or stopped.
 
     Args:
         clock: updates the replica's time. It is called once per turn.
-        batching: proposes the writes, and says how long to wait for input. That wait is reused while only reads
-        arrive, which saves a call and a poll per synchronous read.
+        batching: proposes the writes, and says how long to wait for input.
         certificates: the server's TLS certificates.
     """
+
+    __slots__ = (
+        "_acceptor", "_active", "_admission", "_batching", "_by_connection", "_certificates", "_clock", "_close_log",
+        "_epoll", "_events_max", "_had_only_reads", "_handshakes", "_is_asleep", "_is_sampling", "_loop",
+        "_next_sweep_ms", "_refusal_log", "_replica", "_settings", "_sleeps", "_sleeps_left", "_sources", "_timeouts",
+        "_turns", "_wakeup", "clients", "traffic",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -105,7 +125,7 @@ class ClientPort:
         settings: PortSettings,
         *,
         clock: Callable[[], None],
-        batching: Batching,
+        batching: Proposer,
         certificates: Certificates | None = None,
     ) -> None:
         self.clients: dict[int, ClientSocket] = {}
@@ -113,7 +133,7 @@ class ClientPort:
         self._settings = settings
         self._clock = clock
         self._batching = batching
-        self._loop = TurnLoop(replica, batching.gather, self._send_ready)
+        self._loop = TurnLoop(replica, batching.gather, self.send_ready)
         self._certificates = certificates
         self._epoll = system.new_poller()
         self._acceptor = Acceptor(
@@ -122,7 +142,7 @@ class ClientPort:
             lambda: failpoints.hit("client.accept"),
         )
         self._acceptor.listen_on(listeners)
-        self._sources: dict[int, Callable[[], None]] = {}
+        self._sources: dict[int, Callable[[], object]] = {}
         self._by_connection: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
         self._active = ActiveClients(self.clients, EVENTS_MAX)
@@ -134,58 +154,67 @@ class ClientPort:
         self._timeouts = Timeouts(replica, settings.handshake_timeout_ms, self.traffic, self._drop, self._log_end)
         self._handshakes = HandshakeQueue(replica, self.traffic, self._resume_handshake, self._lose)
         self._is_sampling = False
-        self._wait_s = 0.0  # the result of `before_wait`, while it is still valid
+        self._had_only_reads = False
         self._sleeps = self._sleeps_left = 0
-        self._turns = replica.turns
+        self._turns: Turns = replica.turns
         self._is_asleep = False
         self._wakeup = system.Wakeup()
         self.add_source(self._wakeup.descriptor, self._wakeup.clear)
 
-    def add_source(self, descriptor: int, ready: Callable[[], None]) -> None:
+    def add_source(self, descriptor: int, ready: Callable[[], object]) -> None:
         """Call `ready` whenever `descriptor` is readable. It may also be called when it is not."""
         self._sources[descriptor] = ready
         self._epoll.register(descriptor, _IN)
 
     async def run(self) -> None:
         """Serve until cancelled. Errors that clients cause are handled here, and all others propagate."""
+        is_busy = False
         while True:
-            if not self._turns.is_busy:
+            if is_busy or self._has_work():
+                await trio.lowlevel.checkpoint()
+            else:
                 self._is_asleep = True
                 await trio.lowlevel.wait_readable(self._epoll.fileno())
                 self._is_asleep = False
-            busy = True
-            while busy:
-                back_to_trio_s = time.monotonic() + _TURN_BEFORE_TRIO_S
-                self._is_sampling = self._is_sampling or self.traffic.is_sample_due(back_to_trio_s)
-                self._wait_s = 0.0  # Other tasks may have changed the state, so the cached wait is stale.
-                while busy and time.monotonic() < back_to_trio_s:
-                    busy = self.turn(may_wait=True)
-                await trio.lowlevel.checkpoint()
+            is_busy = self.take_turns()
 
+    @compiled
+    def take_turns(self) -> bool:
+        """Take turns until the other trio tasks are due. Return False earlier if nothing more happens."""
+        back_to_trio_s = time.monotonic() + _TURN_BEFORE_TRIO_S
+        self._is_sampling = self._is_sampling or self.traffic.is_sample_due(back_to_trio_s)
+        while self.turn(may_wait=True):
+            if time.monotonic() >= back_to_trio_s:
+                return True
+        return False
+
+    @compiled
+    def _has_work(self) -> bool:
+        return self._turns.is_busy or self._batching.is_waiting
+
+    @compiled
+    def _next_events(self, may_wait: bool) -> list[Event]:
+        if self._has_work() or not may_wait:
+            events: list[Event] = self._epoll.poll(0, self._events_max)
+            if events:
+                return events
+        while True:
+            wait_s = self._batching.before_wait()  # This may propose writes, which a fast disk syncs at once.
+            if self._replica.ready or self._turns.is_busy or not may_wait:
+                return []
+            events = (self._had_only_reads and self._busy_poll()) or self._epoll.poll(wait_s, self._events_max)
+            if events or wait_s:
+                return events
+
+    @compiled
     def turn(self, may_wait: bool) -> bool:
         """Serve everything that is ready, and return whether there was any work. `may_wait` allows a short wait."""
-        turns = self._turns
-        wait_s = self._wait_s if may_wait and not turns.is_busy else 0.0
-        self._wait_s = 0.0
-        events = self._wait_after_reads(wait_s) if wait_s else self._epoll.poll(0, self._events_max)
-        if wait_s and not events:
+        events = self._next_events(may_wait)
+        if not (events or self._replica.ready or self._has_work()):
+            self._had_only_reads = False
             return False
-        while not events:
-            wait_s = self._batching.before_wait()
-            # `before_wait` proposed the pending writes, and a fast disk has already synced them.
-            if self._replica.ready:
-                self.settle()
-                if not turns.is_busy:
-                    return True
-            if turns.is_busy:
-                break
-            if not may_wait:
-                return False
-            events = self._epoll.poll(wait_s, self._events_max)
-            if wait_s and not events:
-                return False
         self._clock()
-        reports: list[Callable[[], None]] = []
+        reports: list[Callable[[], object]] = []
         if len(events) == self._events_max:  # The disk and the peers must not queue behind thousands of clients.
             reports += self._sources.values()
             if len(self.clients) >= EVENTS_MAX:
@@ -193,13 +222,20 @@ class ClientPort:
         elif len(self.clients) >= EVENTS_MAX and len(events) <= _BATCH_MIN:
             self._events_max = EVENTS_MIN  # The next herd begins with a short turn, as its cost is unknown.
         self._active.note(events, self._replica.now_ms)
-        self._loop.turn(self._batches(events, reports, wait_s), reports)
+        self._loop.begin()
+        if len(events) == 1 and events[0][0] in self._sources:
+            reports.append(self._sources[events[0][0]])
+        else:
+            self._receive(events, reports)
+        self._had_only_reads = not (reports or self._replica.role.unsealed_count or self._replica.window.count)
+        self._loop.finish(reports)
         return True
 
-    def _batches(self, events: list[Event], reports: list[Callable[[], None]], wait_s: float) -> Iterator[Arrivals]:
-        """Receive from a batch of sockets, let the loop process it, and send to them. Other sources go to `reports`."""
-        replica, count = self._replica, 0
-        began_ns = self._turns.clock() if len(events) >= EVENTS_MIN else 0
+    @compiled
+    def _receive(self, events: list[Event], reports: list[Callable[[], object]]) -> None:
+        """Receive from a batch of sockets, process it, and send to them, and so on. Other sources go to `reports`."""
+        count: i64 = 0
+        began_ns: i64 = self._turns.clock() if len(events) >= EVENTS_MIN else 0
         is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
         if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
@@ -209,7 +245,7 @@ class ClientPort:
             special, arrived, others = receive_all(batch, self.clients)
             closed = self._receive_special(special, arrived) if special else ()
             if arrived:
-                yield arrived
+                self._replica.receive_all(arrived)
                 if is_sampling:
                     self.traffic.sample(arrived)
                 # A held connection is flushed at the end of the turn, in which it may well be served.
@@ -223,9 +259,8 @@ class ClientPort:
             self._events_max = max(EVENTS_MIN, min(EVENTS_MAX, fitting))
         if is_sampling:
             self._is_sampling = not self.traffic.end_turn(time.perf_counter())
-        if not (reports or replica.role.unsealed_count or self._turns.is_busy):
-            self._wait_s = wait_s
 
+    @compiled
     def _batch_size(self) -> int:
         """Return the batch size. Replies are accounted for only after a batch, so all of them must fit in memory."""
         memory = self._replica.memory
@@ -235,11 +270,12 @@ class ClientPort:
             _BATCH_MIN, min(_BATCH_MAX, (memory.bytes_max - memory.counted_bytes) // (2 * limits.OUTPUT_BYTES_MAX))
         )
 
-    def _wait_after_reads(self, wait_s: float) -> list[tuple[int, int]]:
-        """Wait up to `wait_s` for events, after a turn that contained only reads.
+    @compiled
+    def _busy_poll(self) -> list[Event]:
+        """Poll for a moment without sleeping, after a turn that contained only reads.
 
-        A local client that reads in a loop sends its next request sooner than a sleeping thread can wake up, so the
-        port busy-polls briefly first. When that finds nothing, it backs off exponentially.
+        A local client that reads in a loop sends its next request sooner than a sleeping thread can wake up. When
+        polling finds nothing, the port backs off exponentially.
         """
         if self._sleeps_left:
             self._sleeps_left -= 1
@@ -250,18 +286,19 @@ class ClientPort:
                     self._sleeps = 0
                     return events
             self._sleeps = self._sleeps_left = min(2 * self._sleeps + 1, _SLEEPS_MAX)
-        return self._epoll.poll(wait_s, self._events_max)
+        return []
 
     def settle(self) -> None:
         """Finish an event outside a turn: hand on the writes, send the replies, and wake up if there is work."""
         self._loop.settle()
-        if self._is_asleep and self._turns.is_busy:
+        if self._is_asleep and self._has_work():
             self._is_asleep = False
             self._wakeup.set()
 
-    def _send_ready(self, ready: list[ClientConnection]) -> None:
+    @compiled
+    def send_ready(self, ready: list[ClientConnection]) -> None:
+        """Send the output of these connections."""
         failpoints.hit("client.before_answers")
-        self._wait_s = 0.0
         self._flush_all(ready if len(ready) <= _SENDS_AT_ONCE else self._postpone_events(ready))
 
     def _postpone_events(self, ready: list[ClientConnection]) -> list[ClientConnection]:
@@ -296,7 +333,8 @@ class ClientPort:
                     closed.append(client)
         return closed
 
-    def _handle_others(self, events: list[Event], reports: list[Callable[[], None]]) -> None:
+    @compiled
+    def _handle_others(self, events: list[Event], reports: list[Callable[[], object]]) -> None:
         for descriptor, _ in events:
             if descriptor in self.clients:
                 self._flush(self.clients[descriptor])
@@ -340,6 +378,7 @@ class ClientPort:
 
     # --- sending --------------------------------------------------------------------------------
 
+    @compiled
     def send_early(self) -> None:
         """Send the replies that are ready. Whatever else their connections need is left for the end of the turn."""
         ready = self._replica.ready
@@ -350,6 +389,7 @@ class ClientPort:
             if is_steady(client) and self._replica.gate.on_sent(connection):
                 del ready[connection]
 
+    @compiled
     def _flush_all(self, connections: Iterable[ClientConnection]) -> None:
         for client, code in send_all(connections, self._by_connection, self._replica.ready):
             if code:
@@ -384,6 +424,7 @@ class ClientPort:
             client.interest = interest
             self._epoll.modify(client.socket.fileno(), interest)
 
+    @compiled
     def _send(self, client: ClientSocket) -> bool:
         """Send as much as the socket and the turn allow, and return whether everything was sent."""
         connection, turns = client.connection, self._turns
@@ -577,3 +618,6 @@ class ClientPort:
             self._is_asleep = False
             self._wakeup.close()
         self._epoll.close()
+
+
+use_compiled(__name__)

@@ -14,6 +14,7 @@ from zkstore.consensus.membership import PeerAddress
 from zkstore.consensus.wildcard_hosts import is_routable
 from zkstore.dialling.race import Address
 from zkstore.errors import ProtocolError
+from zkstore.native import compiled, use_compiled
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
 from zkstore.protocol.messages import Join, Message, Query, QueryReply, Vote
@@ -192,9 +193,10 @@ class PeerAdmission:
         return ""
 
 
+@compiled
 def check_sender(message: Message, purpose: str, server_id: int) -> None:
     """Raise ProtocolError unless this server may send this message on this kind of connection."""
-    if isinstance(message, Vote):
+    if type(message) is Vote:
         if purpose != GOSSIP:
             raise ProtocolError("a vote on a link")
         if message.sender != server_id:
@@ -204,5 +206,8 @@ def check_sender(message: Message, purpose: str, server_id: int) -> None:
             raise ProtocolError(f"a {type(message).__name__} on a link")
     elif purpose == GOSSIP:
         raise ProtocolError(f"a {type(message).__name__} on a gossip connection")
-    elif isinstance(message, Join) and message.server_id != server_id:
+    elif type(message) is Join and message.server_id != server_id:
         raise ProtocolError(f"a Join in the name of server {message.server_id}")
+
+
+use_compiled(__name__)

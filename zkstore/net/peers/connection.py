@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
-from typing import Final
+from typing import Final, final
 
 import trio
 
@@ -21,6 +21,7 @@ from zkstore.common import failpoints, system
 from zkstore.consensus.membership import ClientAddress
 from zkstore.dialling.race import Target
 from zkstore.errors import ProtocolError
+from zkstore.native import compiled, use_compiled
 from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.tls import CertificateNames, PeerTls
@@ -39,6 +40,8 @@ _TOUCHED_MAX: Final = limits.PEER_PART_BYTES_MAX // 16
 _CONGESTED_BYTES: Final = limits.PEER_PART_BYTES_MAX  # with more than this queued, heartbeats skip the queue
 
 
+@compiled
+@final
 class Outbox:
     """The queue of frames to send to one server.
 
@@ -53,6 +56,7 @@ class Outbox:
         self._ordered: deque[bytes] = deque()
         self._urgent: deque[bytes] = deque()
 
+    @compiled
     def put(self, body: bytes) -> None:
         """Append a message to the queue."""
         for frame in frames_of(body):
@@ -65,6 +69,7 @@ class Outbox:
         self._urgent.append(frame)
         self.unsent_bytes += len(frame)
 
+    @compiled
     def take(self, bytes_wanted: int) -> bytes:
         """Dequeue whole frames until they total at least `reserved_bytes`. Return b"" if the queue is empty."""
         if self.unsent_bytes <= bytes_wanted:
@@ -104,6 +109,8 @@ class PeerGoneError(Exception):
     """The other side closed the connection, or it was lost. This error never leaves the package."""
 
 
+@compiled
+@final
 class PeerConnection:
     """A connected, non-blocking socket and its send queue.
 
@@ -186,6 +193,7 @@ class PeerConnection:
 
     # --- receiving ------------------------------------------------------------------------------
 
+    @compiled
     def receive(self) -> Iterable[bytes]:
         """Read once, and return complete messages. Raises PeerGoneError or ProtocolError, even during iteration."""
         if self.reason is not None:
@@ -227,6 +235,7 @@ class PeerConnection:
 
     # --- sending --------------------------------------------------------------------------------
 
+    @compiled
     def queue(self, message: LinkMessage) -> None:
         """Queue a message for `flush`. A Ping or Pong skips the queue if the connection is congested.
 
@@ -254,10 +263,12 @@ class PeerConnection:
                 self.outbox.put_first(message_codec.encode(part))
 
     @property
+    @compiled
     def unsent_bytes(self) -> int:
         """The bytes queued here, excluding those in the kernel's buffer."""
         return self.outbox.unsent_bytes + len(self._unsent)
 
+    @compiled
     def flush(self) -> int:
         """Send as much as the socket accepts, and return the poller events to wait for. `receive` reports errors."""
         outbox, tls = self.outbox, self._tls
@@ -296,6 +307,7 @@ class PeerConnection:
     # --- ending ---------------------------------------------------------------------------------
 
     @property
+    @compiled
     def is_over(self) -> bool:
         """Whether the connection will deliver no more messages."""
         return self.stage is _ENDING or self.reason is not None or self.socket.fileno() < 0
@@ -332,3 +344,6 @@ def tune(connected: socket.socket, silence_timeout_ms: int) -> None:
     system.delay_backoff(connected)
     idle_s = silence_timeout_ms // 2000
     system.keep_alive(connected, idle_s=max(1, idle_s), interval_s=max(1, idle_s // _PROBES), probes=_PROBES)
+
+
+use_compiled(__name__)

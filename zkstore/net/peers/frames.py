@@ -19,12 +19,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from struct import Struct
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, final
 
 import msgpack
 
 from zkstore import limits
 from zkstore.errors import ProtocolError
+from zkstore.native import compiled, use_compiled
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.protocol.messages import ENSEMBLE_ID_BYTES
 from zkstore.protocol.versions import SUPPORTED, Versions
@@ -34,7 +35,10 @@ _HEADER_BYTES: Final = _HEADER.size
 _LENGTH_BITS: Final = 24
 _LENGTH_MASK: Final = (1 << _LENGTH_BITS) - 1
 
-_WHOLE, _PART, _LAST, _URGENT = range(4)
+_WHOLE: Final = 0
+_PART: Final = 1
+_LAST: Final = 2
+_URGENT: Final = 3
 
 MAGIC: Final = "zkstore peer"
 _ID_MAX: Final = (1 << 63) - 1
@@ -53,6 +57,7 @@ _PADDING_ADDRESS: Final = ("nowhere.invalid", 1)
 """Pads the address list before `fields`, for a server that has no address to list."""
 
 
+@compiled
 def frames_of(body: bytes) -> list[bytes]:
     """Split a non-empty message into frames."""
     size = limits.PEER_PART_BYTES_MAX
@@ -74,6 +79,8 @@ def _frame(kind: int, body: bytes | memoryview) -> bytes:
     return b"".join((_HEADER.pack(kind << _LENGTH_BITS | len(body)), body))
 
 
+@compiled
+@final
 class FrameReader:
     """Reassembles messages from received bytes. It buffers less than one frame, plus the parts of one message.
 
@@ -93,6 +100,7 @@ class FrameReader:
         """The bytes buffered for an incomplete message."""
         return len(self._rest) + self._part_bytes
 
+    @compiled
     def read(self, data: bytes) -> Iterable[bytes]:
         """Return the messages that `data` completes, in order.
 
@@ -309,3 +317,6 @@ def _check(ensemble_id: bytes, *server_ids: int) -> None:
     for server_id in server_ids:
         if not 0 <= server_id <= _ID_MAX:
             raise ProtocolError(f"{server_id} is not a valid server id")
+
+
+use_compiled(__name__)

@@ -25,7 +25,7 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Final, Protocol, cast, final
 
 import trio
 
@@ -34,6 +34,7 @@ from zkstore.common import failpoints, system
 from zkstore.common.clock import monotonic_ms
 from zkstore.dialling.race import Address
 from zkstore.errors import ProtocolError
+from zkstore.native import compiled, use_compiled
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.listeners import Encryption, Listener
 from zkstore.net.peers.admission import PeerAdmission, check_sender
@@ -60,7 +61,6 @@ _OLD_GOSSIP_DIVISOR: Final = 3  # Releases before 0.4.0 answer none, and an elec
 _REDIAL_INTERVAL_S: Final = 5.0  # how often a clone may cost the connection to the original
 _RUN_ID_BYTES: Final = 8
 _EVENTS_PER_TURN: Final = 256
-_QUERIES: Final = (Query, QueryReply)
 _HANDSHAKE: Final = ConnectionStage.HANDSHAKE  # Looking up an enum member is slow.
 
 
@@ -102,6 +102,8 @@ class PeerEvents(Protocol):
         """Handle a link that broke or could not be opened. No more events follow for it."""
 
 
+@compiled
+@final
 class PeerLinks:
     """One server's connections to the other servers of its ensemble.
 
@@ -110,6 +112,11 @@ class PeerLinks:
         queries: asks the other servers for reports. The owner sets the function that answers theirs.
         on_partial_message: set by the owner. It gets the number of a link whose new bytes have completed no message.
     """
+
+    __slots__ = (
+        "_acceptor", "_connector", "_events", "_gossip", "_last_accepted", "_links", "_log", "_nursery", "_pending",
+        "_reactor", "_redial_at_s", "_settings", "_unflushed", "admission", "on_partial_message", "queries",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -185,9 +192,10 @@ class PeerLinks:
         self._links[link] = None
         self._nursery.start_soon(self._connector.dial_link, link, server_id)
 
+    @compiled
     def send(self, link: int, message: LinkMessage) -> None:
         """Queue a message for the next `flush`. Do nothing if the link is gone."""
-        connection = self._links.get(link)
+        connection: PeerConnection | None = self._links.get(link)
         if connection is not None:
             connection.queue(message)
             self._unflushed[connection] = None
@@ -239,6 +247,7 @@ class PeerLinks:
         """The servers whose last dial has failed."""
         return self._connector.reach.missing
 
+    @compiled
     def flush(self) -> None:
         """Send all queued messages, first to the link that has waited longest. Call this once per batch of work."""
         unflushed = self._unflushed
@@ -295,11 +304,12 @@ class PeerLinks:
                 await trio.lowlevel.wait_readable(self.descriptor)
                 self.turn()
 
+    @compiled
     def turn(self) -> bool:
         """Handle all ready events, and return whether there were any."""
         events = self._reactor.poller.poll(0, _EVENTS_PER_TURN)
         for descriptor, event in events:
-            connection = self._reactor.connections.get(descriptor)
+            connection: PeerConnection | None = self._reactor.connections.get(descriptor)
             if connection is not None:
                 if event & ~system.WRITABLE:
                     self._receive(connection)
@@ -405,6 +415,7 @@ class PeerLinks:
 
     # --- receiving --------------------------------------------------------------------------------
 
+    @compiled
     def _receive(self, connection: PeerConnection) -> None:
         if connection.link is None:
             self._gossip.state.heard(connection)
@@ -423,6 +434,7 @@ class PeerLinks:
             connection.discard()  # Closing with unread input would reset the connection.
             self._drop(connection, connection.reason or str(error))
 
+    @compiled
     def _handle_message(self, connection: PeerConnection, body: bytes) -> None:
         """Handle one message. Raises ProtocolError."""
         if connection.stage is _HANDSHAKE:
@@ -438,16 +450,16 @@ class PeerLinks:
             return
         message = message_codec.decode(body)
         check_sender(message, connection.purpose, connection.server_id)
-        if isinstance(message, Vote):
+        if type(message) is Vote:
             connection.count_vote(trio.current_time())
             self._events.on_vote(message)
-        elif isinstance(message, _QUERIES):
+        elif type(message) is Query or type(message) is QueryReply:
             assert self._nursery is not None, "the peer port is not running"
             if not self._gossip.state.take_heartbeat(connection, message):
                 self.queries.receive(connection, message, self._nursery)
         elif connection.link is not None:
             connection.deadline_s = None
-            self._events.on_message(connection.link, message)
+            self._events.on_message(connection.link, cast("LinkMessage", message))
 
     def _continue_handshake(self, connection: PeerConnection, handshake: IncomingHandshake, body: bytes) -> None:
         failpoints.hit("peer.hello")
@@ -501,6 +513,7 @@ class PeerLinks:
 
     # --- sending and ending -----------------------------------------------------------------------
 
+    @compiled
     def _flush(self, connection: PeerConnection) -> None:
         if connection.socket.fileno() < 0:
             return
@@ -531,6 +544,8 @@ class PeerLinks:
             self._events.on_link_broken(link)
 
 
+@compiled
+@final
 class Reactor:
     """The peer port's connections, registered with one poller. Connections may be removed during iteration.
 
@@ -538,6 +553,8 @@ class Reactor:
         poller: the owner may register its own descriptors here too.
         connections: keyed by descriptor.
     """
+
+    __slots__ = ("connections", "poller")
 
     def __init__(self) -> None:
         self.poller = system.new_poller()
@@ -554,6 +571,7 @@ class Reactor:
         self.connections[connection.socket.fileno()] = connection
         self.poller.register(connection.socket.fileno(), connection.interest)
 
+    @compiled
     def flush(self, connection: PeerConnection) -> None:
         """Flush a connection, update its poller events, and wake a task that is waiting for room."""
         wanted = connection.flush()
@@ -608,3 +626,6 @@ class PendingConnections:
     def remove(self, connection: PeerConnection) -> None:
         """Remove a connection that has finished its handshake or ended."""
         self._waiting.pop(connection, None)
+
+
+use_compiled(__name__)

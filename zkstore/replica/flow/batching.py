@@ -1,96 +1,126 @@
-"""Decides when a leader seals its clients' requests into a segment.
+"""Decides when a leader seals its open writes into a segment. Each segment costs every server a sync.
 
-With a few clients that each wait for their reply, it briefly waits to batch their requests. Otherwise they would form
-many small segments, each of which costs every server a commit. Large segments are pipelined, without waiting for a
-quorum, once they have as many txns as are in flight. So many waiting clients form two groups: one is being committed
-while the other is prepared.
+The rule is that of a group commit: **the batch is sealed when the disks are free, and no more writes are arriving.**
+The network has no part in it, so any number of segments may be on their way to a distant quorum.
 
-Beside heavy work, a batch is not held back. It would have to wait for a whole turn, or for all long commits.
+A batch that waits for the disk loses nothing, because it could not be stored sooner. The leader sees only its own disk.
+It allows the followers' a moment for each segment, unless the commit shows earlier that they are done.
+
+Beside heavy work, a batch waits for that moment alone. A long turn could otherwise make it miss the next sync.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, final
 
-from zkstore.replica.flow.host import BatchingHost
-from zkstore.replica.flow.turns import SLICE_NS
+from zkstore.consensus.settings import LATE_DISK_MS
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.replica.flow.host import BatchingHost, FlowHost
+from zkstore.replica.flow.turns import SLICE_NS, Turns
+from zkstore.replica.flow.window import WriteWindow
 
-_WAIT_FOR_CLIENTS_S: Final = 0.001  # The resolution of epoll's timeout.
-_WAIT_FOR_QUORUM_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
-# How long to wait for one more request of a batch. Clients that got their replies together send again in a burst, so a
-# longer gap means that the rest is not coming.
-_LINGER_NS: Final = 50_000
-_PIPELINED_BATCH_MIN: Final = 16  # The smallest batch to propose while another is in flight.
-_LARGE_BATCH: Final = 64  # A segment's fixed cost is small beside the cost of this many txns.
-_IN_FLIGHT_MAX: Final = 4  # Segments in flight. The disk merges queued segments, so more would only mean smaller ones.
+_SHORT_WAIT_S: Final = 0.001  # The resolution of epoll's timeout.
+_LONG_WAIT_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
+# Clients that got their replies together send again in a burst. A longer gap means that the rest is not coming.
+_LINGER_NS: Final[i64] = 50_000
+_FOLLOWERS_NS: Final[i64] = 1_000_000
+_LATE_DISK_NS: Final[i64] = LATE_DISK_MS * 1_000_000  # The others can commit without a disk that takes longer.
+_HEAVY_BYTES: Final[i64] = 128 << 10
 
 
+@compiled
+@final
 class Batching:
-    """One member's open batch. `run_effects` executes the effects that the member leaves to its host."""
+    """One member's open batch. `run_effects` executes the effects that the member leaves to its host.
 
-    def __init__(self, member: BatchingHost, run_effects: Callable[[], None]) -> None:
+    Attributes:
+        is_waiting: something becomes due by time alone, so the caller must come back even if nothing happens.
+    """
+
+    __slots__ = (
+        "_clock", "_expected_count", "_lingering_count", "_member", "_overdue_ns", "_quiet_ns", "_replica",
+        "_run_effects", "_sealed_ns", "_turns", "_window", "is_waiting",
+    )  # fmt: skip
+
+    def __init__(self, member: BatchingHost, run_effects: Callable[[], None], clock: Callable[[], int]) -> None:
+        self.is_waiting: bool = False
         self._member = member
-        self._replica = member.replica
+        self._replica: FlowHost = member.replica
+        self._turns: Turns = member.replica.turns
+        self._window: WriteWindow = member.replica.window
         self._run_effects = run_effects
-        self._batch_target = 0
-        self._lingering_count = 0
-        self._linger_until_ns = self._batch_due_ns = 0
+        self._clock = clock
+        self._expected_count: i64 = 0  # The most writes in flight since the last seal. Their clients will send again.
+        self._lingering_count: i64 = 0
+        self._sealed_ns: i64 = 0
+        self._quiet_ns: i64 = 0
+        self._overdue_ns: i64 = 0
 
+    @compiled
     def gather(self) -> None:
         """After reading input, forward requests, and propose the open batch if it is due."""
-        open_count = self._replica.role.unsealed_count
-        if open_count and self._is_due(open_count):
-            self.seal()
-        else:
-            self._member.dispatch()
-            self._run_effects()
+        self._advance(has_more_input=True)
 
-    def _is_due(self, open_count: int) -> bool:
-        in_flight, turns = self._member.peer.in_flight_count, self._replica.turns
-        if not in_flight:
-            return open_count >= self._batch_target or turns.is_busy or self._is_overdue()
-        if self._replica.window.is_full():  # Its own segments must not make a light write miss the next sync.
-            return in_flight < 3 * _IN_FLIGHT_MAX
-        wanted = min(max(self._replica.pending_count, _PIPELINED_BATCH_MIN), _LARGE_BATCH)
-        return in_flight < _IN_FLIGHT_MAX and (open_count >= wanted or self._replica.role.has_long_unsealed)
-
-    def _is_overdue(self) -> bool:
-        """Return whether the batch has waited for a slice. Other input may keep the loop from ever waiting."""
-        now_ns = self._replica.turns.clock()
-        self._batch_due_ns = self._batch_due_ns or now_ns + SLICE_NS
-        return now_ns >= self._batch_due_ns
-
+    @compiled
     def before_wait(self) -> float:
-        """Called when there is no more input. Return how many seconds to wait for more, or for the quorum.
+        """Call this when there is no more input. Return how many seconds to wait for more, or for a commit.
 
         0 means to poll again immediately: a fuller batch is worth waiting for, but epoll cannot wait that briefly.
         """
-        if self._member.peer.in_flight_count:
-            return _WAIT_FOR_QUORUM_S
-        open_count = self._replica.role.unsealed_count
-        if not open_count:
-            self._batch_target = 0
-            self._member.dispatch()  # An event outside a turn may have queued a message for a peer.
-            if self._member.effects:
-                self._run_effects()
-            awaits_leader = self._replica.pending_count or self._replica.window.size_bytes
-            return _WAIT_FOR_QUORUM_S if awaits_leader else _WAIT_FOR_CLIENTS_S
-        if open_count < self._batch_target:
-            now_ns = self._replica.turns.clock()
-            if open_count != self._lingering_count:
-                self._lingering_count, self._linger_until_ns = open_count, now_ns + _LINGER_NS
-            if now_ns < self._linger_until_ns:
-                return 0.0
-        self.seal()
-        return _WAIT_FOR_QUORUM_S if self._member.peer.in_flight_count else _WAIT_FOR_CLIENTS_S
+        wait_ns = self._advance(has_more_input=False)
+        if self.is_waiting:
+            return 0.0 if self._lingering_count else _LONG_WAIT_S if wait_ns > _FOLLOWERS_NS else _SHORT_WAIT_S
+        return _LONG_WAIT_S if self._replica.pending_count or self._window.size_bytes else _SHORT_WAIT_S
 
+    @compiled
     def seal(self) -> None:
-        """Propose all open requests, up to the in-flight limit.
-
-        The same clients are likely to send again after their replies, so this batch's size is the next one's target.
-        """
-        self._lingering_count, self._batch_due_ns = 0, 0
-        self._batch_target = min(self._replica.role.unsealed_count, _LARGE_BATCH)
+        """Propose all open requests now, up to the in-flight limit."""
+        open_count: i64 = self._replica.role.unsealed_count
+        if open_count:
+            self._expected_count = open_count + self._replica.pending_count
+        self._lingering_count = self._overdue_ns = 0
         self._member.flush()
+        if self._replica.role.unsealed_count < open_count:
+            self._sealed_ns = self._clock()
         self._run_effects()
+        self.is_waiting = self._member.peer.has_unsent_check
+
+    @compiled
+    def _advance(self, *, has_more_input: bool) -> i64:
+        open_count: i64 = self._replica.role.unsealed_count
+        wait_ns: i64 = self._wait_ns(open_count, has_more_input) if open_count else 0
+        if open_count and wait_ns <= 0:
+            self.seal()
+            return 0
+        if not open_count:
+            self._lingering_count = 0
+        self._member.dispatch()
+        self._run_effects()
+        self.is_waiting = open_count > 0 or self._member.peer.has_unsent_check
+        return wait_ns
+
+    @compiled
+    def _wait_ns(self, open_count: i64, has_more_input: bool) -> i64:
+        """Return how much longer the open batch waits, if nothing happens. It is due at 0 or less."""
+        now_ns: i64 = self._clock()
+        count: i64 = open_count + self._replica.pending_count
+        self._expected_count = max(self._expected_count, count)
+        is_heavy: bool = self._window.size_bytes > _HEAVY_BYTES or self._window.is_full() or self._turns.is_busy
+        if count > open_count:
+            # With a longer queue, the disk goes on to its next sync without a pause.
+            awaits_own_disk: bool = self._member.peer.disk_queue_length == 1 and not is_heavy
+            free_ns: i64 = self._sealed_ns + (_LATE_DISK_NS if awaits_own_disk else _FOLLOWERS_NS)
+            if now_ns < free_ns:
+                return free_ns - now_ns
+        if is_heavy or count == self._expected_count:
+            return 0
+        self._overdue_ns = self._overdue_ns or now_ns + SLICE_NS  # Other input may never pause.
+        if has_more_input:
+            return self._overdue_ns - now_ns
+        if open_count != self._lingering_count:
+            self._lingering_count, self._quiet_ns = open_count, now_ns + _LINGER_NS
+        return self._quiet_ns - now_ns
+
+
+use_compiled(__name__)

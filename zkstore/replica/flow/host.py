@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from zkstore.consensus.effects import Effect
 from zkstore.consensus.peer import Peer
 from zkstore.model.watches import Watches
 from zkstore.replica.connection import ClientConnection
@@ -46,7 +45,6 @@ class BatchingHost(Protocol):
     """A part of `member.StateMachine`."""
 
     peer: Peer
-    effects: list[Effect]
 
     @property
     def replica(self) -> FlowHost:

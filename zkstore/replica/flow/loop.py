@@ -9,13 +9,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import final
 
+from zkstore.native import compiled, use_compiled
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.host import LoopHost
+from zkstore.replica.flow.turns import Turns
 
 Arrivals = list[tuple[ClientConnection, bytes]]
 
 
+@compiled
+@final
 class TurnLoop:
     """Takes one replica's turns. Its caller must not sleep while `replica.turns.is_busy`.
 
@@ -24,20 +29,33 @@ class TurnLoop:
         send: sends these connections' output, and reports to `Gate.on_sent`.
     """
 
+    __slots__ = ("_propose", "_replica", "_send", "_turns")
+
     def __init__(
         self, replica: LoopHost, propose: Callable[[], object], send: Callable[[list[ClientConnection]], None]
     ) -> None:
         self._replica = replica
+        self._turns: Turns = replica.turns
         self._propose = propose
         self._send = send
 
     def turn(self, batches: Iterable[Arrivals] = (), reports: Sequence[Callable[[], object]] = ()) -> None:
-        """Take one turn. `batches` may receive lazily, send the replies to each batch, and add to `reports`."""
-        replica = self._replica
-        replica.turns.begin()
+        """Take a whole turn."""
+        self.begin()
         for arrivals in batches:
-            replica.receive_all(arrivals)
-        is_busy = replica.turns.is_busy  # Work that only a commit admits can wait until new input has been read.
+            self._replica.receive_all(arrivals)
+        self.finish(reports)
+
+    @compiled
+    def begin(self) -> None:
+        """Begin a turn. The caller then passes the input to `receive_all`, and may send replies in between."""
+        self._turns.begin()
+
+    @compiled
+    def finish(self, reports: Sequence[Callable[[], object]]) -> None:
+        """Take the steps that follow the input."""
+        replica = self._replica
+        is_busy = self._turns.is_busy  # Work that only a commit admits can wait until new input has been read.
         if reports and replica.window.is_full():
             self._propose()  # The disk can then sync new writes during a long commit.
         for report in reports:
@@ -47,6 +65,7 @@ class TurnLoop:
             replica.serve_queue()
             self.settle()
 
+    @compiled
     def settle(self) -> None:
         """Hand on the writes, and send the replies. Call this after an event outside a turn, too."""
         self._propose()
@@ -55,3 +74,6 @@ class TurnLoop:
             connections = list(ready)
             ready.clear()
             self._send(connections)
+
+
+use_compiled(__name__)

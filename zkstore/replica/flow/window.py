@@ -5,6 +5,10 @@
     work    what `costs` forecasts for them, and for the reads and syncs that are served with their commit
 
 The request that passes a limit is still admitted, so one of any size fits.
+
+A slow disk or a distant quorum delays every write anyway, and a short window would only leave the link empty. So the
+limit on work grows with the base latency, which is that of a write with no queue before it. A window that never empties
+cannot see that rise, so the limit also follows a small part of the latency itself.
 """
 
 from __future__ import annotations
@@ -17,10 +21,9 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.waiting import ConnectionState
 
-# A slow disk or a distant quorum delays every write anyway, and a short window would only lower the throughput. So the
-# limit on work grows to a quarter of the latency. With a larger part, a long window could justify itself.
-_WORK_NS_PER_MS: Final[i64] = 250_000
-_GROWTH_MAX: Final[i64] = 5
+_BASE_MS_PER_WINDOW: Final[i64] = 16
+_LATENCY_MS_PER_WINDOW: Final[i64] = 36  # With less, the queue in a long window could justify that window.
+_GROWTH_MAX: Final[i64] = 20
 _ENDED: Final = ConnectionState.ENDED
 
 
@@ -35,7 +38,10 @@ class WriteWindow:
         overtaken_ns: the work that light clients have added ahead of those who wait for room.
     """
 
-    __slots__ = ("_usual_ns", "bytes_max", "count", "count_max", "overtaken_ns", "size_bytes", "work_ns", "work_ns_max")
+    __slots__ = (
+        "_base_ms", "_usual_ns", "_was_empty", "bytes_max", "count", "count_max", "overtaken_ns", "size_bytes",
+        "work_ns", "work_ns_max",
+    )  # fmt: skip
 
     def __init__(self, settings: ReplicaSettings) -> None:
         self.count: i64 = 0
@@ -47,6 +53,8 @@ class WriteWindow:
         self.bytes_max: i64 = limits.OUTSTANDING_BYTES_MAX
         self.work_ns_max: i64 = settings.window_ns
         self._usual_ns: i64 = settings.window_ns
+        self._base_ms: i64 = 0
+        self._was_empty: bool = False
 
     @compiled
     def is_full(self) -> bool:
@@ -57,6 +65,7 @@ class WriteWindow:
     def add(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
         """Count a request that stays in flight. `count` is 1 for a write, and 0 for a read or a sync."""
         if connection.state is not _ENDED:
+            self._was_empty = self._was_empty or not self.count
             self.count += count
             self.work_ns += work_ns
             connection.in_flight_count += count
@@ -73,8 +82,14 @@ class WriteWindow:
     @compiled
     def note_commit(self, latency_ms: i64) -> None:
         """Adjust the limit on work. It rises by an eighth at most, so that one slow sync changes little."""
-        most_ns: i64 = min(self.work_ns_max + self.work_ns_max // 8, _GROWTH_MAX * self._usual_ns)
-        self.work_ns_max = max(self._usual_ns, min(latency_ms * _WORK_NS_PER_MS, most_ns))
+        latency_ms = min(latency_ms, _GROWTH_MAX * _LATENCY_MS_PER_WINDOW)  # No product below may overflow.
+        self._base_ms = latency_ms if self._was_empty else min(self._base_ms, latency_ms)
+        self._was_empty = False
+        usual_ns = self._usual_ns
+        wanted_ns: i64 = max(
+            usual_ns + usual_ns * self._base_ms // _BASE_MS_PER_WINDOW, usual_ns * latency_ms // _LATENCY_MS_PER_WINDOW
+        )
+        self.work_ns_max = min(wanted_ns, self.work_ns_max + self.work_ns_max // 8, _GROWTH_MAX * usual_ns)
 
 
 use_compiled(__name__)

@@ -98,11 +98,6 @@ class LeaderRole:
         """The number of proposals that are not yet in a segment."""
         return self.queue.unsealed_count()
 
-    @property
-    def has_long_unsealed(self) -> bool:
-        """Whether the last of those is a long write."""
-        return self.queue.has_long_unsealed
-
     # --- requests ---------------------------------------------------------------------------------
 
     @compiled
@@ -114,6 +109,7 @@ class LeaderRole:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
         self._writes.propose_own(opcode, body)
 
+    @compiled
     def next_segment(self) -> Segment | None:
         """Seal the queued proposals. See `ProposalQueue.next_segment`."""
         return self.queue.next_segment()
@@ -136,6 +132,7 @@ class LeaderRole:
         """Release the requests that waited for this leadership check or an earlier one."""
         self._syncs.on_confirmed(ticket)
 
+    @compiled
     def on_message(self, link: int, server_id: int, message: LinkMessage) -> None:
         """Handle a message from a learner. Raise PeerMessageError if no learner should send it."""
         self._learners.on_message(link, server_id, message)

@@ -58,6 +58,7 @@ class LearnerRequests:
         self._sessions = sessions
         self._writes = writes
 
+    @compiled
     def on_message(self, link: int, server_id: int, message: LinkMessage) -> None:
         """Handle a message from a learner. Raise PeerMessageError if no learner should send it."""
         if isinstance(message, Forwards):

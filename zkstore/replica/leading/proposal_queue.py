@@ -28,7 +28,7 @@ from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import TxnPreparer
 from zkstore.replica.leading.reconfig import Reconfiguration
-from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, RemoteRequester, Requester
+from zkstore.replica.proposal import Proposal, RemoteRequester, Requester
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState
 
@@ -105,11 +105,6 @@ class ProposalQueue:
         return len(self._open) + self._replica.pending_count
 
     @property
-    def has_long_unsealed(self) -> bool:
-        """Whether the last of those is a long write."""
-        return bool(self._open) and self._open[-1].size >= LONG_WRITE_BYTES
-
-    @property
     def newest_zxid(self) -> int:
         """The zxid of the newest txn. `proposed_zxid` is not a real txn until the epoch has its first."""
         return self.proposed_zxid if self.outstanding_count else self._replica.tree.zxid
@@ -155,6 +150,7 @@ class ProposalQueue:
 
     # --- segments ---------------------------------------------------------------------------------
 
+    @compiled
     def next_segment(self) -> Segment | None:
         """Seal the queued proposals into a segment, or return None if there is nothing to seal yet.
 
@@ -198,6 +194,7 @@ class ProposalQueue:
         return sealed
 
     @property
+    @compiled
     def _segment_bytes_max(self) -> int:
         most = self._replica.window.bytes_max
         return most if most < limits.SEGMENT_BYTES_MAX else limits.SEGMENT_BYTES_MAX  # This is much faster than `min`.

@@ -6,14 +6,16 @@ import logging
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, final
 
 import trio
 
 from zkstore.common import failpoints
 from zkstore.consensus.effects import Append, CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
 from zkstore.consensus.membership import Member
+from zkstore.consensus.peer import Peer
 from zkstore.errors import DamageError, StorageError
+from zkstore.native import compiled, use_compiled
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
 from zkstore.net.peers.snapshot_sender import send_snapshot
@@ -44,12 +46,21 @@ _RESIGN_POLL_S: Final = 0.005
 _NO_LEADER_WARNING_MS: Final = 3_000
 
 
+@compiled
+@final
 class EnsemblePeers:
     """The `Peers` of a member of a zkstore ensemble.
 
     Attributes:
         links: the connections to the other members. Incoming messages go straight to the member.
     """
+
+    __slots__ = (
+        "_addresses", "_attempts", "_config", "_directory", "_dispatch", "_files", "_has_served", "_is_paused",
+        "_is_resigning", "_last_failure", "_leader_link", "_lost_roles", "_member", "_nursery", "_peer", "_record",
+        "_replica", "_snapshots", "_standalone_epoch", "_stored_starts", "_warn_at_ms", "handlers", "links",
+        "on_dialled", "on_link_broken", "on_message", "on_vote", "role_metrics", "serving", "sources",
+    )  # fmt: skip
 
     learns_only_commits: Final = False
 
@@ -77,13 +88,13 @@ class EnsemblePeers:
             config.server_id, config.dials_tls, config.secret, settings.ability, silence_timeout_ms=settings.sync_ms
         )
         self.links = PeerLinks(link_settings, listeners, self, certificates=certificates)
-        self.sources: Mapping[int, Callable[[], None]] = {self.links.descriptor: self._turn}
+        self.sources: Mapping[int, Callable[[], object]] = {self.links.descriptor: self.links.turn}
         admits_non_members = peer_access.admits_non_members(config, reconfig_enabled=settings.reconfig_enabled)
         peer_access.warn_if_open(config, listeners, admits_non_members=admits_non_members)
         self.links.admission.admits = lambda server_id: admits_non_members or server_id in config.membership.by_id
         self._config = config
         self._member = member
-        self._peer = member.peer
+        self._peer: Peer = member.peer
         self._replica = member.replica
         self._dispatch = dispatch
         self._nursery: trio.Nursery | None = None
@@ -115,7 +126,7 @@ class EnsemblePeers:
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             Gossip: self._gossip,
             Dial: self._dial,
-            Send: lambda effect: self.links.send(effect.link, effect.message),
+            Send: self.queue,
             CloseLink: lambda effect: self.links.hang_up(effect.link, effect.reason),
             LogLine: self._log,
             SendSnapshot: self._begin_snapshot,
@@ -205,9 +216,6 @@ class EnsemblePeers:
 
     # --- incoming messages ------------------------------------------------------------------------
 
-    def _turn(self) -> None:
-        self.links.turn()
-
     def on_accepted(self, link: int, server_id: int) -> None:
         """Handle a link that another server has opened. The member handles the other `PeerEvents` directly."""
         self._member.on_accepted(link)
@@ -221,6 +229,12 @@ class EnsemblePeers:
 
     # --- outgoing messages ------------------------------------------------------------------------
 
+    @compiled
+    def queue(self, effect: Send) -> None:
+        """Queue a message for `send`."""
+        self.links.send(effect.link, effect.message)
+
+    @compiled
     def send(self, disk_tasks: Sequence[Task]) -> None:
         self.links.flush()
         newest = disk_tasks[-1] if disk_tasks else None
@@ -374,3 +388,6 @@ class SnapshotSender:
             outgoing.close()
             return None
         return outgoing
+
+
+use_compiled(__name__)

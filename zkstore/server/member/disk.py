@@ -27,9 +27,7 @@ import logging
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
-from queue import Empty, SimpleQueue
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple, cast, final
 
 from zkstore import limits
 from zkstore.common import failpoints, system
@@ -37,6 +35,8 @@ from zkstore.common.clock import monotonic_ms
 from zkstore.common.summary import Summary
 from zkstore.consensus.effects import Append
 from zkstore.errors import StorageError
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import wake_and_wait
 from zkstore.server.member.disk_tasks import Task, TaskReport, Writer
 from zkstore.storage.store import Store
 
@@ -45,7 +45,7 @@ logger = logging.getLogger(__name__)
 _DEFERRED_BYTES_MAX: Final = 16 << 20
 _GATHER_S: Final = 0.005
 _RETRY_S: Final = 2.0
-_AWAIT_S: Final = 0.004
+_AWAIT_MS: Final = 4
 _REPORTS_AT_ONCE: Final = 1024  # After a long stall, the loop must serve clients between the reports.
 _ONLY_APPENDS: Final = frozenset({Append})
 
@@ -68,18 +68,27 @@ class _QueuedTask(NamedTuple):
 
     generation: int
     task: Task
-    is_deferred: bool = False
+    is_deferred: bool
 
 
+@compiled
+@final
 class Disk:
     """The log writer of one store. For `tree_lock`, see `disk_tasks.Writer`. `may_block` allows inline commits.
 
     Attributes:
         descriptor: readable when the thread has something to report.
+        await_ms: how long the loop waits for a fast disk.
         sync_ms: the durations of segment commits.
         deferred: segments that were reported before they are on disk.
         failure: why and when a task has failed, until a segment is stored again.
     """
+
+    __slots__ = (
+        "_commits", "_deferred_commits", "_failed_generation", "_generation", "_has_tasks", "_held_back", "_latency",
+        "_may_block", "_pending", "_queue", "_submitted", "_thread", "_wakeup", "_writer", "await_ms", "deferred",
+        "descriptor", "failure", "sync_ms",
+    )  # fmt: skip
 
     def __init__(self, store: Store, tree_lock: threading.Lock, *, may_block: bool = False) -> None:
         self._may_block = may_block
@@ -90,9 +99,9 @@ class Disk:
         self._writer = Writer(store, tree_lock, is_standalone=may_block)
         self.deferred = DeferredSegments(self._writer.execute)
         self._latency = SyncLatency()
-        self._queue: SimpleQueue[_QueuedTask | None] = SimpleQueue()
-        self._poller = system.new_poller()
-        self._poller.register(self.descriptor, system.READABLE)
+        self._queue: deque[_QueuedTask | None] = deque()
+        self._has_tasks = system.Wakeup()
+        self.await_ms = _AWAIT_MS
         self._commits: deque[list[TaskReport]] = deque()
         self._deferred_commits: deque[list[TaskReport]] = deque()
         # Reports to release once this many of the tasks submitted to the thread have been reported.
@@ -110,6 +119,7 @@ class Disk:
         """Whether the thread has work that it can make progress on."""
         return self._pending > 0 or (bool(self.deferred) and not self.deferred.is_stuck)
 
+    @compiled
     def submit(self, tasks: Sequence[Task], *, are_safe: bool = False) -> list[TaskReport]:
         """Queue tasks after all earlier ones.
 
@@ -126,28 +136,38 @@ class Disk:
         self._submitted += len(tasks)
         self._pending += len(tasks)
         for task in tasks:
-            self._queue.put(_QueuedTask(self._generation, task))
-        return self.take_reports() if is_quick and self._poller.poll(_AWAIT_S, 1) else []
+            self._queue.append(_QueuedTask(self._generation, task, False))
+        if is_quick:
+            return self._take_all() if wake_and_wait(self._has_tasks.sink, self.descriptor, self.await_ms) else []
+        self._has_tasks.set()
+        return []
 
     def _defer(self, tasks: Sequence[Append]) -> list[TaskReport]:
         """Report segments before they are written, or hold the reports back until all earlier tasks are reported."""
         self.deferred.add(tasks)
         for task in tasks:
-            self._queue.put(_QueuedTask(self._generation, task, is_deferred=True))
+            self._queue.append(_QueuedTask(self._generation, task, is_deferred=True))
+        self._has_tasks.set()
         reports = [TaskReport(task) for task in tasks]
         if not self._pending:
             return reports
         self._held_back.setdefault(self._submitted, []).extend(reports)
         return []
 
+    @compiled
     def take_reports(self) -> list[TaskReport]:
         """Return the reports of the tasks that the thread has finished. A failure ends its generation."""
         self._wakeup.clear()
+        return self._take_all()
+
+    @compiled
+    def _take_all(self) -> list[TaskReport]:
         taken = self._take_commits()
         while self._deferred_commits:
             taken += [report for report in self._record_latency(self._deferred_commits.popleft()) if report.is_fatal]
         return taken
 
+    @compiled
     def _take_commits(self) -> list[TaskReport]:
         taken: list[TaskReport] = []
         commits = self._commits
@@ -167,6 +187,7 @@ class Disk:
             self._wakeup.set()
         return taken
 
+    @compiled
     def _record_latency(self, reports: list[TaskReport]) -> list[TaskReport]:
         """Record one commit's duration, and return its reports."""
         first = reports[0]
@@ -192,36 +213,44 @@ class Disk:
         """Finish the submitted tasks, and stop the thread."""
         self.deferred.close()
         if self._thread.is_alive():
-            self._queue.put(None)
+            self._queue.append(None)
+            self._has_tasks.set()
             self._thread.join()
         self._writer.close()
-        self._poller.close()
+        self._has_tasks.close()
         self._wakeup.close()
 
     # --- the writer thread ------------------------------------------------------------------------
 
     def _run(self) -> None:
         """Execute queued tasks. If a bug ends this thread, it first reports a fatal error to stop the server."""
-        waiting: list[_QueuedTask | None] = []
+        queue = self._queue
         while True:
-            next_ = waiting.pop() if waiting else self._queue.get()
-            if next_ is None:
+            if not queue:
+                wake_and_wait(-1, self._has_tasks.descriptor, -1)
+            elif queue[0] is None:
                 return
-            generation, task, is_deferred = next_
-            tasks = [task]
-            if is_deferred:
-                self.deferred.gather()
-            if type(task) is Append and not self._queue.empty():
-                waiting = self._more_appends(tasks, next_)
-            if is_deferred:
-                self._write_deferred(cast("Sequence[Append]", tasks), generation)
-            elif generation > self._failed_generation:
-                try:
-                    reports = self._execute(tasks, generation)
-                except BaseException:
-                    self._report(self._commits, [TaskReport(task, StorageError(_WRITER_FAILED), is_fatal=True)])
-                    raise
-                self._report(self._commits, reports)
+            elif self.execute_next():
+                wake_and_wait(self._wakeup.sink, self._has_tasks.descriptor, 0 if queue else -1)
+
+    @compiled
+    def execute_next(self) -> bool:
+        """Execute the oldest task, with the segments that can share its commit. Return whether to wake the loop."""
+        first = cast("_QueuedTask", self._queue.popleft())
+        generation, task, is_deferred = first
+        if is_deferred:
+            self.deferred.gather()
+        tasks = self._with_more_appends(first) if type(task) is Append else [task]
+        if is_deferred:
+            self._write_deferred(cast("Sequence[Append]", tasks), generation)
+        if is_deferred or generation <= self._failed_generation:
+            return False
+        try:
+            self._commits.append(self._execute(tasks, generation))
+        except BaseException:
+            self._report(self._commits, [TaskReport(task, StorageError(_WRITER_FAILED), is_fatal=True)])
+            raise
+        return True
 
     def _write_deferred(self, tasks: Sequence[Append], generation: int) -> None:
         """Write deferred segments, retrying as needed. Those after a failure were never reported, and are dropped."""
@@ -243,20 +272,22 @@ class Disk:
         commits.append(reports)
         self._wakeup.set()
 
-    def _more_appends(self, tasks: list[Task], first: _QueuedTask) -> list[_QueuedTask | None]:
-        """Add the segments that are already queued to `tasks`. Return the dequeued item that did not fit, if any."""
-        size = 0
-        with suppress(Empty):
-            while size < limits.SEGMENT_BYTES_MAX:
-                next_ = self._queue.get_nowait()
-                if next_ is None or not isinstance(next_.task, Append):
-                    return [next_]
-                if (next_.generation, next_.is_deferred) != (first.generation, first.is_deferred):
-                    return [next_]
-                tasks.append(next_.task)
-                size += len(next_.task.segment.data)
-        return []
+    @compiled
+    def _with_more_appends(self, first: _QueuedTask) -> list[Task]:
+        """Return a segment's task, and take those of the segments that are queued right behind it."""
+        tasks, size = [first.task], 0
+        while self._queue and size < limits.SEGMENT_BYTES_MAX:
+            next_ = self._queue[0]
+            if next_ is None or not isinstance(next_.task, Append):
+                break
+            if (next_.generation, next_.is_deferred) != (first.generation, first.is_deferred):
+                break
+            self._queue.popleft()
+            tasks.append(next_.task)
+            size += len(next_.task.segment.data)
+        return tasks
 
+    @compiled
     def _execute(self, tasks: Sequence[Task], generation: int) -> list[TaskReport]:
         reports = self._writer.execute(tasks)
         if reports[-1].error is not None:
@@ -264,6 +295,8 @@ class Disk:
         return reports
 
 
+@compiled
+@final
 class SyncLatency:
     """Tracks recent commit latency, to decide whether the event loop waits for a commit.
 
@@ -275,11 +308,14 @@ class SyncLatency:
         is_fast: the loop may wait for the next commit.
     """
 
+    __slots__ = ("_average_ms", "_commits_until_trial", "is_fast")
+
     def __init__(self) -> None:
         self.is_fast = False
         self._average_ms = _FAST_MS
         self._commits_until_trial = _COMMITS_UNTIL_TRIAL
 
+    @compiled
     def record(self, commit_ms: float) -> None:
         """Record a commit's duration. If the disk `is_fast`, the loop has waited for it."""
         if self.is_fast:
@@ -356,3 +392,6 @@ class DeferredSegments:
 
 def _bytes_of(tasks: Sequence[Append]) -> int:
     return sum([len(task.segment.data) for task in tasks])
+
+
+use_compiled(__name__)

@@ -1,7 +1,7 @@
 """The host executes a member's effects, and reports the results back. Every write passes through here:
 
     gather        clients' requests are batched into a segment                           `Batching`
-    _run_effects  the segment goes to the other servers, then to this server's disk      `peers`, `disk`
+    run_effects   the segment goes to the other servers, then to this server's disk      `peers`, `disk`
     acknowledge   it is on disk; once a quorum has it, the member applies it and replies to the clients
 
 A standalone server is an ensemble of one: it is the leader, and its own quorum.
@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, cast, get_args
+from typing import Any, Final, cast, final, get_args
 
 from zkstore.common import failpoints
 from zkstore.common.clock import monotonic_ms
@@ -32,8 +32,10 @@ from zkstore.consensus.effects import (
     TruncateLog,
 )
 from zkstore.errors import DiskFullError, InvariantError, LogRepairError, StorageError
+from zkstore.native import compiled, use_compiled
 from zkstore.replica.flow.batching import Batching
 from zkstore.replica.member import StateMachine
+from zkstore.replica.state import ReplicaState
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.commit_marker import CommitMarker
 from zkstore.server.member.disk import Disk
@@ -57,6 +59,8 @@ _REPORTED_OTHERWISE: Final = frozenset({Probe, Install, *get_args(MetadataTask),
 """Tasks that are not reported through `StateMachine.on_disk_done`. Nothing waits for the last three."""
 
 
+@compiled
+@final
 class Host:
     """Runs one member.
 
@@ -65,6 +69,12 @@ class Host:
         batching: decides when to propose.
         headroom_bytes: the memory left for the tree, or None without a limit. `check_memory` sets it.
     """
+
+    __slots__ = (
+        "_check_memory", "_checkpoints", "_disk_tasks", "_handlers", "_incoming_bytes", "_is_failing", "_marker",
+        "_member", "_next_error_log_ms", "_peers", "_probe_at_ms", "_replica", "_store", "_unchecked_bytes", "batching",
+        "disk", "headroom_bytes",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -79,11 +89,12 @@ class Host:
         self._unchecked_bytes = self._incoming_bytes = 0
         self.disk = Disk(store, checkpoints.lock, may_block=member.peer.settings.is_standalone)
         self._member = member
-        self._replica = member.replica
+        self._replica: ReplicaState = member.replica
         self._store = store
-        self._marker = None if member.peer.settings.is_standalone else CommitMarker(store.directory.root)
+        is_standalone = member.peer.settings.is_standalone
+        self._marker: CommitMarker | None = None if is_standalone else CommitMarker(store.directory.root)
         self._checkpoints = checkpoints
-        self.batching = Batching(member, self._run_effects)
+        self.batching = Batching(member, self.run_effects, member.replica.turns.clock)
         self._disk_tasks: list[Task] = []
         self._probe_at_ms: int | None = None
         self._is_failing = False
@@ -130,7 +141,8 @@ class Host:
 
     # --- the member's effects ---------------------------------------------------------------------
 
-    def _run_effects(self) -> None:
+    @compiled
+    def run_effects(self) -> None:
         """Execute all of the member's effects. Segments go to the followers first, and then to the disk."""
         member, tasks, marker = self._member, self._disk_tasks, self._marker
         while True:
@@ -159,6 +171,7 @@ class Host:
         replica.load.slow.on_blocked_by_disk(took_ms)
         self._member.set_clocks(replica.now_ms + took_ms, replica.time_ms + took_ms)
 
+    @compiled
     def _count_written(self, tasks: list[Task], headroom_bytes: int) -> None:
         """Check the memory before a burst of writes can use up the headroom. The next tick may be too late."""
         for task in tasks:
@@ -168,6 +181,7 @@ class Host:
             self._unchecked_bytes = 0
             self._check_memory()
 
+    @compiled
     def _take_effects(self) -> None:
         member, handlers = self._member, self._handlers
         while member.effects:
@@ -189,7 +203,7 @@ class Host:
         self._checkpoints.pause()
         if self.headroom_bytes is not None and self._incoming_bytes > self.headroom_bytes and self._is_worth_emptying():
             logger.info("the leader's tree does not fit into memory beside this server's, which is dropped first")
-            self._replica.set_tree_readable(False)
+            self._member.replica.set_tree_readable(False)
             self.disk.before_load(partial(memory.free_tree, self._replica.tree))
         self._disk_tasks.append(effect)
 
@@ -202,14 +216,16 @@ class Host:
 
     # --- the disk's reports -----------------------------------------------------------------------
 
+    @compiled
     def acknowledge(self) -> None:
         """Report finished disk tasks to the member, and execute the effects that follow.
 
         Raises StorageError if the log can no longer be trusted, which stops the server.
         """
         self._handle_reports(self.disk.take_reports())
-        self._run_effects()
+        self.run_effects()
 
+    @compiled
     def _handle_reports(self, reports: list[TaskReport]) -> None:
         for report in reports:
             task = report.task
@@ -244,7 +260,7 @@ class Host:
         self._disk_tasks.clear()  # Tasks requested before the member learns of the failure are dropped too.
         self.disk.clear_failure()
         self.disk.before_load(None)
-        self._replica.set_tree_readable(True)
+        self._member.replica.set_tree_readable(True)
         self._is_failing = True
         if not isinstance(report.task, Probe | MetadataTask | SetEnsembleVersion):
             self._checkpoints.resume(self._replica.tree)
@@ -261,3 +277,6 @@ class Host:
                 else "this server is out of the quorum until its disk accepts writes"
             )
             logger.error("%s. %s", what, error)
+
+
+use_compiled(__name__)

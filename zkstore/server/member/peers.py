@@ -25,7 +25,7 @@ class Peers(Protocol):
     """A member's peers. `NoPeers`, `EnsemblePeers` and `ApachePeers` implement this protocol."""
 
     @property
-    def sources(self) -> Mapping[int, Callable[[], None]]:
+    def sources(self) -> Mapping[int, Callable[[], object]]:
         """File descriptors, each with the callback that the server's loop runs when it is readable."""
 
     @property
@@ -67,7 +67,7 @@ class Peers(Protocol):
 class NoPeers:
     """The `Peers` of a standalone server, which has none."""
 
-    sources: Final[Mapping[int, Callable[[], None]]] = {}
+    sources: Final[Mapping[int, Callable[[], object]]] = {}
     role_metrics: Final = None
     mode: Final = "standalone"
     learns_only_commits: Final = False

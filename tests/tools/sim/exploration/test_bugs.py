@@ -15,6 +15,7 @@ from tools.sim.exploration.world import Action, EventCounts
 @pytest.mark.parametrize(
     ("bug", "script", "bounds", "invariants"), BUGS, ids=lambda value: getattr(value, "__name__", "")
 )
+@pytest.mark.python_alone
 def test_a_bug_is_found(
     bug: Callable[[Patch], None],
     script: tuple[Action, ...],
@@ -34,6 +35,7 @@ def test_a_bug_is_found(
     assert all(str(action).startswith("server ") for action in report.trace)
 
 
+@pytest.mark.python_alone
 def test_a_walk_finds_a_bug_too(monkeypatch: Patch) -> None:
     the_leader_does_not_compare_histories(monkeypatch)
     found = set()

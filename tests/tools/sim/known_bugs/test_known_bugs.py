@@ -14,7 +14,6 @@ from tools.sim.known_bugs.biased_plans import Bias
 from tools.sim.known_bugs.mutant import Patches, case_of, mutant, violated_invariant
 
 ELSEWHERE = 10_000
-BUGS = [pytest.param(bug, marks=() if bug.is_bare else pytest.mark.python_alone) for bug in SERVER_MUTANTS]
 
 
 def by_name(one: Mutant) -> str:
@@ -26,7 +25,8 @@ def violations_without(bias: Bias | None, is_bare: bool, seed: int) -> tuple[Vio
     return simulation.run(case_of(seed, bias, is_bare=is_bare)).violations
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=by_name)
+@pytest.mark.python_alone
+@pytest.mark.parametrize("bug", SERVER_MUTANTS, ids=by_name)
 def test_a_known_bug_is_found_and_its_seed_passes_without_it(bug: Mutant) -> None:
     found = bug.search()
     assert found is not None, f"{bug.seeds_max} seeds did not find it: {bug.description}"
@@ -34,7 +34,8 @@ def test_a_known_bug_is_found_and_its_seed_passes_without_it(bug: Mutant) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", BUGS, ids=by_name)
+@pytest.mark.python_alone
+@pytest.mark.parametrize("bug", SERVER_MUTANTS, ids=by_name)
 def test_other_seeds_find_it_as_well(bug: Mutant) -> None:
     assert bug.search(range(ELSEWHERE, ELSEWHERE + bug.seeds_max)) is not None
 
