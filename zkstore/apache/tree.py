@@ -25,6 +25,9 @@ from zkstore.model.stat import STAT_BYTES
 OPEN_ACL_KEY: Final = -1
 
 _STAT: Final = Struct(">qqqqiiiqqq")
+# The ends of a Stat. A replay copies the unchanged fields as bytes, which is much faster than `RawStat._replace`.
+_FROM_MZXID: Final = Struct(">q8sqi32s")  # mzxid, ctime, mtime, version, the rest
+_FROM_CREATED: Final = Struct(">i20sq")  # created, three other fields, pzxid
 _LENGTHS: Final = Struct(">ii")
 _OPEN_KEY_BYTES: Final = b"\xff" * 8
 _FOUND_NOWHERE: Final = (0x7FFFFFFF).to_bytes(8, "big")  # replaces an invalid key, and matches no ACL
@@ -171,15 +174,16 @@ class ApacheTree:
         if above is None:
             return
         key = self.acl_key(acl)
-        data_above, stat = split(above)
+        created = int.from_bytes(above[-32:-28], signed=True)
         if parent_cversion == -1:
-            parent_cversion = stat.created + 1
-        if parent_cversion > stat.created:
-            self._replace(parent, above, data_above, stat._replace(created=parent_cversion, pzxid=zxid))
+            parent_cversion = created + 1
+        if parent_cversion > created:
+            self._replace(parent, above, above[:-32] + _FROM_CREATED.pack(parent_cversion, above[-28:-8], zxid))
         before = self.nodes.get(path)
         if before is not None:
             data_before, stat = split(before)
-            self._replace(path, before, data_before, stat._replace(acl_or_lengths=_acl_or_lengths(key, data_before)))
+            stat = stat._replace(acl_or_lengths=_acl_or_lengths(key, data_before))
+            self._replace(path, before, data_before + stat.encode())
             return
         content = _content(data)
         stat = RawStat(zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, _acl_or_lengths(key, content), zxid)
@@ -190,29 +194,28 @@ class ApacheTree:
         above = self.nodes.get(parent)
         if above is None or not path:
             return
-        content, stat = split(above)
-        if zxid > stat.pzxid:
-            self._replace(parent, above, content, stat._replace(pzxid=zxid))
+        if zxid > int.from_bytes(above[-8:], signed=True):
+            self._replace(parent, above, above[:-8] + zxid.to_bytes(8, signed=True))
         if path in self.nodes:
             self.remove(path)
 
     def set_data(self, zxid: int, time_ms: int, path: bytes, data: bytes | None, version: int) -> None:
         before = self.nodes.get(path)
         if before is not None:
-            content, stat = split(with_data(before, data))
-            self._replace(path, before, content, stat._replace(mzxid=zxid, mtime_ms=time_ms, version=version))
+            raw = with_data(before, data)
+            self._replace(path, before, raw[:-60] + _FROM_MZXID.pack(zxid, raw[-52:-44], time_ms, version, raw[-32:]))
 
     def rewrite(self, path: bytes, data: bytes) -> None:
         """Replace an existing znode's data without changing its Stat."""
         before = self.nodes[path]
-        self._replace(path, before, *split(with_data(before, data)))
+        self._replace(path, before, with_data(before, data))
 
     def set_acl(self, path: bytes, acl: tuple[Acl, ...], aversion: int) -> None:
         before = self.nodes.get(path)
         if before is not None:
             content, stat = split(before)
             shared = _acl_or_lengths(self.acl_key(acl), content)
-            self._replace(path, before, content, stat._replace(aversion=aversion, acl_or_lengths=shared))
+            self._replace(path, before, content + stat._replace(aversion=aversion, acl_or_lengths=shared).encode())
 
     def open_session(self, session_id: int, timeout_ms: int) -> None:
         self.sessions[session_id] = timeout_ms
@@ -263,9 +266,9 @@ class ApacheTree:
 
     # --- internals --------------------------------------------------------------------------------
 
-    def _replace(self, path: bytes, before: bytes, content: bytes, stat: RawStat) -> None:
+    def _replace(self, path: bytes, before: bytes, after: bytes) -> None:
         self.set_apart(path)
-        self.nodes[path] = after = content + stat.encode()
+        self.nodes[path] = after
         self.digest += node_digest(path, after) - node_digest(path, before)
 
 
@@ -296,8 +299,8 @@ def split(raw: bytes) -> tuple[bytes, RawStat]:
 
 def with_data(raw: bytes, data: bytes | None) -> bytes:
     """Return a raw znode with its data replaced."""
-    content, (_, stat) = _content(data), split(raw)
-    return content + stat._replace(acl_or_lengths=_acl_or_lengths(stat.acl_key, content)).encode()
+    shared = _LENGTHS.pack(len(data or b""), 0) if raw[-12:-8] == _NO_KEY else raw[-16:-8]
+    return _content(data) + raw[-STAT_BYTES:-16] + shared + raw[-8:]
 
 
 def _content(data: bytes | None) -> bytes:
