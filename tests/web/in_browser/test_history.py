@@ -12,6 +12,8 @@ from kazoo.client import KazooClient
 from playwright.sync_api import Browser, expect
 
 from tests.web.browsers import WebUiServer, confirm, open_page, record
+from tests.web.files_page import files_page
+from tools.harness.fake_apache import formats as f
 from zkstore.web import assets
 
 pytestmark = pytest.mark.heavy
@@ -186,7 +188,6 @@ def test_a_backup_is_shown_with_nothing_running(
     browser: Browser, server: WebUiServer, client: KazooClient, tmp_path: Path
 ) -> None:
     from tests.interop.processes import run_zkstore
-    from tests.web.files_page import files_page
 
     backup = tmp_path / "all.zkb"
     assert run_zkstore("backup", str(server.data_dir), str(backup), "--history").returncode == 0
@@ -198,6 +199,17 @@ def test_a_backup_is_shown_with_nothing_running(
         expect(page.get_by_role("button", name="created").first).to_be_visible()
         page.get_by_label("Moment").fill("0")
         expect(page.get_by_text("As of")).to_be_visible()
+
+
+def test_the_page_warns_of_a_torn_log_and_of_a_fuzzy_past_tree(browser: Browser, tmp_path: Path) -> None:
+    sets = [f.body(zxid, f.SET_DATA, f.set_data("/app", b"v%d" % zxid, zxid)) for zxid in (3, 4, 5, 6)]
+    fuzzy = f.snapshot([*f.RESERVED, f.node("/app", b"v4", persisted=f.stat(4))])
+    with files_page(f.place(tmp_path, {"snapshot.2": fuzzy, "log.3": f.log(sets, padding=0)[:-5]})) as address:
+        page = open_page(browser, f"{address}#/tree/app")
+        expect(page.locator("pre.value")).to_contain_text("v5")
+        expect(page.locator("#limits")).to_contain_text("log.3 is cut short")
+        page.goto(f"{page.url}?at=0x2")
+        expect(page.locator("#limits")).to_contain_text("snapshot.2 is fuzzy")
 
 
 def test_an_undo_names_each_znode_in_full_however_long_its_path(

@@ -41,7 +41,7 @@ export function showLimits({ isOffline, lostLogIn }) {
   const state = about.demands_log_in ? "closed" : about.may_write ? "anonymous" : "read-only";
   document.body.classList.toggle("is-offline", isOffline);
   if (isOffline) say("The server does not answer.", "What you see may be out of date. The page reconnects by itself.");
-  else if (about.warnings.length) say("Read these files with care:", about.warnings.slice(0, 3).join("; "));
+  else if (about.warnings.length) say("Read these files with care:", about.warnings.join("; "));
   else if (!about.is_live) fill(bar);
   else if (about.has_old_token && !about.who.length) say(`The server has restarted, so this view is ${state}.`, "Its link changes with each start: ", ...openLink, ".");
   else if (lostLogIn) say(`Your login has ended, so this view is ${state}.`, `A restart of the server ends all logins. Log in again as ${lostLogIn}.`);

@@ -97,6 +97,10 @@ async function show() {
     if (main.firstElementChild !== view.element) fill(main, view.element);
     await view.show(place);
   }
+  if (!about.is_live && place.at) {
+    await learn(); // a past tree may come with a warning of its own
+    showLimits(limits);
+  }
   watch();
 }
 
