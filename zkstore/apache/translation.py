@@ -177,5 +177,5 @@ def failed_codes(body: bytes) -> tuple[int, ...]:
     """Return the error code of each operation in a failed multi, as its client gets them, or () for other txns."""
     if apache_txns.header_of(body).kind != apache_txns.MULTI:
         return ()
-    parts = Reader(body, apache_txns.HEADER_BYTES).vector(lambda each: (each.int32(), each.buffer())) or ()
-    return tuple([Reader(content or b"").int32() if kind == apache_txns.ERROR else 0 for kind, content in parts])
+    parts = apache_txns.multi_parts(Reader(body, apache_txns.HEADER_BYTES))
+    return tuple([Reader(content).int32() if kind == apache_txns.ERROR else 0 for kind, content in parts])

@@ -31,6 +31,9 @@ CREATE_TTL: Final = 21
 CREATE_SESSION: Final = -10
 CLOSE_SESSION: Final = -11
 
+_OK: Final = bytes(4)
+OPEN_ACL_BYTES: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"
+
 HEADER: Final = Struct(">qiqqi")
 HEADER_BYTES: Final = HEADER.size
 _DIGEST: Final = Struct(">iQ")
@@ -86,7 +89,7 @@ def header_of(body: bytes) -> Header:
     """Decode the header of a log entry. Raises DamageError if the body is too short."""
     if len(body) < HEADER_BYTES:
         raise DamageError(f"an entry of {len(body)} bytes is shorter than its header")
-    return Header(*HEADER.unpack_from(body))
+    return tuple.__new__(Header, HEADER.unpack_from(body))
 
 
 def apply(tree: TxnVisitor, header: Header, body: bytes) -> int | None:
@@ -103,6 +106,16 @@ def apply(tree: TxnVisitor, header: Header, body: bytes) -> int | None:
         version, digest = _DIGEST.unpack_from(body, reader.offset)
         return int(digest) if version == DIGEST_VERSION else None
     return None
+
+
+def multi_parts(reader: Reader) -> tuple[tuple[int, bytes], ...]:
+    """Read the type and the record of each operation in a multi.
+
+    Apache applies a failed multi by turning the operations before the failure into errors, in place. A member that logs
+    it at that moment writes the new type with the old record. Such an operation gets the code 0, as in the reply.
+    """
+    parts = reader.vector(lambda each: (each.int32(), each.buffer() or b"")) or ()
+    return tuple([(kind, _OK if kind == ERROR and len(content) > len(_OK) else content) for kind, content in parts])
 
 
 # --- by type --------------------------------------------------------------------------------------
@@ -150,10 +163,9 @@ def _error(tree: TxnVisitor, header: Header, reader: Reader) -> None:
 
 def _multi(tree: TxnVisitor, header: Header, reader: Reader) -> None:
     """Perform all operations of a multi, or none if one of them failed."""
-    parts = reader.vector(lambda each: (each.int32(), each.buffer())) or ()
-    failed = next((content for kind, content in parts if kind == ERROR), None)
-    if failed is not None:
-        tree.refuse(Reader(failed).int32())
+    parts = multi_parts(reader)
+    if codes := [Reader(content).int32() for kind, content in parts if kind == ERROR]:
+        tree.refuse(next(filter(None, codes), 0))
         return
     for kind, content in parts:
         step = _ELEMENTS.get(kind)
@@ -161,7 +173,7 @@ def _multi(tree: TxnVisitor, header: Header, reader: Reader) -> None:
             raise DamageError(
                 f"an element of type {kind} in a multi is not known; a newer ZooKeeper may have written it"
             )
-        step(tree, header._replace(kind=kind), Reader(content or b""))
+        step(tree, header._replace(kind=kind), Reader(content))
 
 
 def _create_session(tree: TxnVisitor, header: Header, reader: Reader) -> None:
@@ -211,6 +223,10 @@ def _path(reader: Reader) -> bytes:
 
 
 def _acl(reader: Reader) -> tuple[Acl, ...]:
+    end = reader.offset + len(OPEN_ACL_BYTES)
+    if reader.data[reader.offset : end] == OPEN_ACL_BYTES:
+        reader.offset = end
+        return OPEN_ACL
     return acl_of(reader.vector(lambda each: (each.int32(), each.buffer(), each.buffer())))
 
 

@@ -23,7 +23,7 @@ from tests.storage.inspection.test_damage import run
 from tools.harness.fake_apache import formats as f
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore import manual
-from zkstore.apache.translation import translate
+from zkstore.apache.translation import failed_codes, translate
 from zkstore.cli import diff, export, restore, verify
 from zkstore.history.trees import TreeHistory
 from zkstore.model import record as records_
@@ -196,6 +196,20 @@ def test_a_tree_after_a_gap_is_shown_but_not_restored(story: Path, zk_server: Se
     assert restore.main([*command, "--at", "5"]) == diff.main([f"{story}@5", zk_server.address]) == 0
 
 
+def test_a_member_that_was_sent_a_snapshot_has_two_histories_and_uncertain_ends(tmp_path: Path) -> None:
+    files = {
+        "log.100000001": f.log([f.body(0x100000001, f.CREATE, f.create("/old", b"x", f.OPEN, 1))]),
+        "snapshot.200000005": f.snapshot(),
+        "log.200000006": f.log([f.body(0x200000006, f.CREATE, f.create("/new", b"y", f.OPEN, 1))]),
+    }
+    member = f.place(tmp_path, files)
+    (log,) = ask(member, "summary", "log", says="up to 0x100000001 may never have been committed")
+    assert log["committed"] == "0x200000005"
+    ask(member, "history /old", says="--at 0x100000001 shows the one before", code=1)
+    assert ask(member, "history /old --at 0x100000001", "data", says="gap") == ["x"]
+    assert ask(member, "blame /old --at 0x100000001", "aspect", says="gap") == ["created", "data"]
+
+
 def test_a_txn_that_was_logged_twice_counts_once(story: Path) -> None:
     f.place(story, {"log.1": f.log(STORY[:6]), "log.4": f.log(STORY[3:])})
     assert ask(story, "log", "zxid", says="more than once") == [hex(zxid) for zxid in range(1, 10)]
@@ -217,6 +231,31 @@ def test_a_cut_file_gets_a_sentence(tmp_path: Path) -> None:
 
 
 # --- questions ----------------------------------------------------------------------------------------
+
+
+def test_the_log_shows_txns_as_apache_has_logged_them(story: Path) -> None:
+    ttl, check = (f.CREATE_TTL, f.create_ttl("/t", b"v", f.OPEN, 3, 500)), (f.CHECK, f.check("/app", 2))
+    records = [
+        (f.MULTI, f.multi(check, ttl)),
+        (f.MULTI, f.multi((f.DELETE, f.delete("/t")), (f.ERROR, f.i32(-101)))),
+        (f.DELETE_CONTAINER, f.delete("/t")),
+    ]
+    f.place(story, {"log.a": f.log([f.body(zxid, *record) for zxid, record in enumerate(records, 10)])})
+    assert [" ".join(line.split()[4:]) for line in run([str(story), "log", "--from", "10"])[1].splitlines()] == [
+        "multi check /app version 2; createTTL /t v owner 0xff000000000001f4 ttl 500 ms",
+        "multi -101 NoNode (failed: delete /t; error -101 NoNode)",
+        "deleteContainer /t",
+    ]
+    failed = [{"type": "delete", "path": "/t"}, {"type": "error", "code": -101}]
+    assert ask(story, "log --from 11 --to 11", "type", "changes", "failed") == [("multi", [], failed)]
+
+
+@pytest.mark.parametrize("record", [f.i32(0), f.delete("/app")])
+def test_a_multi_that_apache_logged_while_it_applied_it_keeps_its_error(story: Path, record: bytes) -> None:
+    body = f.body(10, f.MULTI, f.multi((f.ERROR, record), (f.ERROR, f.i32(-101)), (f.ERROR, f.i32(-2))))
+    f.place(story, {"log.a": f.log([body])})
+    assert ask(story, "log --from 10", "code") == [-101]
+    assert failed_codes(body) == (0, -101, -2)
 
 
 def test_writes_are_counted_by_client_path_kind_and_minute(story: Path) -> None:

@@ -52,6 +52,11 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     """Print all versions of the znode (`history`), or the last change to each of its aspects (`blame`)."""
     path = path_of(options.znode)
     up_to_zxid = source.info.end.zxid if options.at is None else source.resolve(options.at)
+    begin = znode_versions.history_start(source, up_to_zxid)
+    if ends := [last_zxid for first_zxid, last_zxid in source.info.reach if first_zxid < last_zxid < begin]:
+        source.info.warnings.append(
+            f"this history begins after a gap; --at {zxids.text(ends[-1])} shows the one before"
+        )
     if name == "blame":
         return _blame(source, path, up_to_zxid, screen)
     return _history(source, path, up_to_zxid, options, screen)
@@ -61,7 +66,7 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
     after = _cursor(options.after)
     limit, count, position, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
     is_any = False
-    origins = source.origins(up_to_zxid=znode_versions.history_start(source))
+    origins = source.origins(up_to_zxid=znode_versions.history_start(source, up_to_zxid))
     for version in znode_versions.versions(source, path, up_to_zxid, has_children=options.children, origins=origins):
         is_any = True
         position = (version.zxid, position[1] + 1 if version.zxid == position[0] else 0)
@@ -128,7 +133,7 @@ def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> Storag
     parent = path
     while parent != b"/" and view.get(parent) is None:
         parent = parent.rsplit(b"/", 1)[0] or b"/"
-    begin = zxids.text(znode_versions.history_start(source))
+    begin = zxids.text(znode_versions.history_start(source, up_to_zxid))
     names = [path_text(name) for name, _ in zip((name for name, _ in view.children(parent)), range(5), strict=False)]
     below = f", which has {', '.join(names)}{', ...' if len(names) == 5 else ''}" if names else ""
     return StorageError(

@@ -121,7 +121,8 @@ def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
     for reach in info.reach:
         at = zxids.text(reach.first_zxid)
         if reach.first_zxid != reach.last_zxid:
-            rows.append(("can be seen from", f"{at}{first if reach.first_zxid <= info.start.zxid else ''}"))
+            until = "" if reach.last_zxid == info.end.zxid else f" to {zxids.text(reach.last_zxid)}"
+            rows.append(("can be seen from", f"{at}{first if reach.first_zxid <= info.start.zxid else ''}{until}"))
         elif len(info.reach) > 1:
             rows.append(("can be seen at", at))
     span_ms = _span_ms(info)

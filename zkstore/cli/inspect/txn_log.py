@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterator
 from datetime import datetime
+from functools import cache
 from typing import Any
 
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview
@@ -15,6 +16,7 @@ from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text, signed64
 from zkstore.model.origins import Origin
+from zkstore.model.record import ttl_ms_of
 from zkstore.model.txns import CreateTxn, SetDataTxn, Txn
 from zkstore.storage.inspection import time_parsing, txn_listing
 from zkstore.storage.inspection.origins import OriginNotes
@@ -58,17 +60,17 @@ def selected(
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print one line per txn, oldest first."""
     limit, count, last = screen.limit(options.limit), 0, 0
-    lines, (txns, origins) = _Lines(screen), selected(source, options, screen)
+    lines, (txns, origins) = _Lines(screen, source), selected(source, options, screen)
     for zxid, txn in txns:
         if count == limit:
             print_next_page_hint(options, zxids.text(last), screen)
             return 0
         count, last = count + 1, zxid
-        origin = origins.at(txn.session_id, zxid)
+        origin, logged = origins.at(txn.session_id, zxid), source.as_logged(zxid, txn)
         if screen.is_json:
-            screen.value({**_value(zxid, txn), "origin": origin_value(origin)})
+            screen.value({**_value(zxid, txn, logged), "origin": origin_value(origin)})
         else:
-            screen.line(lines.text(zxid, txn, origin))
+            screen.line(lines.text(zxid, txn, origin, logged))
     if not count and not screen.is_json:
         screen.note("no txns" if source.info.first_time_ms is not None else "there is no log here")
     return 0
@@ -94,8 +96,9 @@ def _session(text: str) -> int:
 class _Lines:
     """Formats txns as lines. It caches the time and session columns, which usually repeat from txn to txn."""
 
-    def __init__(self, screen: Screen) -> None:
-        self._names = {kind: screen.colour(f"{name:<13}", "cyan") for kind, name in txn_listing.TXN_TYPE_NAMES.items()}
+    def __init__(self, screen: Screen, source: Source) -> None:
+        self._column = cache(lambda name: screen.colour(f"{name:<13}", "cyan"))
+        self._has_origins = "apache" not in source.info.formats
         self._second = -1
         self._time = ""
         self._session_id = 0
@@ -103,21 +106,24 @@ class _Lines:
         self._origin: Origin | None = None
         self._from = ""
 
-    def text(self, zxid: int, txn: Txn, origin: Origin | None) -> str:
+    def text(self, zxid: int, txn: Txn, origin: Origin | None, logged: dict[str, Any] | None) -> str:
         """Format one txn."""
         second, rest = divmod(txn.time_ms, 1000)
         if second != self._second:
             self._second, self._time = second, _time_text(second)
         if txn.session_id != self._session_id or origin is not self._origin:
             self._session_id, self._session = txn.session_id, f"{hex_text(txn.session_id):>18}"
-            self._origin, self._from = origin, origin_text(origin) if txn.session_id else ""
-        if type(txn) is SetDataTxn:  # Fast paths for the two most common txns.
+            self._origin, self._from = origin, origin_text(origin) if txn.session_id and self._has_origins else ""
+        name = txn_listing.TXN_TYPE_NAMES[txn.kind]
+        if logged is not None:
+            name, details = logged["type"], _details(logged)
+        elif type(txn) is SetDataTxn:  # Fast paths for the two most common txns.
             details = f"{path_text(txn.path)}  {preview(txn.data)}  version {txn.version}"
         elif type(txn) is CreateTxn and txn.acl is None and not txn.owner:
             details = f"{path_text(txn.path)}  {preview(txn.data)}"
         else:
             details = _details(txn_listing.fields_of(txn))
-        words = f"{self._names[txn.kind]} {details}" if details else self._names[txn.kind]
+        words = f"{self._column(name)} {details}" if details else self._column(name)
         return f"{zxid:#x}  {self._time}.{rest:03d}  {self._session}  {words}  {self._from}".rstrip()
 
 
@@ -139,10 +145,12 @@ def _details(fields: dict[str, Any]) -> str:
         words.append(f"version {fields['version']}")
     if fields.get("acl") is not None:
         words.append("acl " + escape_line(",".join(f"{scheme}:{id_}:{perms}" for perms, scheme, id_ in fields["acl"])))
-    if fields.get("owner"):
-        words.append(f"owner {hex_text(fields['owner'])}")
+    if owner := fields.get("owner"):
+        words.append(f"owner {hex_text(owner)}")
+        if (ttl_ms := ttl_ms_of(owner)) is not None:
+            words.append(f"ttl {ttl_ms} ms")
     if "changes" in fields:
-        words.append("; ".join(f"{change['type']} {_details(change)}" for change in fields["changes"]))
+        words.append(_parts_text(fields["changes"]))
     if "timeout_ms" in fields:
         words.append(f"timeout {fields['timeout_ms']} ms")
     if "paths" in fields:
@@ -153,17 +161,23 @@ def _details(fields: dict[str, Any]) -> str:
     if "code" in fields:
         known = RequestError.by_code.get(fields["code"])
         words.append(f"{fields['code']}" + ("" if known is None else f" {known.name}"))
+    if "failed" in fields:
+        words.append(f"(failed: {_parts_text(fields['failed'])})")
     return "  ".join(filter(None, words))
 
 
-def _value(zxid: int, txn: Txn) -> dict[str, Any]:
+def _parts_text(parts: list[dict[str, Any]]) -> str:
+    return "; ".join(f"{part['type']} {_details(part)}" for part in parts)
+
+
+def _value(zxid: int, txn: Txn, logged: dict[str, Any] | None) -> dict[str, Any]:
     return {
         "zxid": zxids.text(zxid),
         "time_ms": txn.time_ms,
         "session": hex_text(txn.session_id),
         "cxid": txn.cxid,
         "type": txn_listing.TXN_TYPE_NAMES[txn.kind],
-        **_plain(txn_listing.fields_of(txn)),
+        **_plain(logged or txn_listing.fields_of(txn)),
     }
 
 
@@ -179,7 +193,7 @@ def _plain(fields: dict[str, Any]) -> dict[str, Any]:
             plain[name] = list(map(path_text, value))
         elif name == "owner":
             plain[name] = hex_text(value)
-        elif name == "changes":
+        elif name in ("changes", "failed"):
             plain[name] = list(map(_plain, value))
         elif name == "acl" and value is not None:
             plain[name] = [{"perms": perms, "scheme": scheme, "id": id_} for perms, scheme, id_ in value]

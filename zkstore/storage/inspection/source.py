@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import zxid as zxids
@@ -213,6 +213,10 @@ class Source:
             for segment in self.segments(0, up_to_zxid):
                 self.follow(origins, segment)
         return origins
+
+    def as_logged(self, zxid: int, txn: Txn) -> dict[str, Any] | None:
+        """Return the type and fields of one of the `txns`, if the files say more about it than `txn` does."""
+        return None
 
     def txns(
         self,

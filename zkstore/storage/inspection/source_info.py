@@ -100,11 +100,12 @@ class SourceInfo:
     warnings: list[str] = field(default_factory=list)
     snapshot_files: list[tuple[int, str, int]] = field(default_factory=list)
     has_whole_tree: bool = True
+    is_member: bool = False  # of an Apache ensemble, which has no id
 
     @property
     def is_committed(self) -> bool:
         """Whether the whole log is known to be committed. That of a standalone server always is."""
-        return not self.ensemble_id or self.end.zxid <= self.committed_zxid
+        return not (self.ensemble_id or self.is_member) or self.end.zxid <= self.committed_zxid
 
     @property
     def history_bytes(self) -> int:

@@ -154,7 +154,7 @@ def versions(
     Raises StorageError if no tree can be read.
     """
     end = source.info.end.zxid if up_to_zxid is None else up_to_zxid
-    begin = history_start(source)
+    begin = history_start(source, end)
     if end < begin:
         raise StorageError(f"history begins at {zxids.text(begin)} here; {zxids.text(end)} is before that")
     znode = None
@@ -182,10 +182,16 @@ def versions(
             yield from _children(zxid, txn, path, znode)
 
 
-def history_start(source: Source) -> int:
-    """Return the oldest zxid from which the log can be replayed. Raises StorageError if no tree can be read."""
+def history_start(source: Source, up_to_zxid: int | None = None) -> int:
+    """Return the oldest zxid from which the log can be replayed, up to that zxid or else to its end.
+
+    Raises StorageError if no tree can be read.
+    """
     if not source.info.reach:
         raise StorageError("nothing can be seen here", where=source.info.path)
+    for first_zxid, last_zxid in source.info.reach:
+        if up_to_zxid is not None and first_zxid < up_to_zxid <= last_zxid:
+            return first_zxid
     return source.info.reach[-1].first_zxid
 
 

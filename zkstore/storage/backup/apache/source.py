@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from functools import lru_cache
 from operator import attrgetter
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkstore.apache.txns import header_of
-from zkstore.errors import DamageError, StorageError
+from zkstore.errors import DamageError, ProtocolError, StorageError
 from zkstore.model.paths import text_of
 from zkstore.model.txns import Txn
-from zkstore.storage.backup.apache import layout, past_trees, recovery, snapshot_reader
+from zkstore.model.zxid import epoch_of
+from zkstore.storage.backup.apache import as_logged, layout, past_trees, recovery, snapshot_reader
 from zkstore.storage.backup.apache.by_content import FoundFiles, zxid_in_name
-from zkstore.storage.backup.apache.log_index import LogIndex
+from zkstore.storage.backup.apache.log_index import Block, LogIndex
 from zkstore.storage.backup.apache.past_trees import ConvertedImage, PastTree
 from zkstore.storage.backup.apache.translated_log import TranslatedLog
 from zkstore.storage.inspection.checking import CheckResult, Finding
@@ -52,6 +54,7 @@ class ApacheSource(Source):
         info = SourceInfo(path, f"Apache {kind}", formats={"apache": snapshot_reader.FORMAT_VERSION})
         self._progress = progress
         self._index = index = LogIndex(files.logs, progress)
+        self._bodies = lru_cache(1)(Block.bodies)
         self._unread = files.unread
         self._loaded: dict[_Base, PastTree] = {}
         self._latest: dict[int, ConvertedImage] = {}
@@ -100,6 +103,13 @@ class ApacheSource(Source):
         end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
         txns = iter(()) if self._txn_log is None else self._txn_log.txns(after_zxid, end, self.damage)
         return txns if containing is None else self._counted(txns)
+
+    def as_logged(self, zxid: int, txn: Txn) -> dict[str, Any] | None:
+        block = self._index.blocks[self._index.between(zxid - 1, zxid).start]
+        try:
+            return as_logged.describe(self._bodies(block)[zxid - block.first_zxid], txn)
+        except ProtocolError:  # An operation of a failed multi is unreadable, so only the error is known.
+            return None
 
     def _counted(self, txns: Iterator[tuple[int, Txn]]) -> Iterator[tuple[int, Txn]]:
         for count, each in enumerate(txns, 1):
@@ -174,6 +184,16 @@ class ApacheSource(Source):
             info.last_time_ms = header_of(index.blocks[-1].bodies()[-1]).time_ms
             for before, after in index.gaps(info.start.zxid, info.end.zxid):
                 self._warn(f"the logs have a gap: the txns between {before:#x} and {after:#x} are missing")
+                if 0 < epoch_of(before) < epoch_of(after):  # A member that is sent a snapshot keeps its old log whole.
+                    self._warn(
+                        f"the leader changed within that gap, so the last txns up to {before:#x} may never have been"
+                        " committed. Compare the log of another member"
+                    )
+            if epoch_of(info.end.zxid):
+                # Apache does not log commits. But a leader commits all earlier epochs before its first proposal.
+                earlier = index.between(0, epoch_of(info.end.zxid) << 32)
+                info.is_member = True
+                info.committed_zxid = max([self._bases[-1].zxid, *(index.blocks[at].last_zxid for at in earlier[-1:])])
 
     # --- trees --------------------------------------------------------------------------------------
 

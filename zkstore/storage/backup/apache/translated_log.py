@@ -34,7 +34,6 @@ from zkstore.storage.segment_chain import SegmentEnd
 _BEGIN: Final = Struct(">qi8xqiI")  # a header without its zxid, and the length of a path
 _PATH_AT: Final = _BEGIN.size
 _CREATE_END: Final = Struct(">27s?i")  # the ACL, whether it is ephemeral, and the parent's cversion
-_OPEN_ACL: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"
 _CREATES: Final = (apache_txns.CREATE, apache_txns.CREATE2)
 _new: Final = tuple.__new__
 
@@ -135,7 +134,7 @@ def _common(body: bytes) -> Txn | None:
         acl, is_ephemeral, cversion = _CREATE_END.unpack_from(body, at)
     except StructError:
         return None
-    if kind not in _CREATES or acl != _OPEN_ACL or cversion <= 0:
+    if kind not in _CREATES or acl != apache_txns.OPEN_ACL_BYTES or cversion <= 0:
         return None
     return _new(CreateTxn, (CREATE, session_id, cxid, time_ms, path, data, None, session_id if is_ephemeral else 0))
 
