@@ -17,9 +17,13 @@ import trio
 
 from tests.authority import Authority
 from tests.waiting import DEADLINE_S
-from zkstore.client import Acl, Address, SessionState, Watch, connect, dial_tls, loops
+from zkstore.client import Acl, Address, SessionState, Watch, connect, connect_blocking, dial_tls, loops
 from zkstore.errors import LockLostError, NoWatcherError, SessionLostError
+from zkstore.model.txns import CloseSessionTxn
+from zkstore.storage.inspection.source import open_source
+from zkstore.storage.inspection.txn_listing import ending_of
 from zkstore.testing.ports import HeldPort
+from zkstore.testing.proxy import Proxy
 from zkstore.testing.servers import Ensemble, Server
 
 Run = Callable[[Callable[[], Awaitable[None]]], None]
@@ -34,6 +38,12 @@ def run(request: pytest.FixtureRequest) -> Run:
 def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     with Server(tmp_path_factory.mktemp("server"), minSessionTimeout=100) as server:
         yield server
+
+
+def endings(server: Server, session_id: int) -> list[str]:
+    with open_source(server.data_dir) as source:
+        txns = [txn for _, txn in source.txns() if txn.session_id == session_id]
+    return [ending_of(txn) for txn in txns if isinstance(txn, CloseSessionTxn)]
 
 
 def test_watches_and_states_end_with_the_errors_of_the_loop(live: Server, run: Run) -> None:
@@ -109,6 +119,15 @@ def test_a_session_is_closed_when_asyncio_cancels_all_tasks_at_its_end(live: Ser
 
     asyncio.run(leave_it_running())
     assert opened[0] not in live.sessions
+    assert endings(live, opened[0]) == ["closed"]
+
+
+def test_the_log_tells_a_close_from_an_expiry_by_the_proxy(live: Server) -> None:
+    with Proxy(live.address) as proxy, connect_blocking(proxy.address, renew_session=False) as expiring:
+        with connect_blocking(live.address) as closing:
+            sessions = closing.session_id, expiring.session_id
+        proxy.expire()
+    assert [endings(live, each) for each in sessions] == [["closed"], ["expired"]]
 
 
 def test_a_cancelled_add_watch_leaves_no_watch_on_the_server(live: Server) -> None:

@@ -171,5 +171,5 @@ def end_session(address: tuple[str, int], session: ConnectResponse) -> None:
         handshake = ConnectRequest(0, 0, session.timeout_ms, session.session_id, session.password, False)
         server.sendall(jute.buffer(handshake.encode()))
         if ConnectResponse.decode(Reader(replies.frame()[4:])).session_id:
-            server.sendall(jute.buffer(RequestHeader(1, Opcode.CLOSE_SESSION).encode()))
+            server.sendall(jute.buffer(RequestHeader(0, Opcode.CLOSE_SESSION).encode()))  # In the log, 0 is an expiry.
             replies.frame()
