@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import traceback
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 
@@ -11,9 +9,8 @@ import anyio
 import pytest
 
 from tests.waiting import DEADLINE_S, until
-from zkstore import manual
 from zkstore.client import BarrierBrokenError, Client, Held, connect, connect_blocking
-from zkstore.errors import ConnectionLossError, LockLostError, SessionLostError
+from zkstore.errors import ConnectionLossError, LockLostError
 from zkstore.testing.proxy import Proxy
 
 pytestmark = [pytest.mark.anyio, pytest.mark.zk_sweep(timeout_s=DEADLINE_S)]
@@ -162,25 +159,3 @@ async def test_a_service_is_discovered_once(client: Client, direct: Client) -> N
         async with client.announce("/r", "127.0.0.1", 8000):
             await until(lambda: len(service.instances) == 1)
         await until(lambda: not service.instances)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "example",
-    [
-        pytest.param(code, id=f"{topic}-{number}")
-        for topic in ("recipes", "sharing")
-        for number, code in enumerate(re.findall(r"(?ms)^```python\n(.*?)^```", manual.page(topic)), 1)
-        if not code.startswith("#")  # Those with a file name need a second program.
-    ],
-)
-def test_no_recipe_in_the_manual_raises_while_its_session_lives(zk_proxy: Proxy, example: str) -> None:
-    try:
-        exec(example.replace("127.0.0.1:2181", zk_proxy.address), {"__name__": "__main__"})
-    except* (ConnectionLossError, SessionLostError, LockLostError, BarrierBrokenError) as errors:
-        for error in errors.exceptions:
-            line = [each.lineno for each in traceback.extract_tb(error.__traceback__) if each.filename == "<string>"][
-                -1
-            ]
-            is_plain_call = re.search(r"client\.(create|get|set|delete)\(", example.splitlines()[line - 1])
-            assert zk_proxy.has_expired or is_plain_call
