@@ -1,4 +1,6 @@
-"""Crashes real servers under a recorded load, and reports what was lost and how long each recovery took.
+"""Repeats the nemesis in parallel, and reports what was lost and how long each recovery took.
+
+This is only a command line for `nemesis.parallel_runs`. To test a disk, use `zkstore crash-test`.
 
     python tools/crash_test.py                                          one server, kill -9, one minute
     python tools/crash_test.py --minutes 10 --parallel 2                two independent servers in parallel

@@ -13,6 +13,7 @@ from statistics import median
 from typing import Any, Final
 
 from tools.harness.report import FAINT, GREY, INK, MISSED_COLOUR, REACHED_COLOUR, table
+from zkstore.testing.durations import percentile
 
 Record = dict[str, Any]
 
@@ -64,9 +65,8 @@ def summary(records: Sequence[Record], asked: Sequence[str], took_s: float) -> d
 def _spread(values: Sequence[int]) -> dict[str, float]:
     if not values:
         return {"count": 0}
-    ordered = sorted(values)
-    p99 = ordered[min(len(ordered) - 1, len(ordered) * 99 // 100)]
-    return {"count": len(ordered), "median": median(ordered), "p99": p99, "worst": ordered[-1]}
+    counts = Counter(values)
+    return {"count": len(values), "median": median(values), "p99": percentile(counts, 0.99), "worst": max(values)}
 
 
 def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[str]:

@@ -12,7 +12,6 @@ import uuid
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import accumulate
 from typing import Final
 
 import trio
@@ -24,30 +23,11 @@ from zkstore.errors import (
     NoNodeError,
     ZkStoreError,
 )
+from zkstore.testing.durations import Times
 
 _WRITERS: Final = 8
 _CHILDREN_KEPT: Final = 250
 _SIZES: Final = (20_000, *(16, 100, 700) * 16)  # Some writes span several pages.
-
-
-class Times:
-    """A histogram of durations, to three digits."""
-
-    def __init__(self) -> None:
-        self._counts: Counter[float] = Counter()
-
-    def add_since(self, began_s: float) -> None:
-        self._counts[float(f"{(time.monotonic() - began_s) * 1000:.3g}")] += 1
-
-    def in_ms(self) -> dict[str, float]:
-        """Return the median, the 99th percentile and the maximum, or nothing if there is no duration."""
-        values = sorted(self._counts)
-        ranks = list(accumulate(self._counts[value] for value in values))
-        return {
-            name: next(value for value, rank in zip(values, ranks, strict=True) if rank >= share * ranks[-1])
-            for name, share in (("median", 0.5), ("p99", 0.99), ("max", 1))
-            if values
-        }
 
 
 @dataclass

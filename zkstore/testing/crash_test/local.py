@@ -20,7 +20,8 @@ from zkstore.client.retrying import TRANSIENT_ERRORS
 from zkstore.common import child_python, system
 from zkstore.errors import ZkStoreError
 from zkstore.testing import environment
-from zkstore.testing.crash_test.ledger import Ledger, Times
+from zkstore.testing.crash_test.ledger import Ledger
+from zkstore.testing.durations import Times
 from zkstore.testing.ports import free_ports
 from zkstore.testing.process import START_S_MAX, ChildServer
 
