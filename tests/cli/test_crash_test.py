@@ -16,7 +16,8 @@ import pytest
 import trio
 
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore.client import connect, connect_blocking
+from zkstore.cli.crash_test import main
+from zkstore.client import connect, connect_blocking, digest_acl
 from zkstore.errors import ConnectionLossError
 from zkstore.testing.crash_test.ledger import Ledger
 from zkstore.testing.servers import Server
@@ -69,6 +70,15 @@ def test_a_server_that_acknowledges_before_it_writes_is_caught(tmp_path: Path) -
         report = report_of(process, 1)
     assert "writes were acknowledged, but" in report["problems"][0]
     assert Path(report["kept_folder"], "ledger.json").exists()
+
+
+@pytest.mark.own_process
+def test_a_closed_or_missing_znode_gets_advice(zk_server: Server, capsys: pytest.CaptureFixture[str]) -> None:
+    with connect_blocking(zk_server.address) as client:
+        client.set_acl("/", digest_acl("alice", "secret"))
+    for chroot, advice in (("", "--server HOST:PORT/ZNODE"), ("/shop", "/shop does not exist; name one")):
+        assert main(["--server", zk_server.address + chroot]) == 2
+        assert advice in capsys.readouterr().err
 
 
 @pytest.mark.trio

@@ -131,6 +131,16 @@ def test_the_command_sweeps_a_program_and_writes_junit_xml(tmp_path: Path) -> No
     assert "created ? twice" in suite.findtext("testcase/failure", "")
 
 
+@pytest.mark.thorough
+def test_a_swept_command_does_not_get_the_profile_of_the_usual_servers(tmp_path: Path) -> None:
+    zkstore = [sys.executable, "-m", "zkstore"]
+    command = [*zkstore, "sweep", "--only=no fault", "--", *zkstore, "shell", "ls", "/"]
+    variables = os.environ | {"ZKSTORE_PROFILE": str(tmp_path / "profile"), "ZKSTORE_CA": str(tmp_path / "ca.pem")}
+    assert (
+        "1 run, 0 failed" in subprocess.run(command, env=variables, capture_output=True, text=True, check=False).stdout
+    )
+
+
 @pytest.mark.parametrize(
     ("line", "message"),
     [

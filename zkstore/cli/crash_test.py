@@ -22,7 +22,7 @@ from zkstore.cli.common import connect_errors, credentials, server_options, term
 from zkstore.cli.common.parsing import Parser, duration
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.client import connect
-from zkstore.errors import ZkStoreError
+from zkstore.errors import NoAuthError, NoNodeError, ZkStoreError
 from zkstore.testing.crash_test import local, remote
 from zkstore.testing.crash_test.ledger import Ledger
 
@@ -63,6 +63,10 @@ def main(arguments: list[str]) -> int:
         parser.error("--duration has to be longer than 0s")
     try:
         return trio.run(_test, options)
+    except NoAuthError as error:
+        _tell(f"{credentials.explain(error)}, or test below a znode of yours: --server HOST:PORT/ZNODE")
+    except NoNodeError:
+        _tell(f"the znode at the end of {options.server} does not exist; name one that does")
     except ZkStoreError as error:
         _tell(credentials.explain(error))
     except OSError as error:

@@ -23,6 +23,9 @@ from zkstore.testing.sweep import report
 from zkstore.testing.sweep.cases import Plan, parse_case, parse_faults
 from zkstore.testing.sweep.runner import Trial, exit_text, sweep
 
+_TLS_VARIABLES: Final = ("ZKSTORE_PROFILE", "ZKSTORE_CA", "ZKSTORE_CERT", "ZKSTORE_KEY")
+"""These belong to the user's usual servers. The proxy speaks no TLS."""
+
 _EPILOG: Final = """\
 Each run gets a new, empty server. COMMAND has to connect to the address in ZK_ADDRESS, and to exit with 0 if all is
 well. ZK_DIRECT leads to the same server without faults, for its checks. Every fault breaks the connection:
@@ -81,7 +84,8 @@ def _run(command: list[str], trial: Trial) -> None:
         trial.attach(proxy)
         # zkstore's own commands in a script must reach this server, and never the user's usual one.
         addresses = {"ZK_ADDRESS": proxy.address, "ZK_DIRECT": proxy.direct, "ZKSTORE_SERVER": proxy.address}
-        if code := subprocess.call(command, env={**os.environ, **addresses}):
+        inherited = {name: value for name, value in os.environ.items() if name not in _TLS_VARIABLES}
+        if code := subprocess.call(command, env=inherited | addresses):
             trial.fail(f"{command[0]} {exit_text(code)}")
 
 
