@@ -188,8 +188,10 @@ def _without_uncommitted(command: str, info: SourceInfo, zxid: int) -> int:
 
 def _warn_of_uncommitted(command: str, info: SourceInfo, zxid: int) -> None:
     if not info.is_committed and info.committed_zxid < zxid <= info.end.zxid:
+        advice = "Choose an earlier point with --at, or back up HOST:PORT, which gives only committed txns"
+        if info.is_member:
+            advice = "Apache logs no commits; if this member crashed or was cut off, compare the log of another"
         terminal.print_error(
             f"zkstore {command}: what comes after {info.committed_zxid:#x} is not known to be committed: this member"
-            " wrote it, but its ensemble may have dropped it. Choose an earlier point with --at, or back up HOST:PORT,"
-            " which gives only committed txns"
+            f" wrote it, but its ensemble may have dropped it. {advice}"
         )
