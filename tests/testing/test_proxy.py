@@ -69,3 +69,9 @@ def test_a_four_letter_word_passes(zk_proxy: Proxy) -> None:
     with socket.create_connection((host, int(port))) as connection, connection.makefile("rb") as reply:
         connection.sendall(b"srvr")
         assert b"Mode: standalone" in reply.read()
+
+
+def test_the_request_of_a_mirror_has_a_name(zk_proxy: Proxy) -> None:
+    zk_proxy.lose_request("mirror")
+    with connect_blocking(zk_proxy.address) as client, client.mirror("/a"):
+        assert [each.point for each in zk_proxy.requests if each.fault] == ["mirror #1"]

@@ -9,7 +9,9 @@ from enum import StrEnum
 from typing import Final
 
 from zkstore.errors import ProtocolError, RequestError
+from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
+from zkstore.protocol.mirror import MIRROR
 from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import Opcode
 
@@ -21,11 +23,14 @@ _KINDS: Final[dict[int, str]] = {
     Opcode.SET_DATA: "set",
     Opcode.SET_WATCHES2: "set_watches",
     Opcode.CLOSE_SESSION: "close",
+    MIRROR: "mirror",
+    HISTORY: "history",
 }
 _SPELLINGS: Final = {
-    name.replace("_", "").lower(): kind for opcode, kind in _KINDS.items() for name in (kind, Opcode(opcode).name)
+    **{kind.replace("_", ""): kind for kind in _KINDS.values()},
+    **{opcode.name.replace("_", "").lower(): _KINDS[opcode] for opcode in Opcode if opcode in _KINDS},
 }
-_WITHOUT_PATH: Final = ("auth", "sasl", "set_watches", "reconfig", "who_am_i", "close")
+_WITHOUT_PATH: Final = ("auth", "sasl", "set_watches", "reconfig", "who_am_i", "close", "mirror", "history")
 _GENERATED: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}|[0-9]{4,}|;", re.IGNORECASE)
 """GUIDs, sequence numbers, pids and ports differ between runs. A semicolon separates the faults of a case."""
 
