@@ -1,23 +1,20 @@
-"""The services that run alongside a server: the HTTP ports, the audit log and the event loop stall monitor."""
+"""The services that run alongside a server: the HTTP ports and the audit log."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import trio
 
 from zkstore.admin import http_port
-from zkstore.common.summary import Summary
 from zkstore.server.config.config import Config
 from zkstore.server.service import Service
 from zkstore.server.view import ServerView
 
 if TYPE_CHECKING:
     from zkstore.server.audit.log import AuditLog
-
-_STALL_CHECK_INTERVAL_S: Final = 0.1
 
 
 @asynccontextmanager
@@ -33,7 +30,6 @@ async def opened(
         async with (
             http_port.opened(config, show) as attach_admin_port,
             _metrics_port(config) as attach_metrics_port,
-            trio.open_nursery() as nursery,
         ):
 
             def attach(service: Service) -> None:
@@ -41,12 +37,10 @@ async def opened(
                 service.view.recovery_ms.add((trio.current_time() - began_s) * 1000)
                 if audit is not None:
                     audit.begin(service.replica)
-                nursery.start_soon(_measure_stalls, service.view.stalls_ms)
                 attach_admin_port(service)
                 attach_metrics_port(service.view)
 
             yield attach
-            nursery.cancel_scope.cancel()
 
 
 @contextmanager
@@ -71,11 +65,3 @@ async def _metrics_port(config: Config) -> AsyncIterator[Callable[[ServerView], 
             yield attach
     else:
         yield lambda _: None
-
-
-async def _measure_stalls(stalls_ms: Summary) -> None:
-    """Measure how late a timer fires: anything that blocks the loop delays it."""
-    while True:
-        due_s = trio.current_time() + _STALL_CHECK_INTERVAL_S
-        await trio.sleep_until(due_s)
-        stalls_ms.add(max(0.0, trio.current_time() - due_s) * 1000)

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 import trio
+
+Sleep = Callable[[float], Awaitable[None]]
+"""Pauses between two polls, like `trio.sleep`. An idle server makes the pause about a second long."""
 
 
 class Alarm:

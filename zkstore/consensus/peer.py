@@ -421,6 +421,12 @@ class Peer:
         core.effects.append(Look("the server is starting"))
         self._advance()
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether `tick` has only heartbeats to send up to that time, unless an event comes."""
+        core, role = self._core, self._leader or self._learner
+        is_settled = self._is_established and core.is_disk_idle and core.committed_zxid >= core.end[0]
+        return is_settled and not self._waiting and role is not None and role.is_idle_until(until_ms)
+
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
         core = self._core

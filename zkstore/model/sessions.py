@@ -24,6 +24,8 @@ from zkstore.native import compiled, i64, use_compiled
 CHECKS_PER_EXPIRY: Final = 16
 """The sessions examined in one call per allowed expiry. Moving a session is much cheaper than closing one."""
 
+_IDLE_CHECKS_MAX: Final = 100
+
 _SPREAD: Final = 40503
 """Multiplying by this spreads consecutive numbers across 16 bits."""
 
@@ -188,6 +190,17 @@ class SessionTracker:
     def next_due_ms(self) -> int | None:
         """When `expired` next has work to do, or None if there are no buckets."""
         return self._bucket_times[0] + self._stalled_ms if self._bucket_times else None
+
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether no session can expire up to that time. It says False if there are too many to examine."""
+        clock_ms = until_ms - self._stalled_ms
+        if not self._bucket_times or self._bucket_times[0] > clock_ms:
+            return True
+        for bucket_ms in range(self._bucket_times[0], clock_ms + 1, self._tick_ms):
+            bucket = self._buckets.get(bucket_ms, {})
+            if len(bucket) > _IDLE_CHECKS_MAX or any(self._deadline_ms(each) <= clock_ms for each in bucket.values()):
+                return False
+        return True
 
     def postpone(self, by_ms: int) -> None:
         """Extend every deadline by `by_ms`, because the server was stalled for that long and could not receive."""

@@ -14,7 +14,7 @@ Read the modules in this order:
     role          the interface of the roles: `leading/` turns requests into txns, `learning` forwards them
     commit        applies txns, fires watches and replies
     replica       ties these together
-    member        joins a replica to its consensus peer (`consensus`)
+    member        joins a replica to its consensus peer (`consensus`); `tick_schedule` says when it ticks
 
 Each module imports only those to its right.
 

@@ -36,6 +36,11 @@ class LimitEnforcer:
         self._seen_alive: set[bytes] = set()  # the limits whose session this server has seen
         self._retry_ms: dict[bytes, int] = {}
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether no limit expires up to that time."""
+        time_ms = self._replica.time_ms + until_ms - self._replica.now_ms
+        return not any(limit.has_expired(time_ms) for limit in self._stored)
+
     def tick(self) -> None:
         """Act on what has changed in the tree, and on the time that has passed."""
         replica = self._replica

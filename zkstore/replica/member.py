@@ -84,7 +84,7 @@ class StateMachine:
 
     __slots__ = (
         "_changes", "_end_downgrade_ms", "_handlers", "_installed", "_last_tick_ms", "_leading", "_names_members",
-        "_recorded_version", "effects", "is_stopped", "members", "peer", "replica", "were_old",
+        "_recorded_version", "_skipped_until_ms", "effects", "is_stopped", "members", "peer", "replica", "were_old",
     )  # fmt: skip
 
     def __init__(
@@ -118,7 +118,7 @@ class StateMachine:
         self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
         self._changes: deque[tuple[int, Membership]] = deque()
-        self._last_tick_ms = replica.now_ms
+        self._last_tick_ms = self._skipped_until_ms = replica.now_ms
         self._end_downgrade_ms = 0
         self._recorded_version = SetEnsembleVersion(self.members.ensemble_version, replica.tree.overflowed_zxid)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
@@ -163,12 +163,28 @@ class StateMachine:
         self.peer.start()
         self._run_effects()
 
+    @property
+    def stall_ms(self) -> int:
+        """The longest gap between two ticks that does not count as a pause of the process."""
+        return max(_STALL_MS, self.replica.settings.tick_ms // _STALLS_PER_TICK)
+
+    def skip_ticks(self, until_ms: int) -> None:
+        """Note that the ticks up to that time are left out on purpose."""
+        self._skipped_until_ms = until_ms
+        self.replica.load.slow.skip_ticks(until_ms)
+
+    def resume_ticks(self) -> None:
+        """Note that no more ticks are left out."""
+        self._last_tick_ms = self.replica.now_ms
+        self.skip_ticks(self._last_tick_ms)
+
     def tick(self) -> None:
-        """Run the timers. Call this about ten times per tickTime."""
+        """Run the timers. Call this about ten times per tickTime, or when a `TickSchedule` says so."""
         replica = self.replica
-        gap_ms = replica.now_ms - self._last_tick_ms
-        self._last_tick_ms = replica.now_ms
-        if gap_ms > max(_STALL_MS, replica.settings.tick_ms // _STALLS_PER_TICK):
+        gap_ms = replica.now_ms - self._last_tick_ms  # A pause may have begun at any time during a sleep.
+        is_late = replica.now_ms - self._skipped_until_ms > self.stall_ms
+        self._last_tick_ms = self._skipped_until_ms = replica.now_ms
+        if is_late:
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
             replica.extend_sessions(gap_ms)
             self.peer.on_resumed(gap_ms)

@@ -147,6 +147,17 @@ class Replica(ReplicaState):
         if self.role.is_read_only:
             self._become_idle("read-only mode ends")
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
+        role = self.role
+        has_requests = role.outstanding_count or self._pending or self.syncs.waiting or not self.gate.is_idle
+        has_newcomers = self.pending_connections or self.failed_logins or self.held_for_switch is not None
+        return (
+            not (has_requests or has_newcomers or self.notices or self.is_memory_tight)
+            and self.local_sessions.tracker.is_idle_until(until_ms)
+            and (role.is_idle_until(until_ms) if isinstance(role, LeaderRole) else role.is_serving)
+        )
+
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
         self.gate.tick()

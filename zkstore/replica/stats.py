@@ -157,6 +157,11 @@ class Stats:
         return self.received - self.handshake_packets
 
     @property
+    def pings(self) -> int:
+        """The number of pings."""
+        return self._by_opcode[Opcode.PING - _FIRST]
+
+    @property
     def reads(self) -> int:
         """The number of requests that are not writes."""
         return self.requests - sum([self._by_opcode[opcode - _FIRST] for opcode in WRITES])

@@ -3,6 +3,7 @@
 Start with `service`, then read `member.host`, which takes a write to the disk and back.
 
     process, service   signals; startup, main loop and shutdown
+    ticker             runs the periodic work, and lets an idle server sleep
     config/            settings from files, flags and environment variables
     member/            drives the replicated state machine: recovery, log writes, checkpoints
     cluster/           connections to the other servers, zkstore's or Apache's

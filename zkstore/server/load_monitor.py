@@ -19,7 +19,7 @@ LINE_EVERY_MS: Final = 10_000
 
 
 class LoadMonitor:
-    """Switches on one replica's slow log. The server calls `tick` at least every 100 ms."""
+    """Switches on one replica's slow log. The server calls `tick` at least every 100 ms, unless it is idle."""
 
     def __init__(self, replica: Replica, config: Config) -> None:
         self._replica = replica

@@ -34,6 +34,7 @@ from zkstore.net.clients.client_socket import PortSettings
 from zkstore.replica.connection import FourLetterWordHandler
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.tick_schedule import TickSchedule
 from zkstore.server import addresses_file, crash_dump, health_reports
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.access.authentication import Authentication
@@ -52,6 +53,7 @@ from zkstore.server.member.closing_sessions import finish_closing_sessions
 from zkstore.server.member.host import Host
 from zkstore.server.member.scrubber import Scrubber
 from zkstore.server.runtime import descriptors, memory
+from zkstore.server.ticker import Ticker
 from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
@@ -99,7 +101,7 @@ class Service:
         self._store = store
         self.is_closing_sessions = False  # True while a stop waits for the sessions that have begun to close.
         self._stopping = trio.Event()
-        self._tick_s = longest_sleep_s(config)
+        self._tick_ms = max(1, round(longest_sleep_s(config) * 1000))
         self._next_limit_check_ms = self._next_trim_ms = 0
         self._limit = memory.current_limit()
         self._budget = memory.MemoryBudget()
@@ -212,12 +214,14 @@ class Service:
                 self._check_memory()
                 self._dispatch(self.member.start)  # Start it here, so that its log lines precede the announcement.
                 nursery.start_soon(self.port.run)
-                nursery.start_soon(self._tick)
-                nursery.start_soon(self.checkpoints.run)
-                nursery.start_soon(self._scrubber.run)
+                schedule = TickSchedule(self.member, self._tick_ms, self._is_idle_until)
+                ticker = Ticker(schedule, self._now_ms, self._tick, self.view.stalls_ms)
+                nursery.start_soon(ticker.run)
+                nursery.start_soon(self.checkpoints.run, ticker.sleep)
+                nursery.start_soon(self._scrubber.run, ticker.sleep)
                 nursery.start_soon(self._limit_worker.run)
-                nursery.start_soon(self._history.run)
-                nursery.start_soon(self.view.warnings.run)
+                nursery.start_soon(self._history.run, ticker.sleep)
+                nursery.start_soon(self.view.warnings.run, ticker.sleep)
                 nursery.start_soon(self._health_word.run)
                 for files in self._files:
                     nursery.start_soon(files.watch)
@@ -284,23 +288,28 @@ class Service:
     def _read_clocks(self) -> None:
         self.member.set_clocks(monotonic_ms(), wall_ms())
 
-    async def _tick(self) -> None:
+    def _now_ms(self) -> int:
+        self._read_clocks()
+        return self.replica.now_ms
+
+    def _tick(self) -> None:
         """Run the periodic work of the member, its peers and the client port, which have no timers of their own."""
-        while True:
-            await trio.sleep(self.host.next_tick_s(self._tick_s))
-            self._read_clocks()
-            self._load_monitor.tick()
-            self.member.tick()
-            self._limit_worker.enforcer.tick()
-            self.cluster.peers.tick()
-            self.host.tick()
-            self._check_memory()
-            for notice in self.replica.notices:
-                logger.warning("%s", notice)
-            self.replica.notices.clear()
-            self.port.tick()
-            self.host.batching.seal()
-            self.port.settle()
+        self._load_monitor.tick()
+        self.member.tick()
+        self._limit_worker.enforcer.tick()
+        self.cluster.peers.tick()
+        self.host.tick()
+        self._check_memory()
+        for notice in self.replica.notices:
+            logger.warning("%s", notice)
+        self.replica.notices.clear()
+        self.port.tick()
+        self.host.batching.seal()
+        self.port.settle()
+
+    def _is_idle_until(self, until_ms: int) -> bool:
+        has_work = self._stopping.is_set() or self._scrubber.is_wanted or self.view.warnings.backups.is_busy
+        return not has_work and self.port.is_idle and self._limit_worker.enforcer.is_idle_until(until_ms)
 
     def _check_memory(self) -> None:
         """Check memory use and update the limits. This runs on each tick, and after bursts of writes."""
@@ -387,7 +396,7 @@ def _close(store: Store, marker: ShutdownMarker | None) -> None:
 
 
 def longest_sleep_s(config: Config) -> float:
-    """Return the longest interval between two ticks. Tests reap containers and TTL znodes every few ms."""
+    """Return the longest interval between two ticks of a server that is not idle. Tests reap znodes every few ms."""
     longest_s = min(_TICK_S, max(_TICK_S_MIN, config.container_check_ms / 1000))
     return longest_s if config.ensemble is None else min(longest_s, config.tick_ms / _WAKEUPS_PER_TICK / 1000)
 

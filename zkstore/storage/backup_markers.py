@@ -69,8 +69,11 @@ def sync_requests(data_dir: Path) -> Iterator[Callable[[], None]]:
 def is_sync_wanted(data_dir: Path) -> bool:
     """Return whether a command asks for a sync, or True if the file system cannot tell."""
     try:
-        with open(data_dir / SYNC_WANTED, "ab", opener=owner_only_opener) as file:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        descriptor = owner_only_opener(f"{data_dir}/{SYNC_WANTED}", os.O_WRONLY | os.O_CREAT)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        finally:
+            os.close(descriptor)
     except OSError:
         return True
     return False
@@ -114,6 +117,15 @@ def write_last_backup(data_dir: Path) -> None:
 def read_last_backup(data_dir: Path) -> int | None:
     """Return the time of the last backup in ms, or None if none is recorded."""
     return _read(data_dir / LAST_BACKUP, "time_ms")
+
+
+def last_backup_stamp(data_dir: Path) -> tuple[int, ...]:
+    """Return something that changes with `read_last_backup`, and is cheaper to poll."""
+    try:
+        status = os.lstat(f"{data_dir}/{LAST_BACKUP}")
+    except OSError:
+        return ()
+    return status.st_ino, status.st_ctime_ns, status.st_size
 
 
 def _overwrite(path: Path | str, content: bytes) -> None:

@@ -44,6 +44,7 @@ from zkstore.replica.member import StateMachine
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.tick_schedule import TickSchedule
 
 OUTSTANDING_MAX: Final = 300
 """Low enough that a run reaches the limit."""
@@ -284,6 +285,7 @@ class MemberHost:
         self.client_port = SimulatedClientPort(context.client_network, self.replica, self._batching.gather)
         self._enforcer = LimitEnforcer(self.replica)
         self._history_reads = HistoryReadQueue(self.replica, context.history_store)
+        self._schedule = TickSchedule(self.member, max(1, settings.tick_ms // 10), self._enforcer.is_idle_until)
 
     @property
     def peer(self) -> Peer:
@@ -317,10 +319,14 @@ class MemberHost:
         self.member.start()
 
     def tick(self) -> None:
+        """The node's timer is regular, so a sleeping member ignores it until its tick is due."""
+        if self._schedule.is_asleep and self.replica.now_ms < self._schedule.due_ms:
+            return
         self.member.tick()
         self._history_reads.tick()
         self._batching.seal()
         self._measure()
+        self._schedule.after_tick()
 
     def on_vote(self, vote: Vote) -> None:
         self.member.on_vote(vote)
@@ -415,6 +421,7 @@ class MemberHost:
         self._wait_s = self._batching.before_wait()
         if self.replica.ready:
             self.client_port.settle()
+        self._schedule.after_event()
         effects, member.effects = member.effects, []
         return effects
 

@@ -488,6 +488,19 @@ class Leader:
 
     # --- timers and liveness ----------------------------------------------------------------------
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether `tick` has only heartbeats to send up to that time, unless an event comes."""
+        if self.is_standalone:
+            return True
+        core, watchdog = self.core, self._watchdog
+        present, since_ms = {core.server_id}, until_ms - core.settings.silence_ms
+        for handle in self._handles.values():
+            if not handle.is_up_to_date or handle.heard_ms <= since_ms or watchdog.lag_ms(handle):
+                return False
+            if handle.has_vote:
+                present.add(handle.server_id)
+        return core.has_quorum(present) and not (self._handover.is_in_progress or watchdog.stuck_links())
+
     def tick(self) -> None:
         """Send heartbeats and check the timeouts."""
         core = self.core

@@ -218,6 +218,11 @@ class Learner:
         silent_ms = self._heard_ms + settings.silence_ms
         return min(silent_ms, self._began_ms + settings.init_ms) if self.stage < SYNCING else silent_ms
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
+        has_doubts = self._deposed_ms is not None or self._lacking is not None
+        return self.is_established and not has_doubts and until_ms < self._heard_ms + self.core.settings.silence_ms
+
     def tick(self) -> None:
         """Check the timeouts, and dial again if a retry is due."""
         core, settings = self.core, self.core.settings

@@ -584,6 +584,11 @@ class ClientPort:
 
     # --- time -----------------------------------------------------------------------------------
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether `tick` has no timeout to watch."""
+        return not (self._timeouts.are_running or self._acceptor.is_paused)
+
     def tick(self) -> None:
         """Time out slow handshakes, close drained connections, and resume accepting after a pause."""
         now_ms = self._replica.now_ms

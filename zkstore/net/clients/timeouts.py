@@ -39,13 +39,16 @@ class Timeouts:
         self._traffic = traffic
         self._drop = drop
         self._log_end = log_end
+        self.are_running = False  # for any client, as of the last sweep
 
     def sweep(self, clients: list[ClientSocket]) -> Iterator[None]:
         """Check the timeouts of these clients in slices. Thousands may be due at once, as after a network's failure."""
+        self.are_running = False
         for number, batch in enumerate(batches(clients)):
             if number:
                 yield
             for client in with_timeouts(batch):
+                self.are_running = True
                 if client.socket.fileno() >= 0:
                     self._check(client)
                     if client.socket.fileno() < 0:

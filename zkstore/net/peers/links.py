@@ -31,6 +31,7 @@ import trio
 
 from zkstore import limits
 from zkstore.common import failpoints, system
+from zkstore.common.alarm import Alarm
 from zkstore.common.clock import monotonic_ms
 from zkstore.dialling.race import Address
 from zkstore.errors import ProtocolError
@@ -55,6 +56,7 @@ from zkstore.protocol.versions import DEFAULT_SUPPORT, VersionSupport
 logger = logging.getLogger(__name__)
 
 _SWEEP_S: Final = 0.1
+_IDLE_SWEEP_S: Final = 10.0  # for the acceptor, while no connection has a deadline
 _DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
 _TCP_TIMEOUT_FACTOR: Final = 2  # Heartbeats decide when a connection is dead, and the kernel must not come first.
 _OLD_GOSSIP_DIVISOR: Final = 3  # Releases before 0.4.0 answer none, and an election must not wait for syncLimit.
@@ -115,7 +117,7 @@ class PeerLinks:
 
     __slots__ = (
         "_acceptor", "_connector", "_events", "_gossip", "_last_accepted", "_links", "_log", "_nursery", "_pending",
-        "_reactor", "_redial_at_s", "_settings", "_unflushed", "admission", "on_partial_message", "queries",
+        "_reactor", "_redial_at_s", "_settings", "_sweeper", "_unflushed", "admission", "on_partial_message", "queries",
     )  # fmt: skip
 
     def __init__(
@@ -141,6 +143,7 @@ class PeerLinks:
         )
         self._acceptor.listen_on(listeners)
         self._pending = PendingConnections()
+        self._sweeper = Alarm()
         self._links: dict[int, PeerConnection | None] = {}  # None while the link is being dialled
         self._last_accepted = 0
         self._unflushed: dict[PeerConnection, None] = {}  # an ordered set
@@ -318,6 +321,7 @@ class PeerLinks:
                 for arrival in self._connector.arrivals.take():
                     self._handle_dial_result(*arrival)
             elif descriptor in self._acceptor:
+                self._sweeper.wake()
                 for accepted, address, encryption in self._acceptor.accept(descriptor, monotonic_ms()):
                     self._accept(accepted, (address[0], address[1]), encryption)
         self.flush()
@@ -345,6 +349,8 @@ class PeerLinks:
     async def _sweep(self) -> None:
         """Close the connections whose deadline has passed."""
         while True:
+            if not self._acceptor.is_paused and all(each.deadline_s is None for each in self._reactor):
+                await self._sweeper.sleep_until(trio.current_time() + _IDLE_SWEEP_S)
             await trio.sleep(_SWEEP_S)
             self._acceptor.tick(monotonic_ms())
             for connection in self._reactor.overdue(trio.current_time()):
@@ -411,6 +417,7 @@ class PeerLinks:
         self._reactor.add(connection)
 
     def _deadline_s(self) -> float:
+        self._sweeper.wake()
         return trio.current_time() + self._settings.handshake_timeout_ms / 1000
 
     # --- receiving --------------------------------------------------------------------------------
@@ -524,6 +531,7 @@ class PeerLinks:
     def _end(self, connection: PeerConnection) -> None:
         """Close a connection gracefully, allowing a short time for its queued messages to be sent."""
         connection.end(trio.current_time() + _DRAIN_S)
+        self._sweeper.wake()
         self._unflushed[connection] = None
 
     def _drop(self, connection: PeerConnection, reason: str | None) -> None:

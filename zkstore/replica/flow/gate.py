@@ -176,6 +176,11 @@ class Gate:
     def _waited_ms(self, connection: ClientConnection) -> int:
         return self._replica.now_ms - self.held[connection].requests[0].arrived_ms
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing waits here."""
+        return not (self.held or self._jobs)
+
     def tick(self) -> None:
         """Reconsider the sockets that are not being read, and stand in for the pings that wait in them."""
         replica = self._replica

@@ -196,6 +196,17 @@ class LeaderRole:
         """Re-evaluate whether writes that grow the tree are refused."""
         self.queue.memory_limit.tick(self.queue.reconfiguration.members)
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
+        replica = self._replica
+        return (
+            replica.now_ms >= self._reconfig_retry_ms
+            and self.queue.reconfiguration.is_idle_until(until_ms)
+            and not self.sessions.closer.session_ids()
+            and replica.tracker.is_idle_until(until_ms)
+            and self._reaper.is_idle_until(until_ms)
+        )
+
     def tick(self) -> None:
         """Do the periodic work: check memory and membership, expire sessions, and reap container and TTL znodes."""
         replica = self._replica

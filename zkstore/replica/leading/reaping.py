@@ -35,6 +35,10 @@ class Reaper:
         self._left = 0
         self._next_sweep_ms = replica.now_ms + replica.settings.container_check_interval_ms
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
+        return not (self._paths or self._unswept or (self._replica.tree.reapable and self._next_sweep_ms <= until_ms))
+
     def tick(self) -> None:
         """Continue the sweep, and propose deletions up to the configured rate per minute."""
         replica = self._replica

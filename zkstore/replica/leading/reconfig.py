@@ -120,6 +120,12 @@ class Reconfiguration:
         self._replica.notice(f"the members change to those of the server lines: {' '.join(wanted.lines())}")
         return self._own_change(replace(wanted, version=zxid, ensemble_version=self.members.ensemble_version), time_ms)
 
+    def is_idle_until(self, until_ms: int) -> bool:
+        """Return whether no change of the version is due up to that time."""
+        replica, since_ms = self._replica, self._supported_since_ms
+        is_due = since_ms is not None and until_ms - since_ms >= replica.settings.go_over_ms
+        return not is_due and downgrade_request.ORDER not in replica.tree.records
+
     def change_version(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that changes the ensemble's protocol and format version, or None if no change is due.
 

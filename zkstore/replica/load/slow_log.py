@@ -103,6 +103,10 @@ class SlowLog:
         self.unread.clear()
         return entries
 
+    def skip_ticks(self, until_ms: int) -> None:
+        """Note that the server sleeps up to that time, which is no stall."""
+        self._ticked_ms = until_ms
+
     def on_blocked_by_disk(self, duration_ms: int) -> None:
         """Note that the server stood still because it synced a segment itself."""
         self._ticked_ms += duration_ms

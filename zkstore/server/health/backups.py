@@ -6,13 +6,16 @@ copies it to a znode, so that the others do not take themselves for unprotected.
 
 from __future__ import annotations
 
+import math
 import secrets
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 import trio
 
+from zkstore.common.alarm import Alarm, Sleep
 from zkstore.model.acl import READ, Acl
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.record import data_of
@@ -46,28 +49,63 @@ class BackupTracker:
         self._data_dir = config().data_dir
         self._file_ms = backup_markers.read_last_backup(self._data_dir)
         self._attempt_ms = self._retry_ms = 0
+        self._sync_wanted = Alarm()
+        self._is_syncing = False
 
     def newest_ms(self) -> int | None:
         """Return the time of the newest backup of any server of the ensemble, or None if none is known."""
         return max(self._own_ms(), self._shared_ms()) or None
 
-    async def run(self) -> None:
+    async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Keep the files and the znode up to date, until cancelled. A standalone server only has to read."""
+        is_over = threading.Event()
         async with trio.open_nursery() as nursery:
-            if self._config().ensemble is not None:
+            syncs = self._config().ensemble is not None
+            if syncs:
                 nursery.start_soon(self._serve_syncs)
-            await self._track()
+            token = trio.lowlevel.current_trio_token()
+            nursery.start_soon(trio.to_thread.run_sync, self._poll_files, token, syncs, is_over)
+            try:
+                while syncs:
+                    self._share()
+                    await sleep(_INTERVAL_S)
+                await trio.sleep_forever()
+            finally:
+                is_over.set()
+
+    def _poll_files(self, token: trio.lowlevel.TrioToken, syncs: bool, is_over: threading.Event) -> None:
+        """Poll in a thread, which wakes the event loop only if there is news. That costs far more than a poll."""
+        read_stamp = None
+        while not is_over.is_set():
+            if syncs and backup_markers.is_sync_wanted(self._data_dir):
+                token.run_sync_soon(self._sync_wanted.wake)
+            if (stamp := backup_markers.last_backup_stamp(self._data_dir)) != read_stamp:
+                file_ms = backup_markers.read_last_backup(self._data_dir)
+                read_stamp = None if stamp and file_ms is None else stamp  # A read may fail for a while.
+                if file_ms != self._file_ms:
+                    token.run_sync_soon(self._on_backup, file_ms)
+            is_over.wait(_INTERVAL_S)
+
+    def _on_backup(self, file_ms: int | None) -> None:
+        self._file_ms, self._retry_ms = file_ms, 0
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a sync is running, or the time of a new backup is still to be shared."""
+        return self._is_syncing or (not self._retry_ms and self._has_news())
 
     async def _serve_syncs(self) -> None:
         """Sync with the leader while a command asks for it, and tell it the result."""
         await self._write_synced(SyncMarker(secrets.token_hex(8)))  # The file shows that this server can be asked.
         while True:
-            if await trio.to_thread.run_sync(backup_markers.is_sync_wanted, self._data_dir):
-                ticket = secrets.token_hex(8)
-                await self._write_synced(SyncMarker(ticket))
-                if await self._sync():
-                    await self._write_synced(SyncMarker(ticket, self._replica.tree.zxid))
-            await trio.sleep(_INTERVAL_S)
+            await self._sync_wanted.sleep_until(math.inf)
+            self._is_syncing = True
+            ticket = secrets.token_hex(8)
+            await self._write_synced(SyncMarker(ticket))
+            if await self._sync():
+                await self._write_synced(SyncMarker(ticket, self._replica.tree.zxid))
+            await trio.sleep(_INTERVAL_S)  # The command needs time to read the result.
+            self._is_syncing = False
 
     async def _write_synced(self, marker: SyncMarker) -> None:
         with suppress(OSError):  # The command then asks at the client port.
@@ -89,20 +127,15 @@ class BackupTracker:
                 await done.wait()
         return done.is_set()
 
-    async def _track(self) -> None:
-        while True:
-            ensemble = self._config().ensemble
-            file_ms = await trio.to_thread.run_sync(backup_markers.read_last_backup, self._data_dir)
-            if file_ms != self._file_ms:
-                self._file_ms, self._retry_ms = file_ms, 0
-            if ensemble is not None and not ensemble.is_apaches:  # An observer changes nothing in Apache's ensemble.
-                self._share()
-            await trio.sleep(_INTERVAL_S)
+    def _has_news(self) -> bool:
+        ensemble = self._config().ensemble
+        # An observer changes nothing in Apache's ensemble.
+        return ensemble is not None and not ensemble.is_apaches and self._own_ms() > self._shared_ms()
 
     def _share(self) -> None:
         """Write this server's time to the znode if it is newer. The write gets no reply, so retry until it shows."""
         replica, own_ms = self._replica, self._own_ms()
-        if own_ms <= self._shared_ms() or not replica.role.is_serving or replica.role.is_read_only:
+        if not self._has_news() or not replica.role.is_serving or replica.role.is_read_only:
             self._retry_ms = 0
             return
         if replica.now_ms < self._attempt_ms + self._retry_ms:

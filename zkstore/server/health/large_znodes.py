@@ -12,6 +12,7 @@ from typing import Final
 
 import trio
 
+from zkstore.common.alarm import Sleep
 from zkstore.model.integers import INT32
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import Tree
@@ -48,7 +49,7 @@ class LargeZnodes:
     def _large(self, sizes: dict[bytes, int]) -> dict[bytes, int]:
         return {path: size for path, size in sizes.items() if size >= self._bytes_min}
 
-    async def run(self) -> None:
+    async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Scan again and again while the tree changes, until cancelled."""
         scanned_zxid = None
         while True:
@@ -56,7 +57,7 @@ class LargeZnodes:
                 scanned_zxid = zxid
                 for _ in self.scan():
                     await trio.sleep(_PAUSE_S)
-            await trio.sleep(_REST_S)
+            await sleep(_REST_S)
 
     def scan(self) -> Iterator[None]:
         """Walk the whole tree once, and yield after each slice. The tree may change, or be replaced, meanwhile."""

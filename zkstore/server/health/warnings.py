@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
+from zkstore.common.alarm import Sleep
 from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Identity
 from zkstore.model.escaping import escape_line, shorten
@@ -105,14 +106,14 @@ class Warnings:
         """Return a sentence for each certificate that has expired."""
         return [warning.message for warning in self._of_certificates(0)]
 
-    async def run(self) -> None:
+    async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Gather the facts and log the warnings, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.backups.run)
+            nursery.start_soon(self.backups.run, sleep)
             if self._config().size_warning_percent:
-                nursery.start_soon(self.large_znodes.run)
+                nursery.start_soon(self.large_znodes.run, sleep)
             while True:
-                await trio.sleep(_CHECK_INTERVAL_S)
+                await sleep(_CHECK_INTERVAL_S)
                 self.log()
 
     def log(self) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from zkstore.common.alarm import Sleep
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import forget_requests
 from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetReport, ForgetRequest
@@ -56,10 +57,10 @@ class ForgetWorker:
         self._last = store.log.last_forget_request
         self._report_s = 0.0
 
-    async def run(self) -> None:
+    async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Poll for requests until cancelled."""
         while True:
-            await trio.sleep(_POLL_INTERVAL_S)
+            await sleep(_POLL_INTERVAL_S)
             if FORGOTTEN not in self._replica.tree.children or not self._replica.role.is_serving:
                 continue
             try:

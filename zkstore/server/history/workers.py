@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from zkstore.common.alarm import Sleep
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import HistoryRead
 from zkstore.server.config.config import Config
@@ -40,10 +41,10 @@ class HistoryWorkers:
         if config.history_enabled:
             replica.mirrors.key = secrets.token_bytes(16)
 
-    async def run(self) -> None:
+    async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Serve until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.forget_worker.run)
+            nursery.start_soon(self.forget_worker.run, sleep)
             nursery.start_soon(self._mirrors.run)
             await self._is_service_wanted.wait()
             assert self._service is not None

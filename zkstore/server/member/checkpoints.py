@@ -20,6 +20,7 @@ from typing import Final
 import trio
 
 from zkstore.common import failpoints
+from zkstore.common.alarm import Sleep
 from zkstore.common.slicing import batches
 from zkstore.common.summary import Summary
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
@@ -104,10 +105,10 @@ class Checkpoints:
         # Replayed txns count towards the next checkpoint; otherwise repeated crashes would make the replay ever longer.
         self._done_zxid = 0 if mark is None else mark.zxid
 
-    async def run(self) -> None:
+    async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Write a checkpoint whenever one is due, until cancelled."""
         while True:
-            await trio.sleep(_POLL_INTERVAL_S)
+            await sleep(_POLL_INTERVAL_S)
             if await self._is_due() and not await self.write():
                 await trio.sleep(_RETRY_S)
 
@@ -126,7 +127,7 @@ class Checkpoints:
         batch_bytes_max = self._store.checkpoint.batch_bytes_max
         if batch_bytes_max is not None:  # An early checkpoint fits into one batch, and so needs no copy of the file.
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
-        return txns > 0 and await self._log_bytes() - self._log_bytes_at_checkpoint > growth_max
+        return txns > 0 and self._store.log.used_bytes() - self._log_bytes_at_checkpoint > growth_max
 
     async def _can_wait(self, log_bytes_then: int) -> bool:
         """Return whether work may be put off for a check. That ends when the log has grown by half of its budget."""

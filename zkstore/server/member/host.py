@@ -46,7 +46,6 @@ from zkstore.storage.store import Store
 
 logger = logging.getLogger(__name__)
 
-_TICK_MS_MIN: Final = 10
 # Check memory after txns of 1/16 of the headroom. A small znode takes ten times its txn's size.
 _HEADROOM_DIVISOR: Final = 16
 _UNCHECKED_BYTES_MIN: Final = 128 << 10
@@ -131,13 +130,6 @@ class Host:
     def record(self, task: MetadataTask) -> None:
         """Have the disk store metadata, without waiting for it."""
         self.disk.submit([task])
-
-    def next_tick_s(self, longest_s: float) -> float:
-        """Return how long to sleep until the member's next tick."""
-        due_ms = self._member.peer.next_due_ms
-        if due_ms is None:
-            return longest_s
-        return min(longest_s, max(due_ms - monotonic_ms(), _TICK_MS_MIN) / 1000)
 
     # --- the member's effects ---------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ from typing import Final
 
 import trio
 
+from zkstore.common.alarm import Sleep
 from zkstore.common.clock import wall_ms
 from zkstore.errors import DamageError, GivenUpError, StorageError
 from zkstore.server.health.scrubs import ScrubStatus
@@ -58,16 +59,21 @@ class Scrubber:
         self._repairing = trio.Lock()
         self._rest_until_s = -math.inf
 
-    async def run(self) -> None:
+    async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Scrub and repair until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_repeat, self._is_due, self.scrub)
-            nursery.start_soon(_repeat, lambda: bool(self._store.damage.places), self.repair)
+            nursery.start_soon(_repeat, self._is_due, self.scrub, sleep)
+            nursery.start_soon(_repeat, lambda: bool(self._store.damage.places), self.repair, sleep)
             try:
                 await trio.sleep_forever()
             finally:  # The thread must have ended before the store is closed.
                 self._stopping.until_s = -math.inf
                 self._stopping.set()
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether a request or damage calls for work ahead of the schedule."""
+        return self._status.is_requested or self._store.damage.is_suspected or bool(self._store.damage.places)
 
     def _is_due(self) -> bool:
         if self._status.is_requested:
@@ -153,11 +159,11 @@ class Scrubber:
             await trio.to_thread.run_sync(replace_file, self._file, content)
 
 
-async def _repeat(is_due: Callable[[], bool], work: Callable[[], Awaitable[bool]]) -> None:
+async def _repeat(is_due: Callable[[], bool], work: Callable[[], Awaitable[bool]], sleep: Sleep) -> None:
     """Do the work whenever it is due. Wait longer each time that it returns False."""
     pause_s = _POLL_INTERVAL_S
     while True:
-        await trio.sleep(pause_s)
+        await (sleep if pause_s == _POLL_INTERVAL_S else trio.sleep)(pause_s)
         has_failed = is_due() and not await work()
         pause_s = min(2 * pause_s, _RETRY_S_MAX) if has_failed else _POLL_INTERVAL_S
 

@@ -174,7 +174,7 @@ _OWN: Final = (
     Metric("zkstore_history_budget_bytes", GAUGE, "disk space that log and snapshots may use",
            lambda server: server.history.budget_bytes),
     Metric("zkstore_history_seconds", GAUGE, "how far back the history goes", _history_seconds),
-    Metric("zkstore_stall_seconds", SUMMARY, "how late the server's event loop ran; sampled ten times a second",
+    Metric("zkstore_stall_seconds", SUMMARY, "how late the event loop ran; sampled ten times a second, once if idle",
            lambda server: server.view.stalls_ms, divisor=1000),
     Metric("zkstore_fsync_seconds", SUMMARY, "time to write and fsync a group of writes",
            lambda server: server.view.fsync_ms, divisor=1000),

@@ -30,7 +30,7 @@ from zkstore.replica import connection_memory
 from zkstore.replica.settings import MemoryLimits
 
 _PROCESS: Final = OWN_PROCESS
-_RSS_FIELDS: Final = re.compile(r"^Rss(?:Anon|Shmem):\s+(\d+) kB$", re.MULTILINE)
+_RSS_FIELDS: Final = re.compile(r"Rss(?:Anon|Shmem):\s+(\d+) kB$", re.MULTILINE)
 _CGROUP_V2_FILES: Final[tuple[str, ...]] = ("memory.max", "memory.high")
 """Above memory.max the kernel kills processes. Above memory.high it throttles them until they free memory, which an
 in-memory tree cannot do.
@@ -39,6 +39,7 @@ _CGROUP_V1_FILES: Final[tuple[str, ...]] = ("memory.limit_in_bytes",)
 _STAT_FILE: Final = "memory.stat"
 """In cgroup v1, this file also has the limit of ancestor groups that a container cannot see."""
 _LIMIT: Final = re.compile(r"^(?:hierarchical_memory_limit )?(\d+)$", re.MULTILINE)
+_KERNEL_FILE_BYTES_MAX: Final = 1 << 16
 _UNLIMITED_BYTES: Final = 1 << 60
 _CHARGED: Final = re.compile(r"^(?:anon|shmem|sock) (\d+)$", re.MULTILINE)
 _CHARGED_V1: Final = re.compile(r"^total_(?:rss|shmem) (\d+)$", re.MULTILINE)
@@ -277,7 +278,7 @@ def left_by_others_bytes(process: Path = _PROCESS) -> Iterator[int]:
     for file in _limit_files(process):
         if (limit := _limit(file)) < _UNLIMITED_BYTES:
             with suppress(OSError):
-                stats = file.with_name(_STAT_FILE).read_text()
+                stats = _read(file.with_name(_STAT_FILE))
                 charged = sum(map(int, _CHARGED_V1.findall(stats) or _CHARGED.findall(stats)))
                 yield max(0, limit - max(0, charged - resident_bytes()))
 
@@ -319,7 +320,7 @@ def advice(reserved_bytes: int) -> str:
 def resident_bytes() -> int:
     """Return this process's anonymous and shared resident memory. Without /proc, return its peak instead."""
     try:
-        own = _RSS_FIELDS.findall((_PROCESS / "status").read_text())
+        own = _RSS_FIELDS.findall(_read(f"{_PROCESS}/status"))
         if own:
             return sum(map(int, own)) * 1024
         # This includes mapped files, so it overestimates.
@@ -334,10 +335,19 @@ def default_limit_bytes(process: Path = _PROCESS) -> int | None:
     return int(min(group_limits) * _SHARE_OF_CGROUP) if group_limits else None
 
 
+def _read(file: Path | str) -> str:
+    """Read one of the kernel's short files. Ticks do that, and a file object costs several times as much."""
+    descriptor = os.open(file, os.O_RDONLY)
+    try:
+        return os.read(descriptor, _KERNEL_FILE_BYTES_MAX).decode(errors="replace")
+    finally:
+        os.close(descriptor)
+
+
 def _limit(file: Path) -> int:
     """Read the limit in a cgroup file. The root group has no such file, and others may contain "max"."""
     try:
-        match = _LIMIT.search(file.read_text())
+        match = _LIMIT.search(_read(file))
     except OSError:
         return _UNLIMITED_BYTES
     return int(match[1]) if match else _UNLIMITED_BYTES
