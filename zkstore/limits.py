@@ -143,7 +143,7 @@ Servers hold several copies of a txn. So a leader with little memory allows less
 """
 
 CLOSING_BATCH_PATHS: Final = 1_000
-"""The ephemerals that can be deleted without a noticeable delay for other clients. Larger closes take turns."""
+"""The ephemerals that can be deleted in `TURN_NS`, which other clients do not notice. Larger closes take turns."""
 
 REMOVE_RECURSIVE_BYTES_MAX: Final = FRAME_BYTES_MAX
 """The total size of the paths that one request may delete by removeRecursive, because they go into one txn.

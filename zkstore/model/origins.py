@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from zkstore.model.acl import Identity
+from zkstore.native import compiled, use_compiled
 
 AS_BEFORE: Final = 0
 """Used as a note's zxid when the note only repeats an origin that has not changed."""
@@ -34,6 +35,7 @@ class OriginNote(NamedTuple):
     origin: Origin
 
 
+@compiled
 def make(identities: Sequence[Identity], port: int) -> Origin:
     """Return the origin of a connection with these identities, of which the first is its address.
 
@@ -47,3 +49,6 @@ def make(identities: Sequence[Identity], port: int) -> Origin:
         elif not address:
             address = f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
     return Origin(address, tuple(proved)[:_IDENTITIES_MAX])
+
+
+use_compiled(__name__)

@@ -162,6 +162,7 @@ class SessionTracker:
         if session is not None:
             del self._buckets[session.bucket_ms][session_id]
 
+    @compiled
     def expired(self, now_ms: int, at_most: int, grace_ms: Callable[[int], int] | None = None) -> list[int]:
         """Remove up to `at_most` expired sessions, and return their ids. `grace_ms` gives a session that much longer.
 

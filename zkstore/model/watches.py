@@ -230,6 +230,7 @@ class _Table(Generic[W]):
             self._leave_recursive(path, watcher)
         return True
 
+    @compiled
     def drop(self, watcher: W) -> None:
         """Remove a watcher, and leave its watches to `sweep` unless they are few. An unknown watcher is ignored."""
         paths = self.of.pop(watcher, None)
@@ -383,6 +384,7 @@ class Watches(Generic[W]):
 
     # --- removing ---------------------------------------------------------------------------------
 
+    @compiled
     def drop(self, watcher: W) -> bool:
         """Remove a watcher for good, in constant time. Return True if `sweep` had nothing to do before, but has now."""
         was_swept = not (self._data.dropped or self._child.dropped)

@@ -40,20 +40,26 @@ class ConnectRequest(NamedTuple):
     @classmethod
     def decode(cls, reader: Reader) -> Self:
         """Decode the record, whose last byte is optional. Raises TruncatedRecordError if more is missing."""
-        return cls(
-            reader.int32(),
-            reader.int64(),
-            reader.int32(),
-            reader.int64(),
-            reader.buffer(),
-            reader.boolean() if reader.remaining else None,
-        )
+        return cast("Self", decode_connect(reader))
 
     def encode(self) -> bytes:
         """Encode the record, omitting the last byte if `read_only` is None."""
         fixed = struct.pack(">iqiq", self.protocol_version, self.last_zxid_seen, self.timeout_ms, self.session_id)
         last = b"" if self.read_only is None else jute.boolean(self.read_only)
         return fixed + jute.buffer(self.password) + last
+
+
+@compiled
+def decode_connect(reader: Reader) -> ConnectRequest:
+    """The body of `ConnectRequest.decode`, because a NamedTuple's methods cannot be compiled."""
+    return ConnectRequest(
+        reader.int32(),
+        reader.int64(),
+        reader.int32(),
+        reader.int64(),
+        reader.buffer(),
+        reader.boolean() if reader.offset < reader.end else None,
+    )
 
 
 class ConnectResponse(NamedTuple):

@@ -124,11 +124,15 @@ class Committer:
 
     @compiled
     def _note_latency(self, proposals: list[Proposal]) -> None:
-        """Tell the window how long this server's last write in a segment has taken."""
+        """Tell the window how long this server's last write in a segment has taken.
+
+        A leader whose own clients do not write goes by its other proposals, because ending sessions need the limit too.
+        """
+        window = self._replica.window
         proposal: Proposal
         for proposal in reversed(proposals):
-            if proposal.work_ns:
-                self._replica.window.note_commit(self._replica.now_ms - proposal.started_ms)
+            if proposal.work_ns or (proposal.started_ms and not window.count):
+                window.note_commit(self._replica.now_ms - proposal.started_ms)
                 return
 
     @compiled

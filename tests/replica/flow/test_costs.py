@@ -85,6 +85,15 @@ def test_a_writer_is_expected_to_cause_as_many_events_as_it_has_just_caused(path
     assert in_flight(writer) == pytest.approx(unwatched, rel=0.1)
 
 
+def test_a_multi_takes_less_of_the_window_than_its_operations_would_one_by_one() -> None:
+    def work_ns(frames: bytes) -> int:
+        world = World()
+        world.client().receive(frames)
+        return world.replica.window.work_ns
+
+    assert 0.4 < work_ns(FRAMES.multi(*[Ops.set_data(b"/")] * 100)) / work_ns(FRAMES.set_data(b"/") * 100) < 0.7
+
+
 def test_syncs_that_wait_count_in_the_window() -> None:
     world = World(is_stepped=True, turn_ns=limits.TURN_NS)
     client = world.client()

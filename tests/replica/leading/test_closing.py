@@ -10,8 +10,10 @@ from tests.replica.client import Client, Reply, WatchEvent
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore import limits
-from zkstore.model.tree import Tree
-from zkstore.model.txns import paths_of
+from zkstore.model import apply
+from zkstore.model.record import ttl_owner
+from zkstore.model.tree import SessionRecord, Tree
+from zkstore.model.txns import CREATE, CreateTxn, paths_of
 from zkstore.model.watches import EventType
 from zkstore.protocol import segment
 from zkstore.protocol.opcodes import AddWatchMode
@@ -121,6 +123,44 @@ def test_many_sessions_that_end_together_take_turns(world: World, expires: bool)
     assert max(finish(world)) <= IN_FLIGHT_MAX
     assert not world.tree.sessions
     assert [len(client.replies()) for client in clients] == [not expires] * len(clients)
+
+
+def round_trips(owners: list[int], trip_ms: int) -> list[int]:
+    """Let a new leader remove one znode of each of these owners. Return how many went in each round trip."""
+    tree = Tree.new()
+    apply.apply_segment(
+        tree, 1, [CreateTxn(CREATE, 0, 0, 0, b"/%d" % at, b"", None, owner) for at, owner in enumerate(owners)]
+    )
+    for session_id in tree.ephemerals:
+        tree.open_session(session_id, SessionRecord(4_000, bytes(16)))
+    world = World(tree, is_stepped=True, turn_ns=200_000, close_session_paths_max=TXN_PATHS_MAX)
+    world.pass_time(limits.CONTAINER_CHECK_MS)
+    counts = []
+    while tree.sessions or tree.reapable:
+        while world.replica.turns.is_busy:
+            world.replica.serve_queue()
+            world.seal()
+        before = len(tree.records)
+        world.pass_time(trip_ms)
+        world.run_disk()
+        counts.append(before - len(tree.records))
+    return counts
+
+
+@pytest.mark.parametrize(
+    ("owners", "trips_max"),
+    [
+        pytest.param(list(range(1, 10_001)), 24, id="sessions"),
+        pytest.param([1] * 20_000, 11, id="ephemerals of one session"),
+        pytest.param([ttl_owner(1)] * 10_000, 2, id="TTL znodes"),
+    ],
+)
+def test_a_distant_quorum_needs_few_round_trips_to_remove_very_many(owners: list[int], trips_max: int) -> None:
+    assert len(round_trips(owners, 62)) <= trips_max
+
+
+def test_while_commits_are_quick_other_writes_wait_behind_few_deletes() -> None:
+    assert max(round_trips([1] * 5_000, 1)) <= limits.CLOSING_BATCH_PATHS
 
 
 def test_a_small_session_need_not_wait_for_a_large_one(world: World) -> None:

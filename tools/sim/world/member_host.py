@@ -19,6 +19,7 @@ from tools.sim.world.client_port import SimulatedClientPort
 from tools.sim.world.disk import CheckpointImage, Row, Sessions, SimulatedDisk
 from tools.sim.world.history_reads import HistoryReadQueue, SimulatedHistoryStore
 from tools.sim.world.node import Node
+from zkstore import limits
 from zkstore.consensus.effects import Confirmed, DiskEffect, Effect, Follow, Install, Lead, Look
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
@@ -113,7 +114,7 @@ class HostContext:
 
     Attributes:
         step_ns_max: the most work of one step: a client's input, a turn of the queue, or a tick.
-        closed_paths_max: the most znodes that one segment may delete because their sessions end.
+        closed_paths_max: the most znodes that one segment may delete because their sessions end, if commits are quick.
     """
 
     observer: InvariantChecker
@@ -130,6 +131,7 @@ class ObservedReplica(Replica):
 
     context: HostContext
     is_booting = True
+    window_growth_ns = 0  # The largest so far.
 
     @contextmanager
     def _bounded(self, step: str) -> Iterator[None]:
@@ -159,7 +161,8 @@ class ObservedReplica(Replica):
             self.context.observer.proposed(self.settings.server_id, segment, role.queue.new_members)
             closed = sum(len(paths_of(each.txn)) for each in proposals if _ends_session(each))
             what = "ephemerals that one segment deletes"
-            self.context.history.queued(self.settings.server_id, what, closed, self.context.closed_paths_max)
+            more = self.settings.closing_batch_paths * self.window_growth_ns // limits.TURN_NS
+            self.context.history.queued(self.settings.server_id, what, closed, self.context.closed_paths_max + more)
         super().add_pending(segment, proposals)
 
     def commit_to(self, zxid: int) -> None:
@@ -168,6 +171,7 @@ class ObservedReplica(Replica):
         server_id, now_us = self.settings.server_id, self.context.client_network.now_us
         for segment in [segment for segment, _ in self._pending if segment.last_zxid <= zxid]:
             super().commit_to(segment.last_zxid)
+            self.window_growth_ns = max(self.window_growth_ns, self.window.work_ns_max - self.settings.window_ns)
             observer.applied(server_id, segment)
             observer.digest(server_id, segment.last_zxid, self.tree.digest)
             history.applied(server_id, segment, now_us)

@@ -30,14 +30,15 @@ from zkstore.protocol.records import (
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.host import FlowHost
 from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS
-from zkstore.replica.proposal import Proposal
+from zkstore.replica.proposal import OPERATION_BYTES, Proposal
 
 WRITE_NS: Final[i64] = 4_000
-"""A short write, one part of a multi, or a sync, from its request to its reply."""
+"""A short write or a sync, from its request to its reply."""
 ITEM_NS: Final[i64] = 500
 """Encoding or queuing one item: an event for a watcher, an entry of an ACL, or an identity."""
 AVERAGED_WRITES: Final[i64] = 4
 """The length of the moving average in `ClientConnection.events_ns`."""
+_PART_NS: Final[i64] = 2_000  # One operation of a multi.
 _READ_NS: Final[i64] = 1_200
 _LOOK_UP_NS: Final[i64] = 150  # Looking at one ancestor, ephemeral, entry of an ACL or identity.
 _WRITTEN_BYTE_NS: Final[i64] = 5  # This includes the disk's time, because later writes wait for that too.
@@ -80,7 +81,8 @@ def write_ns(connection: ClientConnection, proposal: Proposal, each_ns: i64) -> 
     walks: bool = _REMOVE_RECURSIVE in proposal.operations if count else proposal.opcode == _REMOVE_RECURSIVE
     walk_ns: i64 = SLICE_NS if walks else 0
     size: i64 = proposal.size + connection.identities_bytes  # A learner forwards them with each write.
-    return WRITE_NS * (count + 1) + _WRITTEN_BYTE_NS * size + walk_ns + each_ns * (count or 1)
+    size -= OPERATION_BYTES * count  # That is memory, which is not written.
+    return WRITE_NS + _PART_NS * count + _WRITTEN_BYTE_NS * size + walk_ns + each_ns * (count or 1)
 
 
 @compiled

@@ -13,19 +13,24 @@ one txn while the ensemble has such a member.
 
 Every other write waits behind the txns in flight, so their total weight is limited. Deleting an ordinary znode has a
 weight of 1. A heavy close fills the room alone. Sessions that have to wait for room take turns.
+
+The room is small while commits are quick. With a slow disk or a distant quorum, it gains the work by which the write
+window grows, so that a round trip carries as much as the servers can do meanwhile. It is counted apart from clients'
+writes, because a flood of those must not keep a dead session's locks alive.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, final
 
 from zkstore import limits
 from zkstore.model.sessions import tombstone_of, tombstones_in
 from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, CloseSessionTxn, CreateSessionTxn
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.leading.prepare import RequestContext
@@ -35,6 +40,7 @@ from zkstore.replica.role import UNKNOWN_TXN
 from zkstore.replica.state import ReplicaState
 
 _DELETE: Final = int(Opcode.DELETE)
+_CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
 _PATH_BYTES_PER_WEIGHT: Final = 1_024
 _WATCHERS_PER_WEIGHT: Final = 16
 _RETRY_MS: Final = 2_000  # The pause after the disk was full.
@@ -57,8 +63,16 @@ class _Closing:
     afterwards: list[Callable[[], None]] = field(default_factory=list)
 
 
+@compiled
+@final
 class SessionCloser:
     """Proposes the txns that end sessions, for one leader."""
+
+    __slots__ = (
+        "_batch_weight", "_closings", "_grace_ms", "_in_flight", "_in_flight_weight", "_is_running", "_is_stopping",
+        "_light_weight_max", "_opening", "_queue", "_replica", "_retry_ms", "_room_weight_min", "_session_weight",
+        "_slice_weight", "_tick_ms",
+    )  # fmt: skip
 
     def __init__(self, replica: ReplicaState, queue: ProposalQueue, opening: set[int]) -> None:
         """The tracker must already hold the tree's sessions."""
@@ -67,9 +81,9 @@ class SessionCloser:
         self._opening = opening
         self._batch_weight = most = replica.settings.closing_batch_paths
         self._slice_weight = 1 + most // 8
-        self._session_weight = 1 + most // 128  # A session itself costs about as much as eight znodes.
+        self._session_weight = 1 + most // 256  # A session itself costs about as much as four znodes.
         self._light_weight_max = most // 64  # Such a close costs no more than other requests, so it never waits.
-        self._in_flight_weight_max = 1 + most // 2
+        self._room_weight_min = 1 + most // 2
         self._in_flight: deque[tuple[int, int]] = deque()  # Each entry is (last zxid, weight).
         self._in_flight_weight = 0
         self._closings: OrderedDict[int, _Closing] = OrderedDict()
@@ -82,10 +96,12 @@ class SessionCloser:
     def __contains__(self, session_id: int) -> bool:
         return session_id in self._closings
 
+    @compiled
     def close(self, session_id: int, proposal: Proposal | None = None) -> None:
         """End a session. `proposal` is its client's request, and gets its txn now or later."""
         replica = self._replica
-        if self.postpone(session_id, partial(self.close, session_id, proposal)):
+        if session_id in self._closings:
+            self.postpone(session_id, partial(self.close, session_id, proposal))
             return
         needs_slices = not self._fits_one_txn(session_id) and not replica.keeper.old_servers()
         if needs_slices and self._is_stopping:
@@ -124,7 +140,7 @@ class SessionCloser:
         """Hurry with the closes that have begun. Expire no more sessions, and begin no close that needs slices."""
         self._is_stopping = True
         self._slice_weight = limits.SEGMENT_TXNS_MAX
-        self._in_flight_weight_max = 2 * self._slice_weight
+        self._room_weight_min = 2 * self._slice_weight
         self._wake()
 
     def abort(self, fail: Callable[[Proposal], None]) -> None:
@@ -153,29 +169,33 @@ class SessionCloser:
         proposal.txn = CloseSessionTxn(CLOSE_SESSION, session_id, proposal.xid, self._replica.time_ms, ())
         self._closings[session_id] = _Closing(proposal, tombstone_id)
 
+    @compiled
     def _fits_one_txn(self, session_id: int) -> bool:
         replica = self._replica
-        outstanding, count_max = replica.outstanding, replica.settings.close_session_paths_max
+        outstanding = replica.outstanding
+        count_max: i64 = replica.settings.close_session_paths_max
         if len(replica.tree.ephemerals.get(session_id, ())) - len(outstanding) > count_max:
             return False  # This spares listing a million.
         paths = outstanding.ephemerals(session_id)
-        size = sum(map(len, paths))
+        size = _bytes_of(paths)
         return len(paths) <= count_max and (
             size <= limits.SEGMENT_BYTES_MAX or size <= min(limits.CLOSE_SESSION_BYTES_MAX, replica.window.bytes_max)
         )
 
+    @compiled
     def _may_close_now(self, weight: int) -> bool:
         if weight <= self._light_weight_max or self._is_stopping:
             return True
         return weight <= self._batch_weight and self._has_room()
 
+    @compiled
     def _weight_of(self, session_id: int) -> int:
         """Return the weight of a session's ephemerals. Beyond one batch, their number is exact enough."""
         held, proposed = self._replica.outstanding.ephemeral_candidates(session_id)
         count = len(held) + len(proposed)
         if not count or count > self._batch_weight:
             return count
-        return count + (sum(map(len, held)) + sum(map(len, proposed))) // _PATH_BYTES_PER_WEIGHT
+        return count + (_bytes_of(held) + _bytes_of(proposed)) // _PATH_BYTES_PER_WEIGHT
 
     # --- the job ----------------------------------------------------------------------------------
 
@@ -186,12 +206,17 @@ class SessionCloser:
 
     def _run(self) -> Iterator[None]:
         while self._can_proceed():
-            if self._is_expiry_due():
-                self._expire()
-            else:
-                self._continue_next()
+            self.propose_slice()
             yield
         self._is_running = False
+
+    @compiled
+    def propose_slice(self) -> None:
+        """Do one slice of the job, which must have work and room."""
+        if self._is_expiry_due():
+            self._expire()
+        else:
+            self._continue_next()
 
     def _can_proceed(self) -> bool:
         """Return whether there is work and room for it. If only room is missing, try again after the next commit."""
@@ -208,28 +233,39 @@ class SessionCloser:
         due_ms = self._replica.tracker.next_due_ms
         return due_ms is not None and due_ms <= self._tick_ms and not self._is_stopping
 
+    @compiled
     def _has_room(self) -> bool:
         self._drop_applied()
-        return self._in_flight_weight < self._in_flight_weight_max
+        window = self._replica.window
+        growth_ns = window.work_ns_max - self._replica.settings.window_ns if window.size_bytes < window.bytes_max else 0
+        return self._in_flight_weight < self._room_weight_min + self._batch_weight * growth_ns // limits.TURN_NS
 
+    @compiled
     def _drop_applied(self) -> None:
         in_flight, applied_zxid = self._in_flight, self._replica.tree.zxid
         while in_flight and in_flight[0][0] <= applied_zxid:
             self._in_flight_weight -= in_flight.popleft()[1]
 
+    @compiled
     def _note_proposed(self, weight: int) -> None:
         if weight:
             self._drop_applied()
             self._in_flight.append((self._queue.proposed_zxid, weight))
             self._in_flight_weight += weight
 
+    @compiled
     def _expire(self) -> None:
-        """Look for one expired session, and close it."""
-        for session_id in self._replica.tracker.expired(self._tick_ms, 1, self._grace_ms):
-            self._replica.stats.sessions_expired += 1
-            self.close(session_id)
-            self._note_proposed(self._session_weight)
+        """Look for expired sessions and close them, for one slice."""
+        end_weight = self._in_flight_weight + self._slice_weight
+        for _ in range(1 + self._slice_weight // self._session_weight):
+            for session_id in self._replica.tracker.expired(self._tick_ms, 1, self._grace_ms):
+                self._replica.stats.sessions_expired += 1
+                self.close(session_id)
+                self._note_proposed(self._session_weight)
+                if session_id in self._closings or self._in_flight_weight >= end_weight or not self._has_room():
+                    return
 
+    @compiled
     def _continue_next(self) -> None:
         """Give the first waiting session its turn."""
         session_id, closing = self._closings.popitem(last=False)
@@ -246,15 +282,17 @@ class SessionCloser:
 
     # --- txns -------------------------------------------------------------------------------------
 
+    @compiled
     def _delete_some(self, session_id: int, closing: _Closing) -> int:
         """Propose to delete a slice of a session's ephemerals, and return its weight."""
-        replica, queue, weight = self._replica, self._queue, 0
+        replica, queue = self._replica, self._queue
+        weight: i64 = 0
         if closing.paths is None:
             held, proposed = replica.outstanding.ephemeral_candidates(session_id)
             closing.paths = [*held, *proposed]
         paths, context = closing.paths, self._context(session_id, 0)
         while paths and weight < self._slice_weight:
-            path = paths.pop()
+            path: bytes = paths.pop()
             watchers = replica.watches.count_listed(path)
             weight += 1 + len(path) // _PATH_BYTES_PER_WEIGHT + watchers // _WATCHERS_PER_WEIGHT
             context.zxid = queue.proposed_zxid + 1
@@ -270,14 +308,29 @@ class SessionCloser:
         self._queue.propose(Proposal(txn, None, 0, Opcode.CREATE_SESSION, replica.now_ms))
         return tombstone_id
 
+    @compiled
     def _propose_close(self, session_id: int, cxid: int, proposal: Proposal) -> None:
         proposal.txn = txn = self._queue.prepare.close_session(self._context(session_id, cxid))
         if proposal.connection is None:  # A request's size must stay as its connection has counted it.
-            proposal.size = sum(map(len, txn.paths))
+            proposal.size = _bytes_of(txn.paths)
+            proposal.started_ms = self._replica.now_ms  # Its wait for room says nothing about the latency of commits.
         self._queue.propose(proposal)
 
+    @compiled
     def _unrequested(self) -> Proposal:
-        return Proposal(UNKNOWN_TXN, None, 0, Opcode.CLOSE_SESSION, self._replica.now_ms)
+        return Proposal(UNKNOWN_TXN, None, 0, _CLOSE_SESSION, self._replica.now_ms)
 
+    @compiled
     def _context(self, session_id: int, xid: int) -> RequestContext:
         return RequestContext(session_id, xid, self._replica.time_ms, self._queue.proposed_zxid + 1, ())
+
+
+@compiled
+def _bytes_of(paths: Iterable[bytes]) -> i64:
+    size: i64 = 0
+    for path in paths:
+        size += len(path)
+    return size
+
+
+use_compiled(__name__)

@@ -106,7 +106,7 @@ class LearnerRequests:
         origin = self._queue.origins.logged.get(session_id)
         if origin is None or origin != (identities, port):
             origin = tuple([Identity(*identity) for identity in identities]), port
-            self._queue.log_origin(session_id, *origin)
+            self._queue.log_origin(session_id, origin[0], port)
         is_local = kind == FORWARD_LOCAL
         remote = RemoteRequester(link, server_id, ticket, session_id, origin[0], is_local)
         self._queue.has_remote = True

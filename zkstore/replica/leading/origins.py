@@ -8,12 +8,13 @@ stays valid until a newer one replaces it. But old log files are purged, so the 
 from __future__ import annotations
 
 from itertools import islice
-from typing import Final
+from typing import Final, final
 
 from zkstore import limits
 from zkstore.model import origins
 from zkstore.model.acl import Identity
 from zkstore.model.origins import AS_BEFORE, OriginNote
+from zkstore.native import compiled, use_compiled
 
 _KEPT_CHARACTERS_MAX: Final = 1_000  # Identities beyond these two limits are remembered only by their hash.
 _KEPT_IDENTITIES_MAX: Final = 8
@@ -22,6 +23,8 @@ LoggedOrigin = tuple[tuple[Identity, ...], int]
 """A connection's identities and its source port."""
 
 
+@compiled
+@final
 class Origins:
     """Tracks which origins are in the log, and which are still to be written.
 
@@ -39,6 +42,7 @@ class Origins:
         self._logged_before: dict[int, LoggedOrigin] = {}
         self._bytes = 0
 
+    @compiled
     def record(self, zxid: int, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
         """Record that a session's client has these identities and this port from `zxid` on."""
         origin = _fingerprint(identities), port
@@ -49,6 +53,7 @@ class Origins:
         self.logged[session_id] = origin
         self.notes[session_id, zxid] = OriginNote(zxid, session_id, origins.make(identities, port))
 
+    @compiled
     def remove(self, session_id: int) -> None:
         """Drop the origin of a session that has ended."""
         self.logged.pop(session_id, None)
@@ -72,8 +77,12 @@ class Origins:
         return True
 
 
+@compiled
 def _fingerprint(identities: tuple[Identity, ...]) -> tuple[Identity, ...]:
     """Return a value for detecting changes. It outlives the connection, so long identities are replaced by a hash."""
     if len(identities) <= _KEPT_IDENTITIES_MAX and sum([len(name) for _, name in identities]) <= _KEPT_CHARACTERS_MAX:
         return identities
     return (Identity("", str(hash(identities))),)
+
+
+use_compiled(__name__)

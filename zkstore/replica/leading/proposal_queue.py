@@ -214,6 +214,7 @@ class ProposalQueue:
 
     # --- origins ----------------------------------------------------------------------------------
 
+    @compiled
     def log_origin(self, session_id: int, identities: tuple[Identity, ...], port: int) -> None:
         """Log the identities and the port of a session's client, which apply from the next proposal on."""
         self.origins.record(self.proposed_zxid + 1, session_id, identities, port)

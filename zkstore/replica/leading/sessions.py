@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from struct import error as StructError
-from typing import final
+from typing import Final, final
 
 from zkstore.errors import (
     PeerMessageError,
@@ -38,6 +38,9 @@ from zkstore.replica.leading.syncs import LeaderSyncs
 from zkstore.replica.proposal import Proposal, RemoteRequester, Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
+
+_CONNECTING: Final = ConnectionState.CONNECTING
+_CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
 
 
 class _PendingRevalidation:
@@ -108,6 +111,7 @@ class LeaderSessions:
 
     # --- opening ----------------------------------------------------------------------------------
 
+    @compiled
     def open(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
         session_id = sessions.new_session_id(self._replica)
@@ -115,9 +119,10 @@ class LeaderSessions:
             connection.end(sessions.NO_MEMORY)
             return
         self._queue.log_origin(session_id, connection.identities, connection.peer[1])
-        connection.state = ConnectionState.CONNECTING
+        connection.state = _CONNECTING
         self._propose_session(connection, session_id, timeout_ms, self._replica.make_password())
 
+    @compiled
     def _has_room_for(self, session_id: int, requester: Requester) -> bool:
         reserve = self._queue.memory_limit.reserve
         return reserve is None or reserve.admit_session(session_id, requester)
@@ -134,6 +139,7 @@ class LeaderSessions:
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self._propose_session(connection, session_id, timeout_ms, password)
 
+    @compiled
     def open_remote(self, remote: RemoteRequester, body: bytes) -> None:
         """Propose a session for a learner's client, under the id that the learner chose. Raises PeerMessageError."""
         try:
@@ -141,19 +147,21 @@ class LeaderSessions:
         except StructError as error:
             raise PeerMessageError(f"a createSession of {len(body)} bytes is malformed") from error
         if remote.session_id in self._replica.tree.sessions or remote.session_id in self.opening:
-            self._queue.propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
+            self._queue.propose_error(remote, 0, _CREATE_SESSION, SystemFailureError.code, len(body))
         elif not self._has_room_for(remote.session_id, remote):
             self._queue.origins.remove(remote.session_id)
-            self._queue.propose_error(remote, 0, Opcode.CREATE_SESSION, SystemFailureError.code, len(body))
+            self._queue.propose_error(remote, 0, _CREATE_SESSION, SystemFailureError.code, len(body))
         else:
             self._propose_session(remote, remote.session_id, timeout_ms, password)
 
+    @compiled
     def _propose_session(self, connection: Requester, session_id: int, timeout_ms: int, password: bytes) -> None:
         replica = self._replica
         self.opening.add(session_id)
         txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, replica.time_ms, timeout_ms, password)
-        self._queue.propose(Proposal(txn, connection, 0, Opcode.CREATE_SESSION, replica.now_ms))
+        self._queue.propose(Proposal(txn, connection, 0, _CREATE_SESSION, replica.now_ms))
 
+    @compiled
     def on_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Start tracking the session and record its owner, unless its close has already been proposed."""
         if session_id not in self.opening:
@@ -164,6 +172,7 @@ class LeaderSessions:
         own_id = replica.settings.server_id
         self.owners[session_id] = connection.server_id if isinstance(connection, RemoteRequester) else own_id
 
+    @compiled
     def on_closed(self, session_id: int) -> None:
         """Drop the session's deadline, owner and origin."""
         self._replica.tracker.remove(session_id)
@@ -175,7 +184,7 @@ class LeaderSessions:
     def resume(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session for a client of this server."""
         replica, session_id, password = self._replica, request.session_id, request.password or b""
-        connection.state = ConnectionState.CONNECTING
+        connection.state = _CONNECTING
 
         def tell(granted_ms: int) -> None:
             """Reply to the client with the session's timeout, or refuse it if that is 0."""
