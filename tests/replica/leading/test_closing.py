@@ -150,7 +150,7 @@ def round_trips(owners: list[int], trip_ms: int) -> list[int]:
 @pytest.mark.parametrize(
     ("owners", "trips_max"),
     [
-        pytest.param(list(range(1, 10_001)), 24, id="sessions"),
+        pytest.param(list(range(1, 10_001)), 15, id="sessions"),
         pytest.param([1] * 20_000, 11, id="ephemerals of one session"),
         pytest.param([ttl_owner(1)] * 10_000, 2, id="TTL znodes"),
     ],
@@ -161,6 +161,16 @@ def test_a_distant_quorum_needs_few_round_trips_to_remove_very_many(owners: list
 
 def test_while_commits_are_quick_other_writes_wait_behind_few_deletes() -> None:
     assert max(round_trips([1] * 5_000, 1)) <= limits.CLOSING_BATCH_PATHS
+
+
+def test_closes_that_wait_for_room_do_not_pass_for_slow_commits(world: World) -> None:
+    client = world.client()
+    fill(client)
+    client.send.close()
+    world.pass_time(1_000)
+    finish(world)
+    assert client.is_ended
+    assert world.replica.window.work_ns_max == limits.WINDOW_NS
 
 
 def test_a_small_session_need_not_wait_for_a_large_one(world: World) -> None:

@@ -36,11 +36,20 @@ class WriteWindow:
         count, work_ns: the writes of this server's connections, and their work.
         size_bytes: the memory of all proposals, including learners' at a leader. The role and the commit keep it.
         overtaken_ns: the work that light clients have added ahead of those who wait for room.
+        was_empty: whether the next commit had no queue before it. A leader also sets it for txns of no local client.
     """
 
     __slots__ = (
-        "_base_ms", "_usual_ns", "_was_empty", "bytes_max", "count", "count_max", "overtaken_ns", "size_bytes",
-        "work_ns", "work_ns_max",
+        "_base_ms",
+        "_usual_ns",
+        "bytes_max",
+        "count",
+        "count_max",
+        "overtaken_ns",
+        "size_bytes",
+        "was_empty",
+        "work_ns",
+        "work_ns_max",
     )  # fmt: skip
 
     def __init__(self, settings: ReplicaSettings) -> None:
@@ -54,7 +63,7 @@ class WriteWindow:
         self.work_ns_max: i64 = settings.window_ns
         self._usual_ns: i64 = settings.window_ns
         self._base_ms: i64 = 0
-        self._was_empty: bool = False
+        self.was_empty: bool = False
 
     @compiled
     def is_full(self) -> bool:
@@ -65,7 +74,7 @@ class WriteWindow:
     def add(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
         """Count a request that stays in flight. `count` is 1 for a write, and 0 for a read or a sync."""
         if connection.state is not _ENDED:
-            self._was_empty = self._was_empty or not self.count
+            self.was_empty = self.was_empty or not self.count
             self.count += count
             self.work_ns += work_ns
             connection.in_flight_count += count
@@ -83,8 +92,8 @@ class WriteWindow:
     def note_commit(self, latency_ms: i64) -> None:
         """Adjust the limit on work. It rises by an eighth at most, so that one slow sync changes little."""
         latency_ms = min(latency_ms, _GROWTH_MAX * _LATENCY_MS_PER_WINDOW)  # No product below may overflow.
-        self._base_ms = latency_ms if self._was_empty else min(self._base_ms, latency_ms)
-        self._was_empty = False
+        self._base_ms = latency_ms if self.was_empty else min(self._base_ms, latency_ms)
+        self.was_empty = False
         usual_ns = self._usual_ns
         wanted_ns: i64 = max(
             usual_ns + usual_ns * self._base_ms // _BASE_MS_PER_WINDOW, usual_ns * latency_ms // _LATENCY_MS_PER_WINDOW

@@ -313,7 +313,9 @@ class SessionCloser:
         proposal.txn = txn = self._queue.prepare.close_session(self._context(session_id, cxid))
         if proposal.connection is None:  # A request's size must stay as its connection has counted it.
             proposal.size = _bytes_of(txn.paths)
-            proposal.started_ms = self._replica.now_ms  # Its wait for room says nothing about the latency of commits.
+        # The wait for room must not count as the commit's latency, or it would widen the window.
+        proposal.queued_ms += self._replica.now_ms - proposal.started_ms
+        proposal.started_ms = self._replica.now_ms
         self._queue.propose(proposal)
 
     @compiled

@@ -112,6 +112,8 @@ class ProposalQueue:
     @compiled
     def propose(self, proposal: Proposal) -> None:
         """Queue a proposal that was prepared for the next zxid."""
+        if not self._open and not self._replica.pending_count:
+            self._replica.window.was_empty = True
         self.proposed_zxid += 1
         self._open.append(proposal)
         self._replica.window.size_bytes += proposal.size
