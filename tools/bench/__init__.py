@@ -3,6 +3,7 @@
 benchmark           the command line of the main benchmark
 measures/           what it measures, on one server and on three
 workloads/          scripts that outline the requests of real programs
+delays              gives running servers a slow disk and distant peers
 request_path        the CPU time of a request in the replica alone, for tuning
 bystander           how long a light client waits beside the `heavy_loads` of others
 fanout              how long a watch event takes to reach many clients

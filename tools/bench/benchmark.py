@@ -4,7 +4,9 @@ With `--release`, the baseline is an earlier commit of zkstore, and the goal is 
 
     python tools/benchmark.py
     python tools/benchmark.py --summary --quick
+    python tools/benchmark.py --page zkstore/manual/performance.md
     python tools/benchmark.py --only lock,insert,tls
+    python tools/benchmark.py --servers 3 --only zones,regions
     python tools/benchmark.py --quick --only get,set --picture ratios.svg
     python tools/benchmark.py --servers 3 --only loads --seconds 3
     python tools/benchmark.py --only set --version-command "$(cat start-zookeeper-3.9)"
@@ -29,7 +31,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tools.bench.measures import instructions, one_server, summary, three_servers, workloads
+from tools.bench.measures import distance, instructions, manual_page, one_server, summary, three_servers, workloads
 from tools.bench.measures.plan import SIZE, MeasurePlan, Rows, progress
 from tools.harness import load, old_releases, report
 from tools.harness.report import LoadRow, ValueRow
@@ -72,9 +74,16 @@ def parser(servers: int) -> argparse.ArgumentParser:
     chosen = arguments.add_mutually_exclusive_group()
     chosen.add_argument(
         "--only",
-        type=subset_parser((*measures, *workloads.SUBSETS)),
+        type=subset_parser((*measures, *workloads.SUBSETS, *distance.names(servers))),
         default=measures,
-        help=f"any of {','.join(measures)}; or some of the workloads: {', '.join(workloads.SUBSETS)}",
+        help=f"any of {','.join(measures)}; or some of the workloads: {', '.join(workloads.SUBSETS)};"
+        " or with delays: disk, and for three servers zones, regions",
+    )
+    chosen.add_argument(
+        "--page",
+        type=manual_page.page_file,
+        metavar="FILE.md",
+        help="measure all figures of the manual's performance page, and replace the results in this file",
     )
     chosen.add_argument(
         "--summary",
@@ -82,7 +91,9 @@ def parser(servers: int) -> argparse.ArgumentParser:
         help="measure the workloads on one server and on three, and end with a short table;"
         " with --quick, only that table's rows on one server",
     )
-    arguments.add_argument("--seconds", type=float, help="duration of each load (default 5, quick 2, summary 1.5)")
+    arguments.add_argument(
+        "--seconds", type=float, help="duration of each load (default 5, quick 2, summary 1.5, page 1)"
+    )
     arguments.add_argument(
         "--warm-up",
         type=float,
@@ -92,7 +103,7 @@ def parser(servers: int) -> argparse.ArgumentParser:
     arguments.add_argument(
         "--rounds",
         type=int,
-        help="how often each server is measured (default 3, quick 1; one more with --release)",
+        help="how often each server is measured (default 3, quick 1; one more with --release; page 2)",
     )
     arguments.add_argument(
         "--release",
@@ -119,10 +130,12 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
     quick, several = options.quick, options.servers > 1
     has_release = options.release is not None
     has_apache = not (options.no_apache or has_release or options.instructions)
+    rounds = 2 if options.page else (1 if quick else 3) + has_release  # With an even number, each goes first as often.
     return MeasurePlan(
         only=options.only,
-        seconds=options.seconds or (1.5 if options.summary else 2.0 if quick else 5.0),
-        rounds=options.rounds or (1 if quick else 3) + has_release,  # so that each goes first equally often
+        seconds=options.seconds or (1.0 if options.page else 1.5 if options.summary else 2.0 if quick else 5.0),
+        rounds=options.rounds or rounds,
+        first_run_s=0.3 if options.page else 2.0,
         warm_up_s=(2.0 if quick else WARM_UP_S) if options.warm_up is None else options.warm_up,
         stall_seconds=6.0 if quick else 20.0,
         losses=3 if quick else 10,
@@ -147,8 +160,9 @@ def read_options(arguments: Sequence[str]) -> argparse.Namespace:
     options = whole.parse_args(arguments)
     if options.instructions and options.servers > 1:
         whole.error("--instructions counts for one server; leave out --servers")
-    if options.summary and (options.instructions or options.servers > 1):
-        whole.error("--summary times one server and three; leave out --servers and --instructions")
+    if (options.summary or options.page) and (options.instructions or options.servers > 1):
+        flag = "--page" if options.page else "--summary"
+        whole.error(f"{flag} times one server and three; leave out --servers and --instructions")
     if options.version_command and (options.release or options.instructions):
         whole.error("--release and --instructions measure no Apache server; leave out --version-command")
     return options
@@ -188,11 +202,14 @@ def ask_for_builds(options: argparse.Namespace, plan: MeasurePlan, work: Path) -
 
 def measure(options: argparse.Namespace, plan: MeasurePlan, work: Path) -> dict[int, Rows]:
     """Run the measurements, and return their rows by the number of servers."""
+    if options.page:
+        return manual_page.measure(plan, work)
     if options.summary:
         return summary.measure(plan, work, is_quick=options.quick)
     if options.instructions:
         return {1: instructions.measure(plan, work)}
-    return {options.servers: (three_servers if options.servers > 1 else one_server).measure(plan, work)}
+    rows = (three_servers if options.servers > 1 else one_server).measure(plan, work)
+    return {options.servers: [*rows, *distance.measure(plan, work, options.servers)]}
 
 
 def print_tables(rows: Rows, theirs: str) -> None:
@@ -201,7 +218,9 @@ def print_tables(rows: Rows, theirs: str) -> None:
         print(report.load_table(loads, theirs) + "\n")
     if ratios := workloads.ratios(rows):
         print(workloads.mean_text(ratios, theirs) + "\n")
-    if values := [row for row in rows if isinstance(row, ValueRow)]:
+    if latencies := [row for row in rows if isinstance(row, ValueRow) and row.limit is not None]:
+        print(report.latency_table(latencies, theirs) + "\n")
+    if values := [row for row in rows if isinstance(row, ValueRow) and row.limit is None]:
         print(report.value_table(values, theirs) + "\n")
 
 
@@ -248,4 +267,6 @@ def main(arguments: Sequence[str]) -> int:
     if options.summary:
         print(summary.text(results, theirs))
     write_files(options, results, measured)
+    if options.page:
+        manual_page.write(options.page, manual_page.text(results, theirs, measured))
     return int(any(row.reached() is False for rows in results.values() for row in rows))

@@ -66,13 +66,17 @@ class LoadRow:
 
 @dataclass(slots=True)
 class ValueRow:
-    """A measurement where lower is better, with each round's value for zkstore and for the baseline."""
+    """A measurement where lower is better, with each round's value for zkstore and for the baseline.
+
+    `limit` is the lowest value that is physically possible.
+    """
 
     name: str
     unit: str
     goal: Goal | None = None
     ours: list[float] = field(default_factory=list)
     theirs: list[float] = field(default_factory=list)
+    limit: float | None = None
 
     def ratio(self) -> float | None:
         """Return the median of the rounds' ratios."""
@@ -86,6 +90,7 @@ class ValueRow:
         """Return the values of all rounds as a JSON object."""
         goal = self.goal.text(self.unit) if self.goal else None
         judged = {"goal": goal, "ratio": self.ratio(), "reached": self.reached()}
+        judged |= {} if self.limit is None else {"limit": self.limit}
         return {"measure": self.name.strip(), "unit": self.unit, "ours": self.ours, "theirs": self.theirs, **judged}
 
 
@@ -169,6 +174,15 @@ def load_cells(result: LoadResult | None) -> list[str]:
     if result is None:
         return ["–", "–"]
     return [f"{result.requests_per_s:,.0f}", f"{result.p50_us:,} / {result.p99_us:,}"]
+
+
+def latency_table(rows: Sequence[ValueRow], theirs: str = "Apache") -> str:
+    """Format latencies beside their physical limits."""
+    cells = [
+        [row.name, f"{row.limit:g}", *(f"{median(each):.1f}" if each else "–" for each in (row.ours, row.theirs))]
+        for row in rows
+    ]
+    return table(["median latency, ms", "physical limit", "zkstore", theirs], cells)
 
 
 def value_table(rows: Sequence[ValueRow], theirs: str = "Apache") -> str:

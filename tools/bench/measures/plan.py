@@ -28,6 +28,7 @@ FIRST_WARM_UP_FACTOR = 3
 
 T = TypeVar("T")
 
+Subject = RunningServer | EnsembleUnderTest
 Rows = Sequence[LoadRow | ValueRow]
 Loads = Sequence[tuple[str, int, int, float]]
 """Each entry is (mode or workload, connections, requests in flight per connection, target ratio)."""
@@ -46,6 +47,7 @@ class MeasurePlan(ServerPair):
     behind_txns: int
     big_nodes: int
     theirs_is_release: bool = False
+    first_run_s: float = 2.0  # Each load first runs unmeasured, to fill the caches.
 
     @property
     def warms_up_java(self) -> bool:
@@ -80,7 +82,7 @@ def values_of(row: ValueRow, index: int) -> list[float]:
 
 
 def run_load(
-    subject: RunningServer | EnsembleUnderTest, mode: str, conns: int, depth: int, seconds: float, nodes: Nodes = NODES
+    subject: Subject, mode: str, conns: int, depth: int, seconds: float, nodes: Nodes = NODES
 ) -> load.LoadResult:
     """Run one load in a separate process, over TLS if the servers have it."""
     settings = ["--size", str(SIZE), "--nodes", str(nodes.count), "--parents", str(nodes.parents)]
@@ -88,9 +90,7 @@ def run_load(
     return load.LoadResult(**run_program(subject, "load.py", mode, str(conns), str(depth), str(seconds), *settings))
 
 
-def run_round(
-    subject: RunningServer | EnsembleUnderTest, mode: str, conns: int, depth: int, seconds: float
-) -> load.LoadResult:
+def run_round(subject: Subject, mode: str, conns: int, depth: int, seconds: float) -> load.LoadResult:
     """Run one load. After many writes, wait for any checkpoint to finish, so that it cannot slow the other server."""
     result = run_load(subject, mode, conns, depth, seconds)
     if mode != "get" and result.requests_per_s * seconds >= MANY_WRITES:
@@ -98,7 +98,7 @@ def run_round(
     return result
 
 
-def run_program(subject: RunningServer | EnsembleUnderTest, program: str, *arguments: str) -> dict[str, Any]:
+def run_program(subject: Subject, program: str, *arguments: str) -> dict[str, Any]:
     """Run a load generator, and return its JSON output. Raise ServerUnderTestError if it fails."""
     addresses = ",".join(f"{host}:{port}" for host, port in subject.tls_addresses or subject.addresses)
     command = [sys.executable, str(CHECKOUT / "tools" / program), addresses, *arguments, "--json"]
@@ -109,16 +109,14 @@ def run_program(subject: RunningServer | EnsembleUnderTest, program: str, *argum
     return figures
 
 
-def warm_up(plan: MeasurePlan, subject: RunningServer | EnsembleUnderTest, mode: str, *, is_first: bool = True) -> None:
+def warm_up(plan: MeasurePlan, subject: Subject, mode: str, *, is_first: bool = True) -> None:
     """If the subject is Apache, run a kind of load until Java has compiled it."""
     if plan.warms_up_java and subject.program.name != plan.ours.name:
         seconds = plan.warm_up_s * (2 if isinstance(subject, EnsembleUnderTest) else 1)  # Three JVMs share the cores.
         run_round(subject, mode, WARM_UP_CONNECTIONS, 1, seconds * (FIRST_WARM_UP_FACTOR if is_first else 1))
 
 
-def measure_loads(
-    plan: MeasurePlan, subjects: Sequence[RunningServer | EnsembleUnderTest], loads: Loads
-) -> list[LoadRow]:
+def measure_loads(plan: MeasurePlan, subjects: Sequence[Subject], loads: Loads) -> list[LoadRow]:
     """Run every load on the servers in turns, after Java's warm-up and a short run that fills each server's caches."""
     rows = []
     warmed: set[str] = set()
@@ -130,7 +128,7 @@ def measure_loads(
             warm_up(plan, subjects[-1], mode, is_first=not warmed)
             warmed.add(mode)
         for subject in subjects:
-            run_round(subject, mode, conns, depth, min(2.0, plan.seconds))
+            run_round(subject, mode, conns, depth, min(plan.first_run_s, plan.seconds))
         for index, subject in alternating(subjects, plan.rounds):
             (row.theirs if index else row.ours).append(run_round(subject, mode, conns, depth, plan.seconds))
         rows.append(row)

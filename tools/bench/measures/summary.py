@@ -35,15 +35,15 @@ def measure(plan: MeasurePlan, work: Path, *, is_quick: bool) -> dict[int, Rows]
     return {servers: workloads.measure_each(plan, work, servers, loads) for servers in SIZES}
 
 
-def text(results: Mapping[int, Rows], theirs: str) -> str:
+def text(results: Mapping[int, Rows], theirs: str, labels: Mapping[str, str] = LABELS) -> str:
     """Format the table as Markdown. If there is a baseline, a sentence on the loads where it is ahead follows."""
     head = ["requests/s"]
-    lines = [[label] for label in LABELS.values()]
+    lines = [[label] for label in labels.values()]
     means = [f"geometric mean of {len(workloads.ratios(results[1]))} workloads"]
     for servers, rows in results.items():
         loads = {row.name: row for row in rows if isinstance(row, LoadRow)}
         head += [f"zkstore, {SIZES[servers]}", theirs, "ratio"]
-        for line, name in zip(lines, LABELS, strict=True):
+        for line, name in zip(lines, labels, strict=True):
             line += cells(loads[name])
         means += ["", "", report.ratio_text(workloads.mean(workloads.ratios(rows)))]
     if not workloads.ratios(results[1]):

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from statistics import geometric_mean
 from typing import NamedTuple
 
-from tools.bench.measures.plan import MeasurePlan, Rows, load_name, measure_loads
+from tools.bench.measures.plan import MeasurePlan, Rows, Subject, load_name, measure_loads
 from tools.bench.workloads.script import NAMES
 from tools.harness.report import LoadRow
 from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
-from tools.harness.servers.under_test import RunningServer, make_key_store
+from tools.harness.servers.under_test import RunningServer, ServerUnderTest, make_key_store
 
 
 class Load(NamedTuple):
@@ -31,6 +31,10 @@ class Load(NamedTuple):
     def name(self) -> str:
         """The load's label in the tables."""
         return load_name(self.mode, self.conns, self.depth, is_tls=self.is_tls)
+
+    def entry(self, servers: int) -> tuple[str, int, int, float]:
+        """Return the load as `measure_loads` takes it."""
+        return self.mode, self.conns, self.depth, self.goal_of_three if servers > 1 else self.goal_of_one
 
 
 LOADS = (
@@ -71,24 +75,26 @@ def measure_each(plan: MeasurePlan, work: Path, servers: int, loads: Sequence[Lo
     rows = []
     for is_tls in sorted({each.is_tls for each in loads}):
         key_store = make_key_store(work / "key-store.pem") if is_tls else None
-        subjects: list[RunningServer | EnsembleUnderTest] = []
-        with ExitStack() as stack:
-            for program in [replace(each, key_store=key_store) for each in plan.programs()]:
-                home = work / f"workloads-{servers}{'-tls' * is_tls}-{program.name}"
-                stack.callback(shutil.rmtree, home, ignore_errors=True)  # Apache's log grows by gigabytes.
-                if servers > 1:
-                    subjects.append(stack.enter_context(EnsembleUnderTest(program, home)))
-                else:
-                    subjects.append(stack.enter_context(RunningServer(program, home)))
-            for subject in subjects:
-                subject.wait_until_serving()
-            entries = [
-                (each.mode, each.conns, each.depth, each.goal_of_three if servers > 1 else each.goal_of_one)
-                for each in loads
-                if each.is_tls == is_tls
-            ]
-            rows += measure_loads(plan, subjects, entries)
+        with started([replace(each, key_store=key_store) for each in plan.programs()], work, servers) as subjects:
+            rows += measure_loads(plan, subjects, [each.entry(servers) for each in loads if each.is_tls == is_tls])
     return rows
+
+
+@contextmanager
+def started(programs: Sequence[ServerUnderTest], work: Path, servers: int) -> Iterator[list[Subject]]:
+    """Yield a serving server or ensemble of each program. Their data is removed at the end."""
+    subjects: list[Subject] = []
+    with ExitStack() as stack:
+        for program in programs:
+            home = work / f"workloads-{servers}-{program.name}"
+            stack.callback(shutil.rmtree, home, ignore_errors=True)  # Apache's log grows by gigabytes.
+            if servers > 1:
+                subjects.append(stack.enter_context(EnsembleUnderTest(program, home)))
+            else:
+                subjects.append(stack.enter_context(RunningServer(program, home)))
+        for subject in subjects:
+            subject.wait_until_serving()
+        yield subjects
 
 
 def ratios(rows: Rows) -> dict[str, float]:

@@ -6,6 +6,7 @@ import re
 import signal
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,6 +26,7 @@ from zkstore.testing.ports import free_ports
 SERVERS = 3
 SERVING_S_MAX = 120.0
 POLL_INTERVAL_S = 0.02
+MNTR_INTERVAL_S = 0.2
 WRITE_S_MAX = 0.7
 """How long to wait for a write on a new connection before trying another server."""
 
@@ -117,8 +119,19 @@ class EnsembleUnderTest:
 
     def wait_until_idle(self) -> None:
         """Wait until all servers have finished their background work."""
-        for server in self._servers.values():
-            server.wait_until_idle()
+        with ThreadPoolExecutor(SERVERS) as pool:
+            list(pool.map(RunningServer.wait_until_idle, self._servers.values()))
+
+    def wait_for_learners(self, count: int) -> None:
+        """Wait until exactly so many servers are connected to the leader."""
+        give_up_s = time.monotonic() + SERVING_S_MAX
+        while time.monotonic() < give_up_s:
+            leader = self.leader()
+            mntr = b"" if leader is None else four_letter_word(self.addresses[leader], b"mntr")
+            if re.search(rb"zk_(learners|followers)\t%d\n" % count, mntr):
+                return
+            time.sleep(MNTR_INTERVAL_S)
+        raise ServerUnderTestError(f"no leader of {self.program.name} has {count} learners after {SERVING_S_MAX:.0f} s")
 
     def srvr_field(self, number: int, name: str, timeout_s: float = PROBE_S) -> str | None:
         """Return one field of a server's `srvr` output, or None if it is not serving."""

@@ -1,0 +1,75 @@
+"""Measures all figures of the manual's performance page in one run, and writes that page's section of results.
+
+Warming Java up takes the most time. So the same servers run the workloads first, and then the profiles of `distance`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import textwrap
+from collections.abc import Mapping
+from pathlib import Path
+
+from tools.bench.measures import distance, summary, three_servers, workloads
+from tools.bench.measures.plan import MeasurePlan, Rows, measure_loads, progress
+from tools.harness import report
+from tools.harness.report import LoadRow, ValueRow
+from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleUnderTest
+
+LOADS = [each for each in workloads.LOADS if not each.is_tls]  # TLS needs other servers, and their own warm-up.
+FAILOVER = "leader killed: until a new connection's first write"
+_LOSSES_MAX = 5
+_RESULTS = re.compile(r"(?<=^## Results\n\n).*?(?=\n\n## )", re.MULTILINE | re.DOTALL)
+
+
+def page_file(given: str) -> Path:
+    """Check the page before the long run. Raise ArgumentTypeError if it has no place for the results."""
+    if not Path(given).is_file() or not _RESULTS.search(Path(given).read_text(errors="replace")):
+        raise argparse.ArgumentTypeError(f"{given} has no section '## Results'; give zkstore/manual/performance.md")
+    return Path(given)
+
+
+def write(page: Path, results: str) -> None:
+    """Replace the page's section of results."""
+    page.write_text(_RESULTS.sub(lambda _: results, page.read_text()))
+
+
+def measure(plan: MeasurePlan, work: Path) -> dict[int, Rows]:
+    """Return the rows by the number of servers."""
+    results: dict[int, Rows] = {}
+    failover = measure_failover(plan, work)
+    for servers in summary.SIZES:
+        with distance.started(plan, work, servers) as (subjects, delays):
+            loads = measure_loads(plan, subjects, [each.entry(servers) for each in LOADS])
+            progress(f"with {summary.SIZES[servers]}:\n{report.load_table(loads)}")
+            results[servers] = [*loads, *distance.measure_on(plan, subjects, delays, distance.names(servers))]
+    return {**results, SERVERS: [*results[SERVERS], failover]}
+
+
+def measure_failover(plan: MeasurePlan, work: Path) -> ValueRow:
+    """Time zkstore alone, because Apache would need a new warm-up after each loss."""
+    progress("failover")
+    with EnsembleUnderTest(plan.ours, work / "failover") as ensemble:
+        times_s = [three_servers.time_to_write_after_kill(ensemble) for _ in range(min(plan.losses, _LOSSES_MAX))]
+    return ValueRow(FAILOVER, "s", three_servers.KILLED_S, times_s)
+
+
+def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
+    """Format the section as Markdown."""
+    labels = {each.name: each.name for each in LOADS}
+    rows = [row for each in results.values() for row in each]
+    rates = [[row.name, *summary.cells(row)] for row in rows if isinstance(row, LoadRow) and row.name not in labels]
+    values = [row for row in rows if isinstance(row, ValueRow)]
+    (failover,) = (row.ours for row in values if row.name == FAILOVER)
+    near = {servers: [row for row in each if row.name in labels] for servers, each in results.items()}
+    return "\n\n".join(
+        [
+            textwrap.fill(f"{conditions}.", summary.LINE_WIDTH),
+            summary.text(near, theirs, labels),
+            "With [slow disks and distance](#slow-disks-and-distance):",
+            report.latency_table([row for row in values if row.limit is not None], theirs),
+            report.table(["requests/s", "zkstore", theirs, "ratio"], rates),
+            f"A [failover](#failover) takes {report.median_or_zero(failover):.3f} s, at the median of {len(failover)}.",
+        ]
+    )
