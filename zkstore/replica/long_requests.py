@@ -56,6 +56,7 @@ class LongRequest:
     """The pieces of one large request, kept until it is complete or its client disconnects.
 
     Attributes:
+        missing_bytes: how much of the request has not arrived yet.
         unreserved_bytes: the memory that counts as its connection's, because no reservation covers it.
     """
 
@@ -64,8 +65,8 @@ class LongRequest:
         "_buffer",
         "_head_bytes",
         "_is_skipped",
-        "_missing",
         "_reserved_bytes",
+        "missing_bytes",
         "unreserved_bytes",
     )
 
@@ -74,7 +75,7 @@ class LongRequest:
         self._arrivals = arrivals
         self._reserved_bytes = reserved_bytes
         self._head_bytes = len(head)
-        self._missing = 4 + length - len(head)
+        self.missing_bytes = 4 + length - len(head)
         self._is_skipped = False
         self._buffer = io.BytesIO()
         self._buffer.write(head)
@@ -88,11 +89,11 @@ class LongRequest:
 
     def feed(self, data: bytes) -> bool:
         """Add a piece, and return whether the request is now complete."""
-        self._buffer.write(data[max(0, self._missing) :] if self._is_skipped else data)
-        self._missing -= len(data)
+        self._buffer.write(data[max(0, self.missing_bytes) :] if self._is_skipped else data)
+        self.missing_bytes -= len(data)
         if not self._reserved_bytes:
             self.unreserved_bytes = max(self.unreserved_bytes, self._buffer.tell() - self._head_bytes)
-        return self._missing <= 0
+        return self.missing_bytes <= 0
 
     def complete(self, inbox: bytes) -> bytes:
         """Return all input, given what was buffered up to the end of the request's head. This rarely copies."""

@@ -14,7 +14,7 @@ from typing import Any, Final, final
 from zkstore import limits
 from zkstore.common import system
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import receive_each, send_each
+from zkstore.native.primitives import int32_at, receive_each, send_each
 from zkstore.net.clients.client_tls import ClientTls
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
@@ -24,6 +24,7 @@ Event = tuple[int, int]
 
 _BATCHED_BYTES_MAX: Final = 64 << 10  # A whole batch is joined at once, and many clients may share a longer reply.
 _JOINED_BYTES_MAX: Final = 256 << 10
+_RESTS_BYTES_MAX: Final = 1 << 20  # what one batch reads beyond `RECEIVE_BYTES` a socket, to complete large requests
 _FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
 _LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
 _BEFORE_REPLY: Final = (ConnectionState.CONNECTING, ConnectionState.REPORTING)
@@ -155,15 +156,30 @@ def receive_all(
             left.append((descriptor, flags))
     special, plain = [], []
     index: i64
-    for index, data in enumerate(receive_each(sockets, limits.RECEIVE_BYTES) if sockets else []):
-        client = readable[index]
+    size: i64 = limits.RECEIVE_BYTES
+    room: i64 = _RESTS_BYTES_MAX
+    for index, received in enumerate(receive_each(sockets, size) if sockets else []):
+        client, data = readable[index], received
         if isinstance(data, bytes):
+            if len(data) == size and client.channel is None and is_steady(client):
+                data = _with_rest(client, data, room)
+                room -= len(data) - size
             client.connection.transferred_bytes += len(data)
         if isinstance(data, bytes) and data and client.channel is None and client.draining_until_ms is None:
             plain.append((client.connection, data))
         else:
             special.append((client, data))
     return special, plain, left
+
+
+def _with_rest(client: ClientSocket, data: bytes, bytes_max: int) -> bytes:
+    """Read on towards the end of a request that is longer than one read. That saves turns, and a copy in each."""
+    inbox, request = client.connection.inbox, client.connection.long_request
+    missing = 4 + int32_at(inbox[:4] + data[:4], 0) - len(inbox) if request is None else request.missing_bytes
+    if (wanted := min(missing - len(data), bytes_max)) > 0:
+        with suppress(OSError):  # The next read finds the end of a lost connection.
+            return data + client.socket.recv(wanted)
+    return data
 
 
 @compiled
