@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import lmdb
 import pytest
@@ -366,4 +368,24 @@ def test_no_append_is_acknowledged_once_the_table_has_been_deleted(tmp_path: Pat
     (tmp_path / "data.mdb").unlink()
     with pytest.raises(StorageError, match="removed while it was in use"):
         log.append(history.fill(1))
+    log.close()
+
+
+def test_a_large_value_is_written_once_unless_that_costs_a_slow_sync(
+    tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def journaled(times: int, took_s: float) -> int:
+        monkeypatch.setattr(
+            "zkstore.storage.log.time", SimpleNamespace(perf_counter=itertools.count(0, took_s).__next__)
+        )
+        for _ in range(times):
+            log.append([history.add(create(b"/large%d" % len(history.segments), bytes(100_000)))])
+        return len(log.unflushed)
+
+    log = Log(tmp_path)
+    assert journaled(12, 0.003) == 0
+    assert journaled(12, 0.005) == 4
+    assert journaled(2, 0.003) == 6
+    assert journaled(2, 0.001) == 0
+    assert list(log.read(0)) == history.segments
     log.close()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,7 +12,7 @@ from tests.storage.histories import History as LogHistory
 from tests.storage.histories import same, send, tree_at
 from zkstore.protocol import segment as segments_
 from zkstore.storage.inspection.source import open_source
-from zkstore.storage.retention import DropLog, DropSnapshot, RetainedHistory, next_drop
+from zkstore.storage.retention import DropLog, DropSnapshot, RetainedHistory, log_bytes_between_snapshots, next_drop
 from zkstore.storage.snapshots import size_bytes
 from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
 
@@ -206,3 +207,8 @@ def test_after_the_hardest_purge_both_checkpoint_and_snapshot_can_be_recovered_f
     store = Store.open(tmp_path)
     assert same(store.recover().tree, history.tree)
     store.close()
+
+
+@pytest.mark.parametrize(("tree", "log"), [(1, 0), (10, 40), (190, 512), (300, 296), (440, 128), (5_000, 512)])
+def test_the_log_between_snapshots_grows_with_the_tree_but_leaves_room_for_history(tree: int, log: int) -> None:
+    assert log_bytes_between_snapshots(tree << 20, 1 << 30) == log << 20

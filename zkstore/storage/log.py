@@ -8,12 +8,16 @@ purged or a tree is installed from elsewhere.
 An append is durable once it is in the `journal`, the WAL. From there, segments are flushed in batches to the
 `segment_table` in LMDB. Readers see *unflushed* segments like any others.
 
+Large values go straight to the table, so that the disk gets them once. But LMDB syncs twice for a commit. So while
+syncs are slow, all that fits into the journal goes there.
+
 Only one caller at a time may append. Other threads may read and purge concurrently.
 """
 
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
@@ -43,6 +47,14 @@ from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 
 FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
+
+_LARGE_BYTES: Final = 64 << 10
+"""The least bytes per txn of an append that skips the journal. LMDB adds about half as much to each commit."""
+
+_SLOW_SYNC_S: Final = 0.002
+"""A cloud disk writes the journal's longest record in this time, so a second copy costs less than a second sync."""
+
+_SLOW_APPENDS: Final = 8  # This many in a row make a disk slow. One alone may have waited for the CPU.
 
 
 class LogState(NamedTuple):
@@ -76,6 +88,7 @@ class Log:
         self._journal: Journal | None = None
         self._journal_lock = RLock()
         self._must_end_generation = False
+        self._slow_appends = 0
         try:
             self._env = LogEnvironment(
                 path,
@@ -164,7 +177,7 @@ class Log:
         or may not find the segments.
         """
         end_zxid, end_crc = self.end
-        size = 0
+        size = txns = 0
         for segment in segments:
             if segment.prev_zxid != end_zxid or segment.prev_crc != end_crc:
                 raise StorageError(
@@ -174,16 +187,25 @@ class Log:
                 )
             end_zxid, end_crc = segment.last_zxid, segment.crc
             size += envelope.ENVELOPE_BYTES + len(segment.data)
+            txns += end_zxid - segment.first_zxid + 1
+        is_large = size >= _LARGE_BYTES * txns
+        skips_journal = is_large and self._slow_appends < _SLOW_APPENDS
+        began_s = time.perf_counter() if is_large else 0.0
         with self._journal_lock:
             if self._must_end_generation:
                 self._end_generation()
             journal_ = self._journal
-            if journal_ is not None and self._env.allows_writes and journal_.has_room(size):
+            if journal_ is not None and self._env.allows_writes and not skips_journal and journal_.has_room(size):
                 self._write_ahead(journal_, segments)
                 self.unflushed.extend(segments)
+                syncs = 1
             else:
                 self._flush(segments)
+                syncs = 2
             self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # Its constructor is slow.
+        if is_large:
+            is_slow = time.perf_counter() - began_s >= syncs * _SLOW_SYNC_S
+            self._slow_appends = self._slow_appends + 1 if is_slow else 0
         failpoints.hit("log.append.after_sync")
 
     def read(self, after_zxid: int) -> Iterator[Segment]:
@@ -307,6 +329,10 @@ class Log:
         """Return the bytes that segments use in the table and the journal. The file never shrinks, but reuses pages."""
         return self._table.used_bytes() + sum(len(segment.data) for segment in self.unflushed)
 
+    def added_bytes(self) -> int:
+        """Return what `used_bytes` would be if nothing had been removed since the log was opened."""
+        return self.used_bytes() + self._table.freed_bytes
+
     # --- for `scrub` and `repair` -----------------------------------------------------------------
 
     @contextmanager
@@ -320,7 +346,8 @@ class Log:
         """Go on with another LMDB file, whose table has the same end. The log must be `frozen`. Raises StorageError."""
         with self._env.write_lock():
             self._env.swap_file(file)
-        self._table = SegmentTable(self._env, self.path)
+        old, self._table = self._table, SegmentTable(self._env, self.path)
+        self._table.freed_bytes = old.freed_bytes + old.used_bytes() - self._table.used_bytes()
         self.start = self.stored_start()
 
     def replace_journal(self) -> None:

@@ -17,8 +17,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from zkstore.model.zxid import txns_between
+
+PURGE_DIVISOR: Final = 8
+"""A purge is due when the log has grown by this part of the budget."""
+
+_LOG_PER_SNAPSHOT: Final = 4
+_SMALL_TREE_BYTES: Final = 4 << 20  # Copies of this size are too cheap to put off.
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +57,20 @@ class DropLog:
     """Drop segments, oldest first, that end at or before `zxid`."""
 
     zxid: int
+
+
+def log_bytes_between_snapshots(tree_bytes: int, history_bytes_max: int) -> int:
+    """Return how much the log must grow before another copy of the tree is worth writing.
+
+    That is a multiple of the tree, as far as the budget allows, because no purge passes the newest snapshot. If two
+    snapshots fit into the budget, so must the log between them, or no past tree could be read after a purge.
+    """
+    if tree_bytes <= _SMALL_TREE_BYTES:
+        return 0
+    wanted = min(_LOG_PER_SNAPSHOT * tree_bytes, history_bytes_max // 2)
+    between_purges = history_bytes_max // PURGE_DIVISOR
+    room = history_bytes_max - 2 * tree_bytes - between_purges
+    return min(wanted, max(room, between_purges)) if room > 0 else wanted
 
 
 def next_drop(

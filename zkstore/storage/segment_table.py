@@ -34,11 +34,13 @@ class SegmentTable:
 
     Attributes:
         end: the end of the newest segment, or the chain's start if the table is empty.
+        freed_bytes: by how much removals have lowered `used_bytes`.
     """
 
     def __init__(self, env: Environment, path: Path) -> None:
         self._env = env
         self._path = path
+        self.freed_bytes = 0
         with env.view() as view:
             self._used_bytes = env.bytes_in(view, b"segments")
         newest = self.last()
@@ -210,9 +212,13 @@ class SegmentTable:
 
     def _write(self, change: Callable[[Any], T]) -> T:
         """Run a write batch. The size is noted here, so that asking for it never leads LMDB into a damaged file."""
-        result, self._used_bytes = self._env.write(
-            lambda batch: (change(batch), self._env.bytes_in(batch, b"segments"))
-        )
+
+        def measured(batch: Any) -> tuple[int, T, int]:
+            return self._env.bytes_in(batch, b"segments"), change(batch), self._env.bytes_in(batch, b"segments")
+
+        before, result, after = self._env.write(measured)
+        self._used_bytes = after
+        self.freed_bytes += max(0, before - after)
         return result
 
 

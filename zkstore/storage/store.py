@@ -132,6 +132,7 @@ class Store:
         self._outgoing = OutgoingSnapshots()
         self._expected: Tree | None = None
         self._unremovable: set[int] = set()  # snapshots that the current purge could not remove
+        self._fallback: Snapshot | None = None  # the snapshot that the current purge has verified
 
     @classmethod
     def open(
@@ -436,7 +437,7 @@ class Store:
 
         If the newest snapshot, the checkpoint's fallback, is corrupt, this removes nothing and raises DamageError.
         """
-        is_checked = False
+        verified, self._fallback = self._fallback, None
         for _ in range(steps_max):
             history = self.history()
             history = replace(
@@ -452,14 +453,15 @@ class Store:
             if drop is None:
                 break
             newest = self.snapshots.newest()
-            if newest is not None and not is_checked:
+            if newest is not None and newest != verified:
                 self._verify(newest, Pacer(self.snapshots.urgency))
-                is_checked = True
+                verified = newest
             if isinstance(drop, retention.DropSnapshot):
                 self._drop_snapshot(drop.zxid)
             elif self.log.drop_before(drop.zxid, PURGE_SEGMENTS, _PURGE_BYTES) == 0:
                 break
         else:
+            self._fallback = verified
             return True
         self._unremovable.clear()
         return False

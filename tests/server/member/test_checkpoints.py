@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -18,7 +19,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import MULTI, MultiTxn
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.runtime import memory
-from zkstore.storage.store import Store
+from zkstore.storage.store import HistoryGauge, Store
 
 pytestmark = pytest.mark.trio
 
@@ -479,3 +480,64 @@ async def test_under_a_memory_limit_a_capture_releases_what_is_written(
     monkeypatch.setattr(Tree, "begin_capture", lambda tree: captures.append(begin_capture(tree)) or captures[0])
     assert await Checkpoints(history.tree, store, checkpoint_txns=1).write()
     assert list(captures[0].paths.values()) == [None] * len(history.tree.records)
+
+
+async def test_a_large_tree_is_copied_in_proportion_to_the_log_and_the_budget_holds_meanwhile(
+    mock_clock: trio.testing.MockClock,
+    store: Store,
+    history: History,
+    nursery: trio.Nursery,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("zkstore.server.member.checkpoints._CHEAP_CHECK_S", math.inf)
+    store.history_bytes_max = 64 << 20
+    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1_000)
+    store.append([history.add(*(create(b"/n%d" % number, bytes(1 << 20)) for number in range(6)), epoch=0)])
+    assert await checkpoints.write()
+    nursery.start_soon(checkpoints.run)
+    await trio.testing.wait_all_tasks_blocked()
+    taken = set()
+    for version in range(1, 80):
+        store.append([history.add(set_data(b"/n0", bytes(1 << 20), version), epoch=0)])
+        await pass_time(mock_clock, 100)
+        taken.add(newest_snapshot(store))
+        assert HistoryGauge(store).measure().used_bytes <= 72 << 20
+    assert taken == {6, 30, 54, 78}
+    assert checkpoints.duration_ms.count == 4
+    nursery.cancel_scope.cancel()
+
+
+async def test_a_snapshot_that_is_not_worth_its_bytes_is_left_to_a_learner(store: Store, history: History) -> None:
+    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=0)
+    for number, size in enumerate((5 << 20, 1)):
+        store.append([history.add(create(b"/n%d" % number, bytes(size)), epoch=0)])
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("zkstore.server.member.checkpoints._CHEAP_CHECK_S", math.inf)
+            assert await checkpoints.write()
+    assert (newest_snapshot(store), checkpoints.skipped_zxid) == (1, 2)
+
+
+@pytest.mark.parametrize(("znodes", "changed", "txns"), [(90, 50, 40), (196, 50, 80), (900, 50, 120), (900, 5, 40)])
+async def test_changes_all_over_a_large_tree_wait_for_up_to_three_intervals(
+    mock_clock: trio.testing.MockClock,
+    store: Store,
+    history: History,
+    fill: Fill,
+    nursery: trio.Nursery,
+    monkeypatch: pytest.MonkeyPatch,
+    znodes: int,
+    changed: int,
+    txns: int,
+) -> None:
+    monkeypatch.setattr("zkstore.server.member.checkpoints._ZNODES_PER_INTERVAL", 100)
+    monkeypatch.setattr("zkstore.server.member.checkpoints._MANY_ZNODES", 10)
+    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=40)
+    fill(znodes)
+    assert await checkpoints.write()
+    nursery.start_soon(checkpoints.run)
+    await trio.testing.wait_all_tasks_blocked()
+    for count, expected in ((txns - 1, znodes), (1, znodes + txns)):
+        store.append([history.add(*(set_data(b"/n%d" % (10 + at % changed), b"", 1) for at in range(count)), epoch=0)])
+        await pass_time(mock_clock, 1)
+        assert checkpoint_zxid(store) == expected
+    nursery.cancel_scope.cancel()

@@ -356,7 +356,7 @@ class SnapshotSender:
         then.
         """
         try:
-            outgoing = await self._open(max(after_zxid, recent_zxid))
+            outgoing = await self._open(max(after_zxid, recent_zxid, self._checkpoints.skipped_zxid))
         except DamageError as damage:
             logger.error("%s. Taking a new snapshot for a learner", damage)
             outgoing = None

@@ -2,7 +2,8 @@
 
 A checkpoint captures the changed znodes exactly as of one zxid. The event loop takes them in slices between its other
 work, and a thread writes them. From time to time the checkpoint is copied to a snapshot, and history is purged down to
-its budget. That does not happen after every checkpoint, because under full load they are only seconds apart.
+its budget. That does not happen after every checkpoint, because under full load they are only seconds apart. The larger
+the tree, the more log lies between two snapshots, so that copies stay a small part of what the disk has to write.
 
 A checkpoint also repairs the large files that are known to be damaged; see `storage.damage`.
 """
@@ -27,7 +28,7 @@ from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageErro
 from zkstore.limits import SNAPSHOT_EVERY_S
 from zkstore.model.tree import Tree
 from zkstore.server.runtime import memory
-from zkstore.storage import history_archive, repair
+from zkstore.storage import history_archive, repair, retention
 from zkstore.storage.damage import CHECKPOINT, LOG, Place, Step
 from zkstore.storage.paced_io import Pacer
 from zkstore.storage.store import Store
@@ -51,7 +52,8 @@ Under full load one loop iteration handles thousands of txns. A checkpoint that 
 work to the next one, or to recovery.
 """
 _ZNODES_PER_TXN: Final = 2  # A create or a delete changes the znode and its parent.
-_SNAPSHOT_DIVISOR: Final = 8  # A snapshot is due when the log has grown by 1/8 of the history budget.
+_ZNODES_PER_INTERVAL: Final = 200_000  # A start loads this many in about the time that it replays the default interval.
+_INTERVALS_MAX: Final = 3
 _LOG_GROWTH_BYTES: Final = 8 << 20  # The least log growth that triggers a checkpoint by size alone.
 _MANY_ZNODES: Final = 10_000  # A checkpoint of this many znodes allocates a few megabytes.
 _POLL_INTERVAL_S: Final = 0.25
@@ -78,6 +80,7 @@ class Checkpoints:
         duration_ms: how long checkpoints took.
         lock: held while the checkpoint is written, copied or replaced.
         scrubbed: what a scrub is reading. Routine work leaves that unchanged, unless the log grows too much.
+        skipped_zxid: where a snapshot was last left out to spare the disk. A learner should not get an older one.
     """
 
     def __init__(
@@ -91,6 +94,7 @@ class Checkpoints:
         self.duration_ms = Summary()
         self.lock = threading.Lock()
         self.scrubbed: Place | None = None
+        self.skipped_zxid = 0
         self._rest_until_s = -math.inf
         self._is_paused = self._is_stopping = False
         self._tree = tree
@@ -98,10 +102,12 @@ class Checkpoints:
         self._checkpoint_txns = checkpoint_txns
         mark = store.checkpoint.mark()
         self._snapshot_every_s = snapshot_every_s
-        self._log_growth_max = store.history_bytes_max // _SNAPSHOT_DIVISOR
+        self._log_growth_max = store.history_bytes_max // retention.PURGE_DIVISOR
         self._log_bytes_at_checkpoint = 0
         self._snapshot_s: float | None = None
         self._log_bytes_at_snapshot = 0
+        self._log_bytes_at_purge = self._log_bytes()
+        self._znodes_at_checkpoint = len(tree.records)
         # Replayed txns count towards the next checkpoint; otherwise repeated crashes would make the replay ever longer.
         self._done_zxid = 0 if mark is None else mark.zxid
 
@@ -109,32 +115,52 @@ class Checkpoints:
         """Write a checkpoint whenever one is due, until cancelled."""
         while True:
             await sleep(_POLL_INTERVAL_S)
-            if await self._is_due() and not await self.write():
-                await trio.sleep(_RETRY_S)
+            if self._is_due():
+                if not await self.write():
+                    await trio.sleep(_RETRY_S)
+            elif self._log_bytes() - self._log_bytes_at_purge > self._growth_max() and self.scrubbed != LOG:
+                self.skipped_zxid = self._tree.zxid
+                await self._purge()
 
-    async def _is_due(self) -> bool:
+    def _is_due(self) -> bool:
         """Return whether enough was written to justify a checkpoint. The log can only be purged up to a checkpoint.
 
         Both txns and changed znodes count: one txn may change thousands of znodes, and thousands of txns may change the
         same znode. Recovery has to replay either.
         """
-        if self.scrubbed == CHECKPOINT and await self._can_wait(self._log_bytes_at_checkpoint):
+        if self.scrubbed == CHECKPOINT and self._can_wait(self._log_bytes_at_checkpoint):
             return False
         txns = self._tree.zxid - self._done_zxid
-        if max(txns, self._tree.dirty_count // _ZNODES_PER_TXN) >= self._checkpoint_txns:
+        if max(txns, self._tree.dirty_count // _ZNODES_PER_TXN) >= self._checkpoint_txns * self._intervals():
             return True
-        growth_max = max(self._log_growth_max, _LOG_GROWTH_BYTES)
+        # Large values need a checkpoint only for the sake of a snapshot, because replaying them is quick.
+        growth_max = self._growth_max() if self._is_snapshot_worthwhile() else math.inf
         batch_bytes_max = self._store.checkpoint.batch_bytes_max
         if batch_bytes_max is not None:  # An early checkpoint fits into one batch, and so needs no copy of the file.
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
-        return txns > 0 and self._store.log.used_bytes() - self._log_bytes_at_checkpoint > growth_max
+        return txns > 0 and self._log_bytes() - self._log_bytes_at_checkpoint > growth_max
 
-    async def _can_wait(self, log_bytes_then: int) -> bool:
+    def _intervals(self) -> float:
+        """Return how many times `snapCount` a checkpoint waits. Changes all over a large tree rewrite most of it."""
+        znodes = len(self._tree.records)
+        if self._tree.dirty_count - abs(znodes - self._znodes_at_checkpoint) < _MANY_ZNODES:
+            return 1
+        return min(max(1, znodes / _ZNODES_PER_INTERVAL), _INTERVALS_MAX)
+
+    def _growth_max(self) -> int:
+        return max(self._log_growth_max, _LOG_GROWTH_BYTES)
+
+    def _is_snapshot_worthwhile(self) -> bool:
+        tree_bytes = memory.estimate_bytes(self._tree.data_bytes, len(self._tree.records))  # A copy is about as large.
+        growth_min = retention.log_bytes_between_snapshots(tree_bytes, self._store.history_bytes_max)
+        return self._snapshot_s is None or max(0, self._log_bytes() - self._log_bytes_at_snapshot) >= growth_min
+
+    def _can_wait(self, log_bytes_then: int) -> bool:
         """Return whether work may be put off for a check. That ends when the log has grown by half of its budget."""
-        return await self._log_bytes() - log_bytes_then < self._store.history_bytes_max // 2
+        return self._log_bytes() - log_bytes_then < self._store.history_bytes_max // 2
 
-    async def _log_bytes(self) -> int:
-        return await trio.to_thread.run_sync(self._store.log.used_bytes)
+    def _log_bytes(self) -> int:
+        return self._store.log.added_bytes()
 
     def pause(self) -> None:
         """Start no checkpoint until `resume`, because the tree or the log is about to be replaced."""
@@ -151,7 +177,7 @@ class Checkpoints:
         self._throttle_copies()
         if tree is not self._tree:
             self._tree = tree
-            self._done_zxid = tree.zxid
+            self._done_zxid, self._znodes_at_checkpoint, self.skipped_zxid = tree.zxid, len(tree.records), 0
 
     async def write(self, *, with_snapshot: bool = False) -> bool:
         """Bring the checkpoint up to the current tree.
@@ -242,7 +268,7 @@ class Checkpoints:
             self._store.abandon_checkpoint()
             return False
         failpoints.hit("checkpoints.captured")
-        capture = self._tree.begin_capture()
+        capture, log_bytes = self._tree.begin_capture(), self._log_bytes()
         counts = TreeCounts(capture.tree_znodes, capture.tree_data_bytes, capture.tree_ephemerals)
         in_thread = trio.to_thread.run_sync
         try:
@@ -278,7 +304,7 @@ class Checkpoints:
             raise
         failpoints.hit("checkpoints.written")
         self._tree.end_capture()
-        self._done_zxid = capture.zxid
+        self._done_zxid, self._znodes_at_checkpoint = capture.zxid, capture.tree_znodes
         if is_afresh:
             self._store.report_repair(CHECKPOINT, "the whole tree was written again from memory")
         took_ms = (time.perf_counter() - started_s) * 1000
@@ -286,13 +312,8 @@ class Checkpoints:
         logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
         if capture.count >= _MANY_ZNODES:
             await in_thread(capture.paths.clear)  # That frees one dict at a time, where a return would free them all.
-        is_snapshot_due = with_snapshot or is_afresh or await self._is_snapshot_due()
-        if steps := self._store.damage.steps_after_checkpoint(is_snapshot_due=is_snapshot_due):
-            self._snapshot_s = trio.current_time()
-            await self._snapshot_and_purge(steps)
-            # Measured after the purge; otherwise the log could regrow by the purged amount unnoticed.
-            self._log_bytes_at_snapshot = await self._log_bytes()
-        self._log_bytes_at_checkpoint = await self._log_bytes()
+        self._log_bytes_at_checkpoint = log_bytes
+        await self._update_history(needs_snapshot=with_snapshot or is_afresh)
         # Release memory only when idle, or after a repair. Under load, the next checkpoint reuses it.
         is_idle = capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE
         if (is_idle or is_afresh) and not self._is_stopping:
@@ -323,14 +344,34 @@ class Checkpoints:
             return
         raise DiskFullError(f"the log has not reached {zxid:#x} yet")
 
-    async def _is_snapshot_due(self) -> bool:
+    async def _update_history(self, *, needs_snapshot: bool) -> None:
+        """Take a snapshot and purge after a checkpoint, as far as these are due."""
+        is_due = self._is_snapshot_due()
+        needs_snapshot = needs_snapshot or (is_due and self._is_snapshot_worthwhile())
+        if steps := self._store.damage.steps_after_checkpoint(is_snapshot_due=needs_snapshot):
+            self._snapshot_s = trio.current_time()
+            await self._snapshot_and_purge(steps)
+        elif is_due:
+            self.skipped_zxid = self._done_zxid
+            await self._snapshot_and_purge([Step.PURGE])
+
+    async def _purge(self) -> None:
+        """Keep the history within its budget while no checkpoint is due."""
+        if self.may_continue() and not self._store.damage.needs_checkpoint and self.lock.acquire(blocking=False):
+            try:
+                await self._snapshot_and_purge([Step.PURGE])
+            finally:
+                self.lock.release()
+
+    def _is_snapshot_due(self) -> bool:
         """Return whether the snapshot interval has passed, or the log has grown by a good part of the budget."""
-        should_wait = self.scrubbed == LOG or trio.current_time() < self._rest_until_s
-        if should_wait and await self._can_wait(self._log_bytes_at_snapshot):
+        if self.scrubbed == LOG and self._can_wait(self._log_bytes_at_purge):
+            return False
+        if trio.current_time() < self._rest_until_s and self._can_wait(self._log_bytes_at_snapshot):
             return False
         if self._snapshot_s is None or trio.current_time() - self._snapshot_s >= self._snapshot_every_s:
             return True
-        return await self._log_bytes() - self._log_bytes_at_snapshot > self._log_growth_max
+        return self._log_bytes() - self._log_bytes_at_snapshot > self._log_growth_max
 
     async def _snapshot_and_purge(self, steps: list[Step]) -> None:
         """Copy the checkpoint to a snapshot, then purge history down to its budget, even if the disk is full."""
@@ -352,10 +393,12 @@ class Checkpoints:
                 began_s = trio.current_time()
                 store.snapshots.checks_source = began_s >= self._rest_until_s  # One that cannot wait saves half.
                 self._rest_until_s = began_s + (await in_thread(self._take_snapshot) - _CHEAP_CHECK_S) / CHECK_SHARE
+                self._log_bytes_at_snapshot = self._log_bytes_at_checkpoint
             case Step.REBUILD_LOG:
                 await in_thread(lambda: repair.rebuild_log(store, Pacer(store.snapshots.urgency)))
             case Step.PURGE:
                 failpoints.hit("checkpoints.before_purge")
+                self._log_bytes_at_purge = self._log_bytes()
                 while await in_thread(store.purge, _PURGE_STEPS):
                     pass
 
