@@ -20,7 +20,7 @@ from zkstore.errors import DamageError, FormatTooNewError
 from zkstore.model.origins import Origin, OriginNote
 from zkstore.model.txns import MULTI, RECORDS, Txn
 from zkstore.native import compiled, use_compiled
-from zkstore.native.primitives import new_tuple
+from zkstore.native.primitives import new_tuple, sized
 
 _HEADER: Final = Struct(">3sBqqqQIII")
 _CRC: Final = Struct(">I")
@@ -64,14 +64,11 @@ def encode(
     assert txns, "a segment has at least one txn"
     assert prev_zxid < first_zxid, "a segment comes after the one before it"
     body = pack(txns)
-    version = _WITHOUT_NOTES
-    if notes:
-        noted = pack(notes)
-        body = _LENGTH.pack(len(noted)) + noted + body
-        version = FORMAT_VERSION
-    header = _HEADER.pack(_MAGIC, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, len(txns), len(body))
-    crc = crc32(body, crc32(header))
-    last_zxid, data = first_zxid + len(txns) - 1, header + _CRC.pack(crc) + body
+    version, noted = (FORMAT_VERSION, sized(pack(notes))) if notes else (_WITHOUT_NOTES, b"")
+    size = len(noted) + len(body)
+    header = _HEADER.pack(_MAGIC, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, len(txns), size)
+    crc = crc32(body, crc32(header + noted))
+    last_zxid, data = first_zxid + len(txns) - 1, header + _CRC.pack(crc) + noted + body
     return Segment(prev_zxid, first_zxid, last_zxid, digest_zxid, digest, prev_crc, crc, data)
 
 

@@ -79,3 +79,11 @@ def test_each_client_that_stays_gets_all_its_replies_in_order(
         read(list(asked))
     assert {client: xids_of(received[client]) for client in asked} == asked
     assert len(world.port.clients) == len(clients)
+
+
+def test_a_request_of_several_reads_takes_one_turn(crowd: tuple[World, list[socket.socket]]) -> None:
+    world, (client, *_) = crowd
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 200_000)
+    client.sendall(create(1, b"/large", bytes(150_000)))
+    world.turn()
+    assert xids_of(client.recv(100)) == [1]

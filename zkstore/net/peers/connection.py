@@ -22,7 +22,7 @@ from zkstore.consensus.membership import ClientAddress
 from zkstore.dialling.race import Target
 from zkstore.errors import ProtocolError
 from zkstore.native import compiled, use_compiled
-from zkstore.net.peers.frames import FrameReader, frames_of, urgent_frame
+from zkstore.net.peers.frames import Frame, FrameReader, split, urgent_frame
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.tls import CertificateNames, PeerTls
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
@@ -53,37 +53,31 @@ class Outbox:
 
     def __init__(self) -> None:
         self.unsent_bytes = 0
-        self._ordered: deque[bytes] = deque()
-        self._urgent: deque[bytes] = deque()
+        self._ordered: deque[Frame] = deque()
+        self._urgent: deque[Frame] = deque()
 
     @compiled
     def put(self, body: bytes) -> None:
         """Append a message to the queue."""
-        for frame in frames_of(body):
+        for frame in split(body):
             self._ordered.append(frame)
-            self.unsent_bytes += len(frame)
+            self.unsent_bytes += len(frame[0]) + len(frame[1])
 
     def put_first(self, body: bytes) -> None:
         """Queue a short message ahead of the ordinary ones."""
         frame = urgent_frame(body)
-        self._urgent.append(frame)
+        self._urgent.append((frame, b""))
         self.unsent_bytes += len(frame)
 
     @compiled
     def take(self, bytes_wanted: int) -> bytes:
-        """Dequeue whole frames until they total at least `reserved_bytes`. Return b"" if the queue is empty."""
-        if self.unsent_bytes <= bytes_wanted:
-            taken = [*self._urgent, *self._ordered]
-            self._urgent.clear()
-            self._ordered.clear()
-            self.unsent_bytes = 0
-            return taken[0] if len(taken) == 1 else b"".join(taken)
-        taken, size = [], 0
-        for lane in (self._urgent, self._ordered):
-            while lane and size < bytes_wanted:
-                frame = lane.popleft()
-                taken.append(frame)
-                size += len(frame)
+        """Dequeue whole frames until they total at least `bytes_wanted`. Return b"" if the queue is empty."""
+        taken: list[bytes | memoryview] = []
+        size = 0
+        while size < bytes_wanted and size < self.unsent_bytes:
+            frame = (self._urgent or self._ordered).popleft()
+            taken += frame
+            size += len(frame[0]) + len(frame[1])
         self.unsent_bytes -= size
         return b"".join(taken)
 

@@ -57,26 +57,35 @@ _PADDING_ADDRESS: Final = ("nowhere.invalid", 1)
 """Pads the address list before `fields`, for a server that has no address to list."""
 
 
+Frame = tuple[bytes, bytes | memoryview]
+"""A frame's header and body. They are joined only for sending, which saves a copy of a long message."""
+
+
 @compiled
-def frames_of(body: bytes) -> list[bytes]:
-    """Split a non-empty message into frames."""
+def split(body: bytes) -> list[Frame]:
+    """Split a non-empty message into frames, without copying it."""
     size = limits.PEER_PART_BYTES_MAX
     if len(body) <= size:
-        return [_HEADER.pack(len(body)) + body]
+        return [(_HEADER.pack(len(body)), body)]
     view = memoryview(body)
     frames = [_frame(_PART, view[at : at + size]) for at in range(0, len(body) - size, size)]
     frames.append(_frame(_LAST, view[len(frames) * size :]))
     return frames
 
 
+def frames_of(body: bytes) -> list[bytes]:
+    """Return the bytes of each frame of a non-empty message."""
+    return [b"".join(frame) for frame in split(body)]
+
+
 def urgent_frame(body: bytes) -> bytes:
     """Frame a message that may be sent between the parts of another. It must fit in one frame."""
     assert len(body) <= limits.PEER_PART_BYTES_MAX, "an urgent message must fit in one frame"
-    return _frame(_URGENT, body)
+    return b"".join(_frame(_URGENT, body))
 
 
-def _frame(kind: int, body: bytes | memoryview) -> bytes:
-    return b"".join((_HEADER.pack(kind << _LENGTH_BITS | len(body)), body))
+def _frame(kind: int, body: bytes | memoryview) -> Frame:
+    return _HEADER.pack(kind << _LENGTH_BITS | len(body)), body
 
 
 @compiled
@@ -92,7 +101,7 @@ class FrameReader:
     def __init__(self, message_bytes_max: int) -> None:
         self.message_bytes_max = message_bytes_max
         self._rest = b""
-        self._parts: list[bytes] = []
+        self._parts: list[bytes | memoryview] = []
         self._part_bytes = 0
 
     @property
@@ -115,9 +124,14 @@ class FrameReader:
         return self._read_all(data)
 
     def _read_all(self, data: bytes) -> Iterator[bytes]:
-        if self._rest:
-            data = self._rest + data
-        at, end = 0, len(data)
+        at, rest = 0, self._rest
+        if len(rest) >= _HEADER_BYTES:  # Complete that frame alone, so that the others are not copied.
+            missing = _HEADER_BYTES + (_HEADER.unpack_from(rest)[0] & _LENGTH_MASK) - len(rest)
+            if missing < len(data):
+                yield from self._read_all(data[:missing])
+                at, rest = missing, b""
+        data = rest + data
+        end = len(data)
         while end - at >= _HEADER_BYTES:
             (header,) = _HEADER.unpack_from(data, at)
             kind, size = header >> _LENGTH_BITS, header & _LENGTH_MASK
@@ -125,16 +139,17 @@ class FrameReader:
             if end - at - _HEADER_BYTES < size:
                 break
             at += _HEADER_BYTES + size
-            body = data[at - size : at]
-            if kind in (_PART, _LAST):
-                self._parts.append(body)
-                self._part_bytes += size
-                if kind == _PART:
-                    continue
+            if kind not in (_PART, _LAST):
+                yield data[at - size : at]
+                continue
+            # A view keeps all of `data` alive, so a short part is copied.
+            self._parts.append((memoryview(data) if size == limits.PEER_PART_BYTES_MAX else data)[at - size : at])
+            self._part_bytes += size
+            if kind == _LAST:
                 body = b"".join(self._parts)
                 self._parts.clear()
                 self._part_bytes = 0
-            yield body
+                yield body
         self._rest = data[at:]
 
     def _check(self, kind: int, size: int) -> None:

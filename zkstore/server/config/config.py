@@ -113,7 +113,7 @@ class Config:
 
     # Disk, history, memory and speed.
     checkpoint_txns: int = setting(limits.CHECKPOINT_TXNS, "snapCount", parse.at_least(2),
-        "transactions between two checkpoints")
+        "transactions between two checkpoints; up to three times as many in a large tree")
     snapshots_kept: int = setting(3, "autopurge.snapRetainCount", parse.at_least(1),
         "most snapshots to keep; at least 1")
     history_bytes_max: int | None = setting(None, "zkstore.historyBytesMax", parse.byte_count,
