@@ -362,6 +362,7 @@ def assert_opens_and_forgets_again(image: Path) -> None:
     assert findings(image) == []
 
 
+@pytest.mark.python_alone
 def test_after_a_crash_the_store_opens_and_forget_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     with TemporaryDirectory(dir=MEMORY) as folder:
         images = crash_images(Path(folder), monkeypatch)
@@ -371,6 +372,7 @@ def test_after_a_crash_the_store_opens_and_forget_can_be_repeated(monkeypatch: p
 
 
 @pytest.mark.long
+@pytest.mark.python_alone
 def test_after_a_crash_at_any_step_the_store_opens_and_forget_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     with TemporaryDirectory(dir=MEMORY) as folder:
         for image in crash_images(Path(folder), monkeypatch):

@@ -11,7 +11,7 @@ from zkstore.storage import journal
 from zkstore.storage.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
 
-BIG = bytes(200_000)  # About four of these fill a journal.
+BIG = bytes(50_000)  # About twenty of these fill a journal.
 
 
 @pytest.fixture
@@ -23,17 +23,17 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = Log(tmp_path)
-    log.append(history.fill(1, BIG))
+    log.append(history.fill(4, BIG))
     while log.unflushed:  # Continue until the journal is flushed to the table, and is written from its start again.
         before = journal.read(log.path / "journal")
-        log.append(history.fill(1, BIG))
+        log.append(history.fill(4, BIG))
     for _ in range(3):
-        log.append(history.fill(1, BIG))
+        log.append(history.fill(4, BIG))
     overtaken = before[:300_000] + journal.read(log.path / "journal")[300_000:]
     replies, read = [overtaken], journal.read
     monkeypatch.setattr(journal, "read", lambda path: replies.pop() if replies else read(path))
     stored = StoredLog(tmp_path)
-    assert (stored.problems, stored.end.zxid, len(stored.unflushed)) == ([], history.tree.zxid, 3)
+    assert (stored.problems, stored.end.zxid, len(stored.unflushed)) == ([], history.tree.zxid, 12)
     stored.close()
     log.close()
 

@@ -28,7 +28,7 @@ _SLOT_KINDS: Final = frozenset({1, 6, 7, 257, 1025, 1026})
 _PAGE_BYTES: Final = 4096
 _READ_WRITE: Final = 3
 _INTERPRETER: Final = "libpython"
-_EXTENSIONS: Final = ("lmdb", "_socket", "mmap")
+_EXTENSIONS: Final = ("lmdb", "_socket", "mmap", "native/_extension")
 """Substrings of the names of the shared objects to hook. The main program has an empty name, and is hooked too."""
 _NOT_OF_THE_INTERPRETER: Final = (b"mmap", b"mmap64")
 """These are not hooked in the interpreter. It allocates its own memory with them, and cannot run Python code meanwhile.
