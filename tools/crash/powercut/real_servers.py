@@ -29,7 +29,7 @@ from tools.crash.powercut.recorder import Recorder
 from tools.harness.real_runs.loads import ClientLoad
 from tools.harness.servers.ensemble import ServerNetwork
 from tools.harness.servers.process import ServerProcess
-from zkstore import client
+from zkstore import client, native
 from zkstore.errors import ZkStoreError
 from zkstore.model import record as records
 from zkstore.model.tree import Tree
@@ -38,6 +38,7 @@ from zkstore.protocol.messages import Ack, EpochAck, LinkMessage, NewLeaderAck
 from zkstore.server.config import loading
 from zkstore.server.process import serve
 from zkstore.server.runtime import logs
+from zkstore.testing import environment
 
 _REPLY_HEADER: Final = Struct(">iiqi")
 _QUERY_S_MAX: Final = 60.0
@@ -113,7 +114,9 @@ def _marking_acks(recorder: Recorder, send: Callable[..., None]) -> Callable[...
 
 def _recorded(root: Path, about: dict[str, Any], flags: dict[str, str], *config: str) -> ServerProcess:
     arguments = [str(root), str(root.with_name("served")), json.dumps(about), json.dumps(flags), *config]
-    return ServerProcess(arguments, root.with_name("served.log"), program=__name__)
+    # Compiled code would bypass `_marking_acks`, and then no cut is checked against what the leader was told.
+    environ = {**environment.for_servers(), native.VARIABLE: "false"} if about["is_member"] else None
+    return ServerProcess(arguments, root.with_name("served.log"), program=__name__, environ=environ)
 
 
 def _port(server: ServerProcess) -> int:
@@ -159,6 +162,7 @@ def _record_learner(seed: int, root: Path) -> Iterator[Recording]:
         return str(path)
 
     first, second = (ServerProcess(["serve", config(n, others / str(n))], others / f"{n}.log") for n in (1, 2))
+    recordings = []
     with first, second:
         port = _port(first)
         trio.run(_write, port, random, _MANY, 8)
@@ -167,9 +171,10 @@ def _record_learner(seed: int, root: Path) -> Iterator[Recording]:
                 _port(third)
                 trio.run(_write, port, random, _SOME, 4)
                 third.stop()
-            yield Recording.load(root.with_name("served"))
+            recordings.append(Recording.load(root.with_name("served")))
             trio.run(_write, port, random, _SOME // 4, 2)
     shutil.rmtree(others)
+    yield from recordings  # While the ensemble runs, a lone server refuses to start on its data.
 
 
 async def _write(port: int, random: Random, times: int, clients: int) -> None:
