@@ -150,6 +150,11 @@ class Peer:
 
     @now_ms.setter
     def now_ms(self, now_ms: int) -> None:
+        self.set_time(now_ms)
+
+    @compiled
+    def set_time(self, now_ms: int) -> None:
+        """Set `now_ms`. Every turn does that, and a setter cannot be compiled."""
         self._core.now_ms = now_ms
 
     @property

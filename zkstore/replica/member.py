@@ -155,7 +155,8 @@ class StateMachine:
     @compiled
     def set_clocks(self, now_ms: int, time_ms: int) -> None:
         """Set the monotonic clock and the wall clock. Call this before each event."""
-        self.peer.now_ms = self.replica.now_ms = now_ms
+        self.peer.set_time(now_ms)
+        self.replica.now_ms = now_ms
         self.replica.time_ms = time_ms
 
     def start(self) -> None:

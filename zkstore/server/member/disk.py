@@ -332,6 +332,8 @@ class SyncLatency:
             self._commits_until_trial = _COMMITS_UNTIL_TRIAL
 
 
+@compiled
+@final
 class DeferredSegments:
     """Segments that were reported before they are on this disk. The loop adds them, and the thread writes them.
 
@@ -342,12 +344,15 @@ class DeferredSegments:
         is_stuck: the disk is full.
     """
 
+    __slots__ = ("_added_bytes", "_execute", "_is_closing", "_settled_bytes", "is_stuck")
+
     def __init__(self, carry_out: Callable[[Sequence[Task]], list[TaskReport]]) -> None:
         self.is_stuck = False
         self._execute = carry_out
         self._added_bytes = self._settled_bytes = 0  # Each counter is written by only one thread.
         self._is_closing = threading.Event()
 
+    @compiled
     def __bool__(self) -> bool:
         return self._added_bytes > self._settled_bytes
 
