@@ -70,8 +70,8 @@ def test_a_new_journal_takes_nothing_before_it_is_rewound(tmp_path: Path) -> Non
     made = Journal(tmp_path / "journal")
     assert not made.has_room(1)
     made.rewind()
-    assert made.has_room(journal.RECORD_BYTES_MAX)
-    assert not made.has_room(journal.RECORD_BYTES_MAX + 1)
+    assert made.has_room(JOURNAL_BYTES * 9 // 10)
+    assert not made.has_room(JOURNAL_BYTES)
     made.close()
 
 

@@ -50,6 +50,7 @@ class Segment:
     data: bytes
 
 
+@compiled
 def encode(
     txns: Sequence[Txn],
     *,
@@ -88,6 +89,7 @@ def relink(segment: Segment, *, digest_zxid: int, digest: int, prev_crc: int) ->
     )
 
 
+@compiled
 def decode(data: bytes) -> Segment:
     """Decode a segment's header and verify its checksum. Raises a DamageError that names the problem.
 
@@ -111,6 +113,7 @@ def decode(data: bytes) -> Segment:
     return Segment(prev_zxid, first_zxid, first_zxid + count - 1, digest_zxid, digest, prev_crc, crc, data)
 
 
+@compiled
 def _has_right_checksum(data: bytes) -> bool:
     stored_crc: int = _CRC.unpack_from(data, _HEADER.size)[0]
     return crc32(memoryview(data)[_BODY_AT:], crc32(data[: _HEADER.size])) == stored_crc
@@ -120,6 +123,7 @@ def _too_new(what: str) -> FormatTooNewError:
     return FormatTooNewError(f"{what}. A newer zkstore has written it", advice="Start the newer zkstore again")
 
 
+@compiled
 def txns(segment: Segment) -> list[Txn]:
     """Decode a segment's txns, oldest first. The txn at index n has the zxid `first_zxid` + n.
 
@@ -131,6 +135,7 @@ def txns(segment: Segment) -> list[Txn]:
         raise _no_txn(segment, error) from error
 
 
+@compiled
 def fields(segment: Segment) -> tuple[tuple[Any, ...], ...]:
     """Return each txn's raw fields without validation, for fast searches. `txn` converts them to a txn."""
     try:
@@ -166,6 +171,7 @@ def notes(segment: Segment) -> list[OriginNote]:
         raise DamageError(f"a segment's notes are invalid ({error})", zxid=segment.first_zxid) from error
 
 
+@compiled
 def _notes_end(data: bytes) -> int:
     if data[_VERSION_AT] == _WITHOUT_NOTES:
         return _BODY_AT

@@ -42,11 +42,6 @@ from zkstore.storage.journal_generation import KEY_BYTES, Generation
 JOURNAL_BYTES: Final = 1 << 20
 """The length of a new journal. Flushing this much takes a few milliseconds, and a longer file slows each fsync."""
 
-RECORD_BYTES_MAX: Final = 256 << 10
-"""Longer appends bypass the journal and go directly to the table. Each LMDB batch leaves some scattered free pages, so
-a high limit, which means few and large batches, keeps the file from fragmenting under sustained writes.
-"""
-
 _DIRECT_BYTES_MAX: Final = 32 << 10
 """The limit for O_DIRECT. Longer records are at least as fast through the page cache."""
 
@@ -94,7 +89,7 @@ class Journal:
     @compiled
     def has_room(self, size: i64) -> bool:
         """Return whether a record with `size` bytes of rows can be written now."""
-        return size <= RECORD_BYTES_MAX and self._next_sector + _record_sectors(size) <= self._length // SECTOR_BYTES
+        return self._next_sector + _record_sectors(size) <= self._length // SECTOR_BYTES
 
     @compiled
     def write(self, key: bytes, rows: bytes, table_descriptor: i64 = -1) -> None:

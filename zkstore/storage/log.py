@@ -9,7 +9,7 @@ An append is durable once it is in the `journal`, the WAL. From there, segments 
 `segment_table` in LMDB. Readers see *unflushed* segments like any others.
 
 Large values go straight to the table, so that the disk gets them once. But LMDB syncs twice for a commit. So while
-syncs are slow, all that fits into the journal goes there.
+syncs are slow, a few of them at a time go to the journal too.
 
 Only one caller at a time may append. Other threads may read and purge concurrently.
 """
@@ -51,8 +51,9 @@ FORMAT_VERSION: Final = 4
 _LARGE_BYTES: Final = 64 << 10
 """The least bytes per txn of an append that skips the journal. LMDB adds about half as much to each commit."""
 
+_COPIED_BYTES_MAX: Final = 256 << 10
 _SLOW_SYNC_S: Final = 0.002
-"""A cloud disk writes the journal's longest record in this time, so a second copy costs less than a second sync."""
+"""A cloud disk writes so many bytes in this time, so a second copy costs less than a second sync."""
 
 _SLOW_APPENDS: Final = 8  # This many in a row make a disk slow. One alone may have waited for the CPU.
 
@@ -189,7 +190,7 @@ class Log:
             size += envelope.ENVELOPE_BYTES + len(segment.data)
             txns += end_zxid - segment.first_zxid + 1
         is_large = size >= _LARGE_BYTES * txns
-        skips_journal = is_large and self._slow_appends < _SLOW_APPENDS
+        skips_journal = is_large and (size > _COPIED_BYTES_MAX or self._slow_appends < _SLOW_APPENDS)
         began_s = time.perf_counter() if is_large else 0.0
         with self._journal_lock:
             if self._must_end_generation:
