@@ -19,6 +19,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from tools.crash.powercut.recorder import Recorder
+from tools.harness.compiled_code import ignores_patch
 from zkstore.errors import DiskFullError, StorageError
 from zkstore.protocol.messages import ENROLLED
 from zkstore.storage.checkpoint import Checkpoint
@@ -78,6 +79,7 @@ class _StoragePatches:
             setattr(owner, name, original)
 
     def _replace(self, owner: type[Any], name: str, wrap: _Wrap) -> None:
+        assert not ignores_patch(owner, name), f"compiled code would not mark {name}"
         original = getattr(owner, name)
         self._originals.append((owner, name, original))
         setattr(owner, name, wrap(original))

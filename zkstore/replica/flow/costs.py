@@ -41,7 +41,7 @@ AVERAGED_WRITES: Final[i64] = 4
 _PART_NS: Final[i64] = 2_000  # One operation of a multi.
 _READ_NS: Final[i64] = 1_200
 _LOOK_UP_NS: Final[i64] = 150  # Looking at one ancestor, ephemeral, entry of an ACL or identity.
-_WRITTEN_BYTE_NS: Final[i64] = 5  # This includes the disk's time, because later writes wait for that too.
+_WRITTEN_BYTE_NS: Final[i64] = 3  # This includes the disk's time, because later writes wait for that too.
 
 _OPERATION_HEAD_BYTES: Final = 9
 _SHALLOW_PATH_BYTES: Final[i64] = 128
