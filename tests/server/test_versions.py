@@ -87,6 +87,7 @@ def test_an_ensemble_returns_to_the_previous_format(tmp_path: Path, monkeypatch:
             assert json.loads((server.data_dir / "format").read_text())["format_version"] == 1
 
 
+@pytest.mark.python_alone
 def test_a_log_that_a_newer_release_has_written_is_refused_and_not_set_aside(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

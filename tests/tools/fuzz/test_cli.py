@@ -85,6 +85,7 @@ def test_a_missing_reply_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
         world.check()
 
 
+@pytest.mark.python_alone
 def test_a_watch_that_outlives_its_connection_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Watches, "drop", lambda *_: None)
     with pytest.raises(AssertionError, match="a watch outlives its connection"):

@@ -32,6 +32,7 @@ def test_the_command_prints_what_it_explored(capsys: pytest.CaptureFixture[str])
     assert "no invariant broken; stopped at the bound" in out
 
 
+@pytest.mark.python_alone
 def test_the_command_prints_the_trace_to_a_violation(capsys: pytest.CaptureFixture[str], monkeypatch: Patch) -> None:
     one_acknowledgement_commits(monkeypatch)
     assert explore.main(["broken link"]) == 1

@@ -120,6 +120,7 @@ def test_a_single_seed_prints_its_full_trace(capsys: pytest.CaptureFixture[str])
     assert "hash " in output
 
 
+@pytest.mark.python_alone
 def test_a_failure_is_shrunk_and_can_be_replayed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -141,6 +142,7 @@ def test_a_failure_is_shrunk_and_can_be_replayed(
     assert simulate.main(["--replay", str(path)]) == 0
 
 
+@pytest.mark.python_alone
 def test_failures_are_listed_in_json(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
