@@ -7,6 +7,7 @@ import shutil
 import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -427,6 +428,14 @@ def test_the_reports_of_a_large_commit_come_in_slices(
     monkeypatch.setattr(disks, "_REPORTS_AT_ONCE", 1)
     disk.submit(tasks)
     assert [[report.task for report in finish(disk, 1)] for _ in tasks] == [[task] for task in tasks]
+
+
+def test_a_closed_disk_writes_to_no_descriptor(disk: Disk, tasks: list[Append], tmp_path: Path) -> None:
+    disk.close()
+    with (tmp_path / "first").open("wb") as first, (tmp_path / "second").open("wb") as second:
+        assert disk.submit(tasks) == []
+        assert first.tell() == second.tell() == 0
+    assert not disk.is_busy
 
 
 def commits(pace: SyncLatency, *times_ms: float) -> list[bool]:

@@ -85,13 +85,14 @@ class Disk:
     """
 
     __slots__ = (
-        "_commits", "_deferred_commits", "_failed_generation", "_generation", "_has_tasks", "_held_back", "_latency",
-        "_may_block", "_pending", "_queue", "_submitted", "_thread", "_wakeup", "_writer", "await_ms", "deferred",
-        "descriptor", "failure", "sync_ms",
+        "_commits", "_deferred_commits", "_failed_generation", "_generation", "_has_tasks", "_held_back", "_is_closed",
+        "_latency", "_may_block", "_pending", "_queue", "_submitted", "_thread", "_wakeup", "_writer", "await_ms",
+        "deferred", "descriptor", "failure", "sync_ms",
     )  # fmt: skip
 
     def __init__(self, store: Store, tree_lock: threading.Lock, *, may_block: bool = False) -> None:
         self._may_block = may_block
+        self._is_closed: bool = False
         self._wakeup = system.Wakeup()
         self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
@@ -126,6 +127,8 @@ class Disk:
         Returns their reports if they are already done, or if they are segments that `are_safe` because a quorum has
         them.
         """
+        if self._is_closed:  # By now, the descriptors' numbers may belong to other files.
+            return []
         is_quick = False
         if _ONLY_APPENDS.issuperset(map(type, tasks)):
             if are_safe and self.deferred.has_room:
@@ -210,7 +213,10 @@ class Disk:
         self._held_back = {}
 
     def close(self) -> None:
-        """Finish the submitted tasks, and stop the thread."""
+        """Finish the submitted tasks, and stop the thread. Later tasks are dropped."""
+        if self._is_closed:
+            return
+        self._is_closed = True
         self.deferred.close()
         if self._thread.is_alive():
             self._queue.append(None)
