@@ -26,6 +26,16 @@ def history() -> History:
     return History()
 
 
+def test_old_segments_are_read_ahead_from_the_disk_even_after_a_rewrite(tmp_path: Path, history: History) -> None:
+    """Otherwise a purge waits for the disk once for each page, and all appends wait with it."""
+    log = Log(tmp_path)
+    log.append(history.fill(3))
+    assert log._env._env.flags()["readahead"]
+    log.rewrite(lambda segment: segment, dict)
+    assert log._env._env.flags()["readahead"]
+    log.close()
+
+
 def test_what_was_appended_is_read_again_byte_for_byte(tmp_path: Path, history: History) -> None:
     log = Log(tmp_path)
     log.append(history.fill(3))

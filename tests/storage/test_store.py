@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.histories import History, create, delete, same, send, tree_at
+from tests.storage.histories import History, create, delete, same, send, set_data, tree_at
 from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, MisplacedError, StorageError
 from zkstore.model.txns import CREATE_OVERFLOWING
 from zkstore.protocol.versions import FIRST, OVERFLOWING
@@ -43,6 +43,32 @@ def test_the_life_cycle_of_a_store(tmp_path: Path, history: History) -> None:
     store = Store.open(tmp_path)
     assert same(store.recover().tree, history.tree)
     store.append(history.fill(1))
+    store.close()
+
+
+@pytest.mark.parametrize(("count", "size"), [(400, 100_000), (8000, 10)])
+def test_a_purge_takes_short_steps_unless_appends_compete_with_it(
+    tmp_path: Path, history: History, count: int, size: int
+) -> None:
+    store = Store.open(tmp_path, history_bytes_max=1)
+    store.recover()
+    history.add(create(b"/a"))
+    for version in range(1, count):
+        history.add(set_data(b"/a", bytes(size), version))
+    store.append(history.segments)
+    history.checkpoint(store)
+    store.take_snapshot()
+
+    def purged_in_a_step() -> int:
+        before = max(store.log.start.zxid, EPOCH)
+        assert store.purge(1)
+        return store.log.start.zxid - before
+
+    quiet = purged_in_a_step()
+    assert 0 < quiet <= min(256, (5 << 20) // size)
+    store.append(history.fill(3, bytes(1_000_000)))
+    assert purged_in_a_step() > 5 * quiet
+    assert purged_in_a_step() <= quiet
     store.close()
 
 

@@ -83,7 +83,6 @@ class Environment:
         map_bytes: int = MAP_BYTES,
         shared: bool = False,
         read_only: bool = False,
-        readahead: bool = True,
         checks_pages: bool = False,
         syncs_batches: bool = True,
     ) -> None:
@@ -113,7 +112,7 @@ class Environment:
                 readonly=read_only,
                 create=False,
                 lock=False,  # see `_ReadViews`
-                readahead=readahead,
+                # Keep readahead on. Old segments are rarely cached, and a purge reads each page that it frees.
                 sync=syncs_batches,
                 # Keep meminit on. Without it, pages would contain old memory of this process, including passwords.
             )

@@ -61,7 +61,7 @@ class LogEnvironment(Environment):
                 self._env.close()
                 file.rename(self.path / "data.mdb")
                 sync_directory(self.path)
-                opened = Environment(self.path, LOG_DATABASES, map_bytes=map_bytes, shared=True, readahead=False)
+                opened = Environment(self.path, LOG_DATABASES, map_bytes=map_bytes, shared=True)
             except BaseException:
                 self.disable_writes()
                 raise

@@ -97,7 +97,6 @@ class Log:
                 map_bytes=map_bytes,
                 shared=True,
                 read_only=read_only,
-                readahead=False,
                 checks_pages=True,
             )
         except StorageError:

@@ -24,8 +24,15 @@ from zkstore.model.zxid import txns_between
 PURGE_DIVISOR: Final = 8
 """A purge is due when the log has grown by this part of the budget."""
 
+PURGE_SEGMENTS: Final = 256
+"""The segments that a quiet server purges in one batch. That takes about a millisecond, and the syncs."""
+
 _LOG_PER_SNAPSHOT: Final = 4
 _SMALL_TREE_BYTES: Final = 4 << 20  # Copies of this size are too cheap to put off.
+_BATCH_BYTES_MIN: Final = 4 << 20
+_BATCH_BYTES_MAX: Final = 32 << 20
+_PURGED_PER_APPENDED: Final = 8
+_SMALL_SEGMENT_BYTES: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +78,16 @@ def log_bytes_between_snapshots(tree_bytes: int, history_bytes_max: int) -> int:
     between_purges = history_bytes_max // PURGE_DIVISOR
     room = history_bytes_max - 2 * tree_bytes - between_purges
     return min(wanted, max(room, between_purges)) if room > 0 else wanted
+
+
+def batch_limits(appended_bytes: int) -> tuple[int, int]:
+    """Return the most segments and bytes to drop in one batch, given what was appended since the previous batch.
+
+    Appends and batches take turns, and each costs two syncs. A batch is short so that an append waits little. But it
+    must be much larger than the appends, or the purge would take half of the syncs, or never catch up.
+    """
+    segments = max(PURGE_SEGMENTS, appended_bytes // _SMALL_SEGMENT_BYTES)
+    return segments, min(max(_BATCH_BYTES_MIN, _PURGED_PER_APPENDED * appended_bytes), _BATCH_BYTES_MAX)
 
 
 def next_drop(

@@ -64,12 +64,6 @@ logger = logging.getLogger(__name__)
 SNAPSHOTS_KEPT: Final = 3
 """The default of `autopurge.snapRetainCount`, the same as Apache's."""
 
-PURGE_SEGMENTS: Final = 256
-"""The most segments purged in one batch. The log's writer may have to wait for a batch, about a millisecond."""
-
-_PURGE_BYTES: Final = 4 << 20
-"""The most bytes purged in one batch. LMDB reads each page that it frees, from disk if the page cache is small."""
-
 
 class Sizes(NamedTuple):
     """Disk usage in bytes. The log's file is larger than `log_used_bytes` by its free pages."""
@@ -132,6 +126,7 @@ class Store:
         self._outgoing = OutgoingSnapshots()
         self._expected: Tree | None = None
         self._unremovable: set[int] = set()  # snapshots that the current purge could not remove
+        self._log_bytes_at_drop: int | None = None
         self._fallback: Snapshot | None = None  # the snapshot that the current purge has verified
 
     @classmethod
@@ -458,13 +453,20 @@ class Store:
                 verified = newest
             if isinstance(drop, retention.DropSnapshot):
                 self._drop_snapshot(drop.zxid)
-            elif self.log.drop_before(drop.zxid, PURGE_SEGMENTS, _PURGE_BYTES) == 0:
+            elif not self._drop_log(drop.zxid):
                 break
         else:
             self._fallback = verified
             return True
         self._unremovable.clear()
+        self._log_bytes_at_drop = None
         return False
+
+    def _drop_log(self, zxid: int) -> bool:
+        """Purge one batch of the segments up to `zxid`, and return whether there were any."""
+        before, self._log_bytes_at_drop = self._log_bytes_at_drop, self.log.added_bytes()
+        segments_max, bytes_max = retention.batch_limits(0 if before is None else self._log_bytes_at_drop - before)
+        return self.log.drop_before(zxid, segments_max, bytes_max) > 0
 
     def _free_bytes(self) -> int:
         try:
@@ -643,7 +645,7 @@ def _has_overflowed_history(log: Log, snapshots: Snapshots, overflowed_zxid: int
 def _drop_overflowed_history(log: Log, snapshots: Snapshots, overflowed_zxid: int) -> None:
     """Drop such history. No other thread may write, and the checkpoint must be up to date. Raises StorageError."""
     if overflowed_zxid > log.start.zxid:
-        while log.drop_before(overflowed_zxid, PURGE_SEGMENTS) == PURGE_SEGMENTS:
+        while log.drop_before(overflowed_zxid, retention.PURGE_SEGMENTS) == retention.PURGE_SEGMENTS:
             pass
     for snapshot in snapshots.all():
         if _has_overflowed(snapshot):
