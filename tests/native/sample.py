@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from struct import Struct
 from typing import Any, Final, cast, final
 
@@ -42,6 +43,21 @@ class Box:
 def boxes(path: bytes, *, limit: int = 1) -> object:
     box = Box({NAME: numbered(path, 7)}, limit)
     return "ä", box.records.get(path), box.is_full, Box({}).is_full, box.unmarked(), limits.RECEIVE_BYTES
+
+
+@compiled
+@dataclass(slots=True, unsafe_hash=True)
+class Point:
+    x: int
+
+    @compiled
+    def moved(self) -> int:
+        return self.x + 1
+
+
+@compiled
+def points(far: FarPoint) -> object:
+    return far.x, far.distance, far.moved(), Point(1).moved(), len({Point(1), Point(1), Point(2)})
 
 
 @compiled
@@ -108,8 +124,16 @@ def results() -> list[str]:
         *(outcome(divided, one, other) for one in (-7, 7) for other in (-2, 0, 2)),
         *(outcome(unpacked, bytes(range(120, 140)), offset) for offset in (0, 4)),
         outcome(fields, b"/a"),
+        outcome(points, FarPoint(1)),
         outcome(squared, -1 << 31),
     ]
 
 
 use_compiled(__name__)
+
+
+class FarPoint(Point):
+    distance = 100
+
+    def moved(self) -> int:
+        return self.x + self.distance

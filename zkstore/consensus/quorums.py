@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Protocol, final
 
 from zkstore.native import compiled, use_compiled
 
@@ -27,12 +27,15 @@ class Quorums(Protocol):
         """Return the server's weight. A server of weight 0 must not be elected."""
 
 
-@dataclass(frozen=True)
+@compiled
+@final
+@dataclass(slots=True, unsafe_hash=True)  # It is never modified.
 class Majority:
     """A quorum is more than half of the voters, all of equal weight."""
 
     voters: frozenset[int]
 
+    @compiled
     def has_quorum(self, ids: Set[int]) -> bool:
         return len(self.voters & ids) * 2 > len(self.voters)
 

@@ -36,6 +36,7 @@ _NEED_A_FRAME: Final = {
     "vars",
 }
 _MUTABLE: Final = (ast.List, ast.Dict, ast.Set, ast.Call)
+_DATACLASSES: Final = [f"dataclass(slots=True{more})" for more in ("", ", eq=False", ", unsafe_hash=True")]
 _BASES: Final = (
     "Generic",
     "Mapping",
@@ -87,7 +88,7 @@ def _decorator_faults(node: ast.ClassDef | ast.FunctionDef, *known: str) -> Iter
 
 
 def _class_faults(node: ast.ClassDef) -> Iterator[Fault]:
-    yield from _decorator_faults(node, "compiled", "final", "dataclass(slots=True)", "dataclass(slots=True, eq=False)")
+    yield from _decorator_faults(node, "compiled", "final", *_DATACLASSES)
     for base in (*node.bases, *node.keywords):
         if ast.unparse(base).partition("[")[0] not in _BASES:
             yield node.lineno, f"a class that inherits from `{ast.unparse(base)}`"

@@ -8,7 +8,7 @@ The declarations come from the ordinary annotations, and these rules follow from
   constant or a float stays Python's, so annotate a hot counter.
 - `bytes`, `dict`, `list`, `set`, `frozenset` and `tuple` mean exactly that class, or None. A subclass is a TypeError.
 - A marked class is a C struct. Its slots get their types from their first assignment. Its unmarked methods stay Python.
-  It inherits nothing.
+  It inherits nothing. In an annotation, its direct subclass stands for it.
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
 - Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
@@ -259,7 +259,13 @@ class _Translator:
         if name.id in _CONTAINERS or name.id in _WORDS:
             return _WORDS.get(name.id, name.id)
         found = self._resolve(name, source)
-        return (found and isinstance(found.node, ast.ClassDef) and self._c_name(found)) or "object"
+        if found is None or not isinstance(found.node, ast.ClassDef):
+            return "object"
+        bases = (self._resolve(base, found.source) for base in found.node.bases)
+        marked_base = next((base for base in bases if base and is_marked(base.node)), None)
+        if marked_base:
+            self._paths.add(found.source.path)
+        return self._c_name(marked_base or found) or "object"
 
     def _global_type(self, found: Definition | None) -> str:
         """Return a constant's type: the one in `Final[...]`, or the evident one of a number, bytes or `int(...)`."""

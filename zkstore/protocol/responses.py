@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, Self
 
 from zkstore.errors import ProtocolError
 from zkstore.model.stat import STAT, Stat
+from zkstore.native import compiled, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import AclList, Reader
 from zkstore.protocol.opcodes import STATE_SYNC_CONNECTED, XID_NOTIFICATION
@@ -191,6 +192,10 @@ class WatcherEvent(NamedTuple):
         return jute.int32(self.type) + jute.int32(self.state) + jute.buffer(self.path)
 
 
+@compiled
 def event_frame(event_type: int, path: bytes, zxid: int) -> bytes:
     """Encode a complete watch event frame: the length, the ReplyHeader and the WatcherEvent."""
     return _EVENT.pack(28 + len(path), XID_NOTIFICATION, zxid, 0, event_type, STATE_SYNC_CONNECTED, len(path)) + path
+
+
+use_compiled(__name__)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from struct import Struct
 from struct import error as StructError
-from typing import Any, Final
+from typing import Any, Final, final
 
 import msgpack
 
@@ -33,6 +33,8 @@ FORMAT_VERSION: Final = 2
 _WITHOUT_NOTES: Final = 1
 
 
+@compiled
+@final
 @dataclass(slots=True, unsafe_hash=True)  # Never modified, but a frozen dataclass is much slower to create.
 class Segment:
     """A segment's decoded header, and its complete bytes in `data`.

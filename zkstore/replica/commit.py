@@ -7,10 +7,11 @@ connection catches up on those before it is sent anything else, or is closed.
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Final, cast, final
 
 from zkstore.common.slicing import let_threads_run
-from zkstore.errors import SessionMovedError
+from zkstore.errors import InvariantError, SessionMovedError
 from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, parent_of
@@ -42,6 +43,7 @@ from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.fan_out import FanOut
 from zkstore.replica.flow.costs import AVERAGED_WRITES, ITEM_NS, WRITE_NS
+from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, Requester
@@ -54,6 +56,7 @@ _FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))
 _CONNECTING: Final = ConnectionState.CONNECTING
 _NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
 _CHANGES_PER_YIELD: Final[i64] = 32
+_DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
 _CREATED: Final = EventType.NODE_CREATED
 _DELETED: Final = EventType.NODE_DELETED
 _DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
@@ -67,6 +70,7 @@ class Committer:
 
     __slots__ = (
         "_change_count",
+        "_digests",
         "_events_ns",
         "_fan_out",
         "_outstanding",
@@ -81,8 +85,52 @@ class Committer:
         self._tree: Tree = replica.tree
         self._watches: Watches[ClientConnection] = replica.watches
         self._fan_out: FanOut = FanOut(replica)
+        self._digests: deque[tuple[int, int]] = deque([(replica.tree.zxid, replica.tree.digest)], maxlen=_DIGESTS_KEPT)
         self._change_count: i64 = 0
         self._events_ns: i64 = 0  # The forecast for events like the current txn's, except those for crowds.
+
+    @compiled
+    def commit_to(self, zxid: int, replies_early: bool) -> None:
+        """Implement `Replica.commit_to`."""
+        replica, tree, pending = self._replica, self._tree, self._replica.pending
+        segment: Segment
+        proposals: list[Proposal]
+        while pending and replica.oldest_pending_zxid() <= zxid:
+            segment, proposals = pending[0]
+            self._check_digest(segment)
+            replica.load.slow.on_progress(segment.last_zxid, replica.now_ms)
+            pending.popleft()
+            replica.pending_count -= len(proposals)
+            replica.applied_crc = segment.crc
+            if replica.audit is not None:
+                replica.audit(proposals)
+            self.commit_all(segment, proposals)
+            if len(replica.ready) == 1 and replies_early and replica.send_early is not None:
+                # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
+                replica.send_early()
+            if replica.role.is_serving:
+                first_ms, last_ms = replica.time_ms - proposals[0].txn[3], replica.time_ms - proposals[-1].txn[3]
+                replica.stats.note_committed(len(proposals), first_ms, last_ms, leads=type(replica.role) is LeaderRole)
+            tree.seal()
+            self._digests.append((tree.zxid, tree.digest))
+            if tree.zxid >= replica.digest_due_zxid:
+                replica.keep_digest()
+        if replica.syncs.waiting:
+            replica.syncs.complete_due(tree.zxid)
+        if (waiting := replica.after_commit) is not None:
+            replica.after_commit = None
+            waiting()
+        assert pending or not self._outstanding or replica.role.unsealed_count, "change records outlived their txns"
+
+    @compiled
+    def _check_digest(self, segment: Segment) -> None:
+        digests = self._digests
+        while digests[0][0] < segment.digest_zxid and len(digests) > 1:
+            digests.popleft()  # `digest_zxid` never decreases, so older digests are no longer needed.
+        zxid, digest = digests[0]
+        if zxid == segment.digest_zxid and digest != segment.digest:
+            text = f"the tree's digest is {digest:016x}, the leader's was {segment.digest:016x}"
+            raise InvariantError("I15", zxid, text)
 
     @compiled
     def commit_all(self, segment: Segment, proposals: list[Proposal]) -> None:

@@ -107,6 +107,7 @@ class Outstanding:
         # The changed paths by parent. Few multis need this index, so it is built on demand, and ends with the multi.
         self._by_parent: dict[bytes, dict[bytes, None]] | None = None
 
+    @compiled
     def __len__(self) -> int:
         return len(self._changes)
 

@@ -14,18 +14,13 @@ txns). It also calls `tick` periodically, and serves clients through `flow.loop`
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Final
 
 from zkstore.consensus.membership import Membership
 from zkstore.errors import InvariantError
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
-from zkstore.model.txns import Txn
-from zkstore.protocol import segment as segments
-from zkstore.protocol.segment import Segment
 from zkstore.replica.clients import authentication, pending_connections, requests, sessions
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
@@ -33,12 +28,10 @@ from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
-from zkstore.replica.role import NO_PEERS, Claim, IdleRole, OtherServers
+from zkstore.replica.role import NO_PEERS, IdleRole, OtherServers
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
-
-_DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
 
 
 class Replica(ReplicaState):
@@ -48,7 +41,6 @@ class Replica(ReplicaState):
         "_commits",
         "_has_tree",
         "_idle_since_ms",
-        "_recent",
         "_replies_early",
     )  # fmt: skip
 
@@ -73,14 +65,13 @@ class Replica(ReplicaState):
     def _set_tree(self, tree: Tree, crc: int) -> None:
         super()._set_tree(tree, crc)
         self._has_tree = True
-        self._recent: deque[tuple[int, int]] = deque([(tree.zxid, tree.digest)], maxlen=_DIGESTS_KEPT)
         self._commits = Committer(self)
 
     # --- roles ------------------------------------------------------------------------------------
 
     def lead(self, epoch: int = 0, ensemble: OtherServers = NO_PEERS, members: Membership | None = None) -> LeaderRole:
         """Become the leader. Nothing may be awaiting its commit. The defaults are those of a standalone server."""
-        assert not self._pending, "a new leader must have no uncommitted segments"
+        assert not self.pending, "a new leader must have no uncommitted segments"
         self._end_read_only()
         self.local_sessions.touch_all(self.now_ms)
         reconfiguration = Reconfiguration(self, ensemble, members)
@@ -128,7 +119,7 @@ class Replica(ReplicaState):
             connection.end(None)
         if ended:
             self.notice(f"{len(ended)} clients' connections closed: {reason}")
-        for _, proposals in self._pending:
+        for _, proposals in self.pending:
             for proposal in proposals:
                 proposal.connection = None
                 proposal.size = 0
@@ -150,7 +141,7 @@ class Replica(ReplicaState):
     def is_idle_until(self, until_ms: int) -> bool:
         """Return whether `tick` has nothing to do up to that time, unless an event comes."""
         role = self.role
-        has_requests = role.outstanding_count or self._pending or self.syncs.waiting or not self.gate.is_idle
+        has_requests = role.outstanding_count or self.pending or self.syncs.waiting or not self.gate.is_idle
         has_newcomers = self.pending_connections or self.failed_logins or self.held_for_switch is not None
         return (
             not (has_requests or has_newcomers or self.notices or self.is_memory_tight)
@@ -192,30 +183,12 @@ class Replica(ReplicaState):
 
     # --- segments ---------------------------------------------------------------------------------
 
-    def learn(self, segment: Segment, claims: tuple[Claim, ...] = ()) -> list[Txn]:
-        """Queue the next segment from the leader or from the log, and return its txns.
-
-        Raises InvariantError if it does not follow the previous segment, or DamageError if it cannot be decoded.
-        """
-        if (segment.prev_zxid, segment.prev_crc) != (self.learned_zxid, self.learned_crc):
-            raise InvariantError(
-                "I8",
-                segment.first_zxid,
-                f"the segment continues {segment.prev_zxid:#x}, crc {segment.prev_crc:08x}; the previous one ends at"
-                f" {self.learned_zxid:#x}, crc {self.learned_crc:08x}",
-            )
-        txns = segments.txns(segment)
-        if self.role.is_serving:  # Segments received while catching up are old, and would distort the latency.
-            self.stats.note_learned(len(txns), self.time_ms - txns[-1].time_ms)
-        self.add_pending(segment, self.role.match_proposals(txns, claims))
-        return txns
-
     def drop_after(self, zxid: int) -> None:
         """Discard the uncommitted segments after `zxid`, which must be the end of a segment."""
         if zxid < self.tree.zxid:
             raise InvariantError("I14", self.tree.zxid, f"committed txns would be truncated at {zxid:#x}")
-        while self._pending and self._pending[-1][0].last_zxid > zxid:
-            _, proposals = self._pending.pop()
+        while self.pending and self.pending[-1][0].last_zxid > zxid:
+            _, proposals = self.pending.pop()
             self.pending_count -= len(proposals)
         self._end_at_last()
 
@@ -223,7 +196,7 @@ class Replica(ReplicaState):
         """Replace all state with a snapshot's tree. `crc` is that of the last segment in it."""
         self._end_read_only()
         assert not self.role.is_serving, "the tree must not be replaced while clients are served"
-        self._pending.clear()
+        self.pending.clear()
         self.pending_count = 0
         tree.acls_held |= self.tree.acls_held  # The load of the old tree's znodes is still on record.
         tree.reserved_acls_held |= self.tree.reserved_acls_held
@@ -234,38 +207,4 @@ class Replica(ReplicaState):
 
         `zxid` must be the end of a segment. Raises InvariantError if a segment's digest differs from this tree's.
         """
-        tree, pending, syncs, recent = self.tree, self._pending, self.syncs, self._recent
-        while pending and pending[0][0].last_zxid <= zxid:
-            segment, proposals = pending[0]
-            while recent[0][0] < segment.digest_zxid and len(recent) > 1:
-                recent.popleft()  # `digest_zxid` never decreases, so older digests are no longer needed.
-            if recent[0][0] == segment.digest_zxid and recent[0][1] != segment.digest:
-                text = f"the tree's digest is {recent[0][1]:016x}, the leader's was {segment.digest:016x}"
-                raise InvariantError("I15", segment.digest_zxid, text)
-            self.load.slow.on_progress(segment.last_zxid, self.now_ms)
-            pending.popleft()
-            self.pending_count -= len(proposals)
-            self.applied_crc = segment.crc
-            if self.audit is not None:
-                self.audit(proposals)
-            self._commits.commit_all(segment, proposals)
-            if len(self.ready) == 1 and self._replies_early and self.send_early is not None:
-                # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
-                self.send_early()
-            if self.role.is_serving:
-                self.stats.note_committed(
-                    len(proposals),
-                    self.time_ms - proposals[0].txn[3],
-                    self.time_ms - proposals[-1].txn[3],
-                    leads=type(self.role) is LeaderRole,
-                )
-            tree.seal()
-            recent.append((tree.zxid, tree.digest))
-            if tree.zxid >= self._digest_due_zxid:
-                self._keep_digest()
-        if syncs.waiting:
-            syncs.complete_due(tree.zxid)
-        if (waiting := self.after_commit) is not None:
-            self.after_commit = None
-            waiting()
-        assert pending or not len(self.outstanding) or self.role.unsealed_count, "change records outlived their txns"
+        self._commits.commit_to(zxid, self._replies_early)

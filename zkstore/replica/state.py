@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from zkstore import limits
 from zkstore.common.slicing import SLICE_ITEMS
+from zkstore.errors import InvariantError
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.sessions import SessionTracker, first_session_id
@@ -18,6 +19,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol import segment as segments
 from zkstore.protocol.records import ConnectRequest
 from zkstore.protocol.segment import Segment
 from zkstore.replica.children_cache import ChildrenCache
@@ -34,7 +36,7 @@ from zkstore.replica.long_requests import LongRequests
 from zkstore.replica.mirrors import Mirrors
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal
-from zkstore.replica.role import IdleRole, Role
+from zkstore.replica.role import Claim, IdleRole, Role
 from zkstore.replica.settings import MemoryLimits, ReplicaSettings
 from zkstore.replica.stats import Stats
 from zkstore.replica.waiting import FailedLogin, HistoryRead, SyncQueue
@@ -85,7 +87,7 @@ class ReplicaState:
         learned_zxid, learned_crc: the end of the last segment that was received or proposed.
         applied_crc: the CRC of the last segment that was applied.
         long_requests: the large requests that are still arriving.
-        pending_count: the number of txns that await their commit.
+        pending, pending_count: the segments that await their commit, with their proposals, and their number of txns.
         epoch_zxid: the start of the current leader's epoch. All txns committed in earlier epochs are in the tree.
         pending_connections, hold_until_ms: the clients that wait for a session, and how long they may wait for a leader
         (`clients.pending_connections`).
@@ -107,6 +109,7 @@ class ReplicaState:
         audit: receives all completed writes. The server sets it if the audit log is enabled.
         send_early: sends the output of `ready` during a commit, and does nothing else. The server sets it.
         digests: (zxid, tree digest) pairs, oldest first, taken at a segment's end about every 128 txns.
+        digest_due_zxid: when to call `keep_digest` next.
         after_commit: is called once, after the next commit. The leader sets it when it waits for room.
         apply_hook: is called around each txn, if it is set.
         notices: messages for the server to log. The server empties the list.
@@ -116,8 +119,6 @@ class ReplicaState:
     """
 
     __slots__ = (
-        "_digest_due_zxid",
-        "_pending",
         "after_commit",
         "applied_crc",
         "apply_hook",
@@ -125,6 +126,7 @@ class ReplicaState:
         "by_session",
         "children_cache",
         "connections",
+        "digest_due_zxid",
         "digests",
         "epoch_zxid",
         "failed_logins",
@@ -147,6 +149,7 @@ class ReplicaState:
         "notices",
         "now_ms",
         "outstanding",
+        "pending",
         "pending_connections",
         "pending_count",
         "read_history",
@@ -220,7 +223,7 @@ class ReplicaState:
         self.epoch_zxid = 0
         self.syncs = SyncQueue()
         self.failed_logins: dict[ClientConnection, FailedLogin] = {}
-        self._pending: deque[tuple[Segment, list[Proposal]]] = deque()
+        self.pending: deque[tuple[Segment, list[Proposal]]] = deque()
         self._set_tree(tree, last_crc)
 
     def _set_tree(self, tree: Tree, crc: int) -> None:
@@ -230,7 +233,7 @@ class ReplicaState:
         self.children_cache = ChildrenCache(tree)
         self.outstanding = Outstanding(tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_DIGESTS_KEPT)
-        self._keep_digest()
+        self.keep_digest()
 
     def notice(self, text: str) -> None:
         """Queue a message for the server's log. It is dropped if too many are queued."""
@@ -240,12 +243,12 @@ class ReplicaState:
     @property
     def has_outstanding(self) -> bool:
         """Whether any proposal or segment awaits its commit."""
-        return bool(self.role.unsealed_count or self._pending)
+        return bool(self.role.unsealed_count or self.pending)
 
     @property
     def pending_bytes(self) -> int:
         """The total size of the segments that await their commit."""
-        return sum(len(segment.data) for segment, _ in self._pending)
+        return sum(len(segment.data) for segment, _ in self.pending)
 
     @compiled
     def allows(self, acl: tuple[Acl, ...], permission: i64, identities: tuple[Identity, ...]) -> bool:
@@ -314,35 +317,54 @@ class ReplicaState:
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Queue the next segment, with its proposals, to await its commit."""
         self.load.slow.on_progress(self.oldest_pending_zxid(), self.now_ms)
-        self._pending.append((segment, proposals))
+        self.pending.append((segment, proposals))
         self.pending_count += len(proposals)
         self.learned_zxid = segment.last_zxid
         self.learned_crc = segment.crc
 
     @compiled
+    def learn(self, segment: Segment, claims: tuple[Claim, ...] = ()) -> list[Txn]:
+        """Queue the next segment from the leader or from the log, and return its txns.
+
+        Raises InvariantError if it does not follow the previous segment, or DamageError if it cannot be decoded.
+        """
+        if (segment.prev_zxid, segment.prev_crc) != (self.learned_zxid, self.learned_crc):
+            raise InvariantError(
+                "I8",
+                segment.first_zxid,
+                f"the segment continues {segment.prev_zxid:#x}, crc {segment.prev_crc:08x}; the previous one ends at"
+                f" {self.learned_zxid:#x}, crc {self.learned_crc:08x}",
+            )
+        txns = segments.txns(segment)
+        if self.role.is_serving:  # Segments received while catching up are old, and would distort the latency.
+            self.stats.note_learned(len(txns), self.time_ms - txns[-1].time_ms)
+        self.add_pending(segment, self.role.match_proposals(txns, claims))
+        return txns
+
+    @compiled
     def oldest_pending_zxid(self) -> i64:
         """Return the end of the oldest uncommitted segment, or 0 if there is none."""
-        return self._pending[0][0].last_zxid if self._pending else 0
+        return self.pending[0][0].last_zxid if self.pending else 0
 
     def discard_pending(self) -> list[Proposal]:
         """Discard all uncommitted segments, and return their proposals in order."""
-        lost = [proposal for _, proposals in self._pending for proposal in proposals]
-        self._pending.clear()
+        lost = [proposal for _, proposals in self.pending for proposal in proposals]
+        self.pending.clear()
         self.pending_count = 0
         self._end_at_last()
         return lost
 
     def _end_at_last(self) -> None:
-        if self._pending:
-            last = self._pending[-1][0]
+        if self.pending:
+            last = self.pending[-1][0]
             self.learned_zxid, self.learned_crc = last.last_zxid, last.crc
         else:
             self.learned_zxid, self.learned_crc = self.tree.zxid, self.applied_crc
 
-    def _keep_digest(self) -> None:
+    def keep_digest(self) -> None:
         """Save the tree's digest, so that operators can compare servers with the four-letter word `hash`."""
         self.digests.append((self.tree.zxid, self.tree.digest))
-        self._digest_due_zxid = (self.tree.zxid // _DIGEST_EVERY_TXNS + 1) * _DIGEST_EVERY_TXNS
+        self.digest_due_zxid = (self.tree.zxid // _DIGEST_EVERY_TXNS + 1) * _DIGEST_EVERY_TXNS
 
 
 use_compiled(__name__)

@@ -214,7 +214,8 @@ async def test_a_server_whose_tree_differs_stops_and_says_how(configs: dict[int,
                 async with client_of(leader_of(services)) as client:
                     await client.ask(create(1, b"/a"))
                     await until(lambda: b"/a" in wrong.replica.tree.records)
-                    wrong.replica._recent[-1] = (wrong.replica._recent[-1][0], 12345)
+                    digests = wrong.replica._commits._digests
+                    digests[-1] = (digests[-1][0], 12345)
                     for number in range(2, 6):
                         await client.ask(create(number, b"/%d" % number))
                     await until(lambda: stopped)

@@ -169,7 +169,7 @@ class ObservedReplica(Replica):
         """Commit one segment at a time, and report each."""
         observer, history = self.context.observer, self.context.history
         server_id, now_us = self.settings.server_id, self.context.client_network.now_us
-        for segment in [segment for segment, _ in self._pending if segment.last_zxid <= zxid]:
+        for segment in [segment for segment, _ in self.pending if segment.last_zxid <= zxid]:
             super().commit_to(segment.last_zxid)
             self.window_growth_ns = max(self.window_growth_ns, self.window.work_ns_max - self.settings.window_ns)
             observer.applied(server_id, segment)

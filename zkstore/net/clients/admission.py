@@ -14,8 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, final
 
+from zkstore.native import compiled, use_compiled
 from zkstore.net import tcp_state
 from zkstore.net.clients.client_socket import ClientSocket, PortSettings
 
@@ -34,8 +35,12 @@ class _Address:
     next_scan_ms: int = 0
 
 
+@compiled
+@final
 class Admission:
     """Counts one port's connections by address. `drop` closes a connection and logs the given reason."""
+
+    __slots__ = ("_by_host", "_count", "_drop", "_probed", "_settings")
 
     def __init__(self, settings: PortSettings, drop: Callable[[ClientSocket, str], None]) -> None:
         self._settings = settings
@@ -44,11 +49,16 @@ class Admission:
         self._by_host: dict[str, _Address] = {}
         self._probed: dict[ClientSocket, tuple[int, int]] = {}  # until when, and its count of requests before
 
+    @compiled
     def add(self, client: ClientSocket) -> None:
         """Count a newly opened connection."""
         self._count += 1
-        self._by_host.setdefault(client.connection.peer[0], _Address()).clients.add(client)
+        host = client.connection.peer[0]
+        if host not in self._by_host:
+            self._by_host[host] = _Address()
+        self._by_host[host].clients.add(client)
 
+    @compiled
     def remove(self, client: ClientSocket) -> None:
         """Stop counting a closed connection."""
         self._count -= 1
@@ -59,6 +69,7 @@ class Admission:
         if not clients:
             del self._by_host[host]
 
+    @compiled
     def refusal(self, host: str, now_ms: int) -> str | None:
         """Return the reason to refuse a connection from `host`, or None to admit it. May evict a dead connection."""
         refusal = self._too_many(host)
@@ -74,6 +85,7 @@ class Admission:
         """Return the reason to refuse a connection from any address, if there is one."""
         return self._too_many("")
 
+    @compiled
     def _too_many(self, host: str) -> str | None:
         settings, count = self._settings, self._count
         limit = settings.connections_per_address_max
@@ -117,3 +129,6 @@ def _dead_for_ms(client: ClientSocket) -> int:
     silence_ms = tcp_state.silence_ms(client.socket)
     is_silent = silence_ms > client.connection.timeout_ms * 2 // 3 > 0
     return max(silence_ms, 1) if is_silent or not tcp_state.is_open(client.socket) else 0
+
+
+use_compiled(__name__)

@@ -146,15 +146,15 @@ class ClientPort:
         self._by_connection: dict[ClientConnection, ClientSocket] = {}
         self._admission = Admission(settings, self._drop)
         self._active = ActiveClients(self.clients, EVENTS_MAX)
-        self._events_max = EVENTS_MAX
+        self._events_max: i64 = EVENTS_MAX
         self._next_sweep_ms = 0
         self._refusal_log = LogThrottle()
         self._close_log = LogThrottle()
         self.traffic = Traffic(replica)
         self._timeouts = Timeouts(replica, settings.handshake_timeout_ms, self.traffic, self._drop, self._log_end)
         self._handshakes = HandshakeQueue(replica, self.traffic, self._resume_handshake, self._lose)
-        self._is_sampling = False
-        self._had_only_reads = False
+        self._is_sampling: bool = False
+        self._had_only_reads: bool = False
         self._sleeps = self._sleeps_left = 0
         self._turns: Turns = replica.turns
         self._is_asleep = False
@@ -314,6 +314,7 @@ class ClientPort:
 
     # --- receiving ------------------------------------------------------------------------------
 
+    @compiled
     def _receive_special(
         self, special: list[tuple[ClientSocket, bytes | int]], arrived: Arrivals
     ) -> list[ClientSocket]:
@@ -349,6 +350,7 @@ class ClientPort:
         if channel.is_closed:
             self._handle_eof(client)
 
+    @compiled
     def _handle_eof(self, client: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
         if client.is_half_closed or client.draining_until_ms is not None or not client.is_owed_replies():
@@ -397,6 +399,7 @@ class ClientPort:
             if client.socket.fileno() >= 0:
                 self._flush(client)
 
+    @compiled
     def _flush(self, client: ClientSocket) -> None:
         """Send the queued output, and decide what to wait for next."""
         connection = client.connection
@@ -414,6 +417,7 @@ class ClientPort:
         is_writing = connection.out and not client.has_postponed_output
         self._set_interest(client, (_IN if is_reading else 0) | (_OUT if is_writing else 0))
 
+    @compiled
     def _set_interest(self, client: ClientSocket, interest: int) -> None:
         if interest != client.interest:
             if interest & ~client.interest & _OUT:
@@ -460,6 +464,7 @@ class ClientPort:
 
     # --- accepting ------------------------------------------------------------------------------
 
+    @compiled
     def _accept(self, descriptor: int) -> None:
         until_ns = self._turns.clock() + limits.TURN_NS // 2  # The rest is for the handshakes of earlier ones.
         for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
@@ -476,6 +481,7 @@ class ClientPort:
             if self._turns.clock() >= until_ns:
                 return
 
+    @compiled
     def _refusal(self, host: str, fixed_bytes: int) -> str | None:
         replica = self._replica
         # Over loopback, only sessions are refused, because probes and `zkstore status` send four-letter words there.
@@ -508,6 +514,7 @@ class ClientPort:
         connection.is_preauthenticated = True
         add_identities(self._replica, connection, identities)
 
+    @compiled
     def _open(self, accepted: socket.socket, host: str, port: int, encryption: Encryption, fixed_bytes: int) -> None:
         accepted.setblocking(False)
         with _IGNORING_ERRORS:  # An in-process client has no TCP, and macOS refuses options after a reset.
@@ -527,6 +534,7 @@ class ClientPort:
 
     # --- closing --------------------------------------------------------------------------------
 
+    @compiled
     def _finish(self, client: ClientSocket) -> None:
         """Shut down our side of an ended, fully flushed connection. It closes after the client has had time to read."""
         reason = client.connection.end_reason
@@ -554,12 +562,14 @@ class ClientPort:
     def _handle_error(self, client: ClientSocket, error: OSError) -> None:
         self._lose(client, f"connection lost: {error.strerror or error}")
 
+    @compiled
     def _lose(self, client: ClientSocket, reason: str | None = None) -> None:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
         if client.connection.state not in (_CLOSING, ConnectionState.REPORTING, _ENDED):
             self._replica.stats.connections_lost += 1
         self._drop(client, reason)
 
+    @compiled
     def _drop(self, client: ClientSocket, reason: str | None) -> None:
         """Close the socket immediately, discarding unsent output."""
         descriptor = client.socket.fileno()

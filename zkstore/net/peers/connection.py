@@ -21,7 +21,7 @@ from zkstore.common import failpoints, system
 from zkstore.consensus.membership import ClientAddress
 from zkstore.dialling.race import Target
 from zkstore.errors import ProtocolError
-from zkstore.native import compiled, use_compiled
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.peers.frames import Frame, FrameReader, split, urgent_frame
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.tls import CertificateNames, PeerTls
@@ -29,15 +29,15 @@ from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.protocol import message_codec
 from zkstore.protocol.messages import COMMIT, Commit, LinkMessage, Ping, Pong
 
-IN: Final = system.READABLE
-OUT: Final = system.WRITABLE
+IN: Final[i64] = system.READABLE
+OUT: Final[i64] = system.WRITABLE
 
 _SEND_BYTES: Final = 1 << 18  # bytes per send; the next send waits until the kernel has transmitted most of them
 _PROBES: Final = 3
 _RTO_MS_MAX: Final = 1_000
 # sessions per Pong, at 9 bytes each; an urgent message must be short
 _TOUCHED_MAX: Final = limits.PEER_PART_BYTES_MAX // 16
-_CONGESTED_BYTES: Final = limits.PEER_PART_BYTES_MAX  # with more than this queued, heartbeats skip the queue
+_CONGESTED_BYTES: Final[i64] = limits.PEER_PART_BYTES_MAX  # with more than this queued, heartbeats skip the queue
 
 
 @compiled
@@ -52,13 +52,14 @@ class Outbox:
     __slots__ = ("_ordered", "_urgent", "unsent_bytes")
 
     def __init__(self) -> None:
-        self.unsent_bytes = 0
+        self.unsent_bytes: i64 = 0
         self._ordered: deque[Frame] = deque()
         self._urgent: deque[Frame] = deque()
 
     @compiled
     def put(self, body: bytes) -> None:
         """Append a message to the queue."""
+        frame: tuple[bytes, bytes | memoryview]
         for frame in split(body):
             self._ordered.append(frame)
             self.unsent_bytes += len(frame[0]) + len(frame[1])
@@ -70,10 +71,10 @@ class Outbox:
         self.unsent_bytes += len(frame)
 
     @compiled
-    def take(self, bytes_wanted: int) -> bytes:
+    def take(self, bytes_wanted: i64) -> bytes:
         """Dequeue whole frames until they total at least `bytes_wanted`. Return b"" if the queue is empty."""
         taken: list[bytes | memoryview] = []
-        size = 0
+        size: i64 = 0
         while size < bytes_wanted and size < self.unsent_bytes:
             frame = (self._urgent or self._ordered).popleft()
             taken += frame
@@ -156,7 +157,7 @@ class PeerConnection:
         self.where = str(ClientAddress(where[0], where[1]))
         self.is_dialled = is_dialled
         self.target: Target | None = None
-        self.may_be_plain = False
+        self.may_be_plain: bool = False
         self.stage = ConnectionStage.HANDSHAKE
         self.purpose = ""
         self.server_id = -1
@@ -164,14 +165,14 @@ class PeerConnection:
         self.link: int | None = None
         self.deadline_s: float | None = None
         self.reason: str | None = None
-        self.interest = IN
-        self.is_paused = False
+        self.interest: i64 = IN
+        self.is_paused: bool = False
         self.has_room: trio.Event | None = None
         self.outbox = Outbox()
         self.reader = FrameReader(limits.PEER_HANDSHAKE_BYTES_MAX)
         self._tls = tls
         self._unsent: bytes | memoryview = b""
-        self._longest_bytes = 0
+        self._longest_bytes: i64 = 0
         self._votes = 0
         self._votes_since_s = 0.0
 
@@ -263,7 +264,7 @@ class PeerConnection:
         return self.outbox.unsent_bytes + len(self._unsent)
 
     @compiled
-    def flush(self) -> int:
+    def flush(self) -> i64:
         """Send as much as the socket accepts, and return the poller events to wait for. `receive` reports errors."""
         outbox, tls = self.outbox, self._tls
         while self._unsent or outbox.unsent_bytes or tls is not None:
@@ -272,7 +273,7 @@ class PeerConnection:
                 break
             try:
                 failpoints.hit("peer.send")
-                sent = self.socket.send(unsent)
+                sent: i64 = self.socket.send(unsent)
             except BlockingIOError:
                 sent = 0
             except OSError:

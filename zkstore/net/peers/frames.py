@@ -25,13 +25,13 @@ import msgpack
 
 from zkstore import limits
 from zkstore.errors import ProtocolError
-from zkstore.native import compiled, use_compiled
+from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.protocol.messages import ENSEMBLE_ID_BYTES
 from zkstore.protocol.versions import SUPPORTED, Versions
 
 _HEADER: Final = Struct(">I")
-_HEADER_BYTES: Final = _HEADER.size
+_HEADER_BYTES: Final[i64] = _HEADER.size
 _LENGTH_BITS: Final = 24
 _LENGTH_MASK: Final = (1 << _LENGTH_BITS) - 1
 
@@ -64,7 +64,7 @@ Frame = tuple[bytes, bytes | memoryview]
 @compiled
 def split(body: bytes) -> list[Frame]:
     """Split a non-empty message into frames, without copying it."""
-    size = limits.PEER_PART_BYTES_MAX
+    size: i64 = limits.PEER_PART_BYTES_MAX
     if len(body) <= size:
         return [(_HEADER.pack(len(body)), body)]
     view = memoryview(body)
@@ -84,6 +84,7 @@ def urgent_frame(body: bytes) -> bytes:
     return b"".join(_frame(_URGENT, body))
 
 
+@compiled
 def _frame(kind: int, body: bytes | memoryview) -> Frame:
     return _HEADER.pack(kind << _LENGTH_BITS | len(body)), body
 

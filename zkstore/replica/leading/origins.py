@@ -64,6 +64,7 @@ class Origins:
         taken = list(islice(self.notes, limits.SEGMENT_TXNS_MAX))
         return [self.notes.pop(key) for key in taken]
 
+    @compiled
     def is_repeat_due(self, logged_bytes: int) -> bool:
         """Count logged bytes, and return whether it is time to repeat all origins.
 

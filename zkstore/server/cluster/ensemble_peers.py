@@ -110,7 +110,8 @@ class EnsemblePeers:
             on_members=lambda members: None if self._files is None else self._files.update(members),
         )
         self._leader_link = 0
-        self._is_paused = self._is_resigning = False
+        self._is_paused: bool = False
+        self._is_resigning = False
         self._attempts = AttemptLog(logger)
         self._warn_at_ms: int | None = None
         self._has_served = True

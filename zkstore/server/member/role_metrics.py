@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from typing import final
+
 from zkstore.common.summary import Summary
+from zkstore.native import compiled, use_compiled
 
 
+@compiled
+@final
 class RoleMetrics:
     """Counters since startup or `reset`. Times are from the monotonic clock, in ms.
 
@@ -13,6 +18,11 @@ class RoleMetrics:
         joins_ms: the same, separately for elections that made it a follower and an observer.
         proposal_bytes: the (last, min, max) size of proposed segments; -1 before the first.
     """
+
+    __slots__ = (
+        "_leading_since_ms", "_looking_since_ms", "election_ms", "joins_ms", "looking_count", "proposal_bytes",
+        "snapshots_sent",
+    )  # fmt: skip
 
     def __init__(self, now_ms: int) -> None:
         self.election_ms = Summary()
@@ -40,6 +50,7 @@ class RoleMetrics:
             self._looking_since_ms = None
         self._leading_since_ms = now_ms if leads else None
 
+    @compiled
     def proposed(self, size: int) -> None:
         """Record a proposed segment of `size` bytes."""
         _, least, most = self.proposal_bytes
@@ -59,3 +70,6 @@ class RoleMetrics:
             summary.reset()
         self.proposal_bytes = (-1, -1, -1)
         self.looking_count = self.snapshots_sent = 0
+
+
+use_compiled(__name__)
