@@ -24,14 +24,14 @@ def test_watches_that_are_set_again_reveal_nothing_until_a_reader_logs_in(
     owner.ensure_path(root)
     owner.create(f"{root}/secret", acl=[make_digest_acl("me", "mine", all=True)])
     owner.create(f"{root}/secret/child")
-    changed_zxid = owner.set(f"{root}/secret", b"new").mzxid
+    stat = owner.set(f"{root}/secret", b"new")
     path = f"{root}/secret".encode()
     check = request(1, Opcode.CHECK_WATCHES, RemoveWatchesRequest(path, WatchKind.DATA).encode())
     count = request(2, Opcode.GET_ALL_CHILDREN_NUMBER, PathRequest(root.encode()).encode())
     for zxid, missed in (
-        (changed_zxid - 2, [EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED]),
-        (changed_zxid - 1, [EventType.NODE_DATA_CHANGED]),
-        (changed_zxid, []),
+        (stat.pzxid - 1, [EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED]),
+        (stat.mzxid - 1, [EventType.NODE_DATA_CHANGED]),
+        (stat.mzxid, []),
     ):
         watches = SetWatches(zxid, (path,), (), (path,))
         body = watches.encode() if opcode == Opcode.SET_WATCHES else SetWatches2(*watches, (path,), (path,)).encode()
