@@ -384,12 +384,12 @@ def test_no_append_is_acknowledged_once_the_table_has_been_deleted(tmp_path: Pat
 def test_a_large_value_is_written_once_unless_that_costs_a_slow_sync(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def journaled(times: int, took_s: float) -> int:
+    def journaled(times: int, took_s: float, size: int = 100_000) -> int:
         monkeypatch.setattr(
             "zkstore.storage.log.time", SimpleNamespace(perf_counter=itertools.count(0, took_s).__next__)
         )
         for _ in range(times):
-            log.append([history.add(create(b"/large%d" % len(history.segments), bytes(100_000)))])
+            log.append([history.add(create(b"/large%d" % len(history.segments), bytes(size)))])
         return len(log.unflushed)
 
     log = Log(tmp_path)
@@ -397,5 +397,10 @@ def test_a_large_value_is_written_once_unless_that_costs_a_slow_sync(
     assert journaled(12, 0.005) == 4
     assert journaled(2, 0.003) == 6
     assert journaled(2, 0.001) == 0
+    assert journaled(9, 0.006, 500_000) == 0, "the disk is short of throughput"
+    assert journaled(10, 0.020, 500_000) == 2
+    assert journaled(1, 0.020, 500_000) == 0, "the journal is full"
+    assert journaled(1, 0.004, 500_000) == 1
+    assert journaled(1, 0.004, 500_000) == 0
     assert list(log.read(0)) == history.segments
     log.close()

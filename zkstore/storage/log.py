@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import shutil
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
@@ -51,11 +52,9 @@ FORMAT_VERSION: Final = 4
 _LARGE_BYTES: Final = 64 << 10
 """The least bytes per txn of an append that skips the journal. LMDB adds about half as much to each commit."""
 
-_COPIED_BYTES_MAX: Final = 256 << 10
 _SLOW_SYNC_S: Final = 0.002
-"""A cloud disk writes so many bytes in this time, so a second copy costs less than a second sync."""
-
-_SLOW_APPENDS: Final = 8  # This many in a row make a disk slow. One alone may have waited for the CPU.
+_COPIED_BYTES_PER_S: Final = 100e6  # A little below a cheap cloud disk, because the measured times include one copy.
+_TIMED_APPENDS: Final = 8  # The quickest of these counts. The others may have waited for the CPU.
 
 
 class LogState(NamedTuple):
@@ -89,7 +88,7 @@ class Log:
         self._journal: Journal | None = None
         self._journal_lock = RLock()
         self._must_end_generation = False
-        self._slow_appends = 0
+        self._syncs_s = deque([0.0], _TIMED_APPENDS)
         try:
             self._env = LogEnvironment(
                 path,
@@ -189,7 +188,7 @@ class Log:
             size += envelope.ENVELOPE_BYTES + len(segment.data)
             txns += end_zxid - segment.first_zxid + 1
         is_large = size >= _LARGE_BYTES * txns
-        skips_journal = is_large and (size > _COPIED_BYTES_MAX or self._slow_appends < _SLOW_APPENDS)
+        skips_journal = is_large and not self._is_worth_copying(size)
         began_s = time.perf_counter() if is_large else 0.0
         with self._journal_lock:
             if self._must_end_generation:
@@ -204,8 +203,7 @@ class Log:
                 syncs = 2
             self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # Its constructor is slow.
         if is_large:
-            is_slow = time.perf_counter() - began_s >= syncs * _SLOW_SYNC_S
-            self._slow_appends = self._slow_appends + 1 if is_slow else 0
+            self._syncs_s.append((time.perf_counter() - began_s) / syncs)
         failpoints.hit("log.append.after_sync")
 
     def read(self, after_zxid: int) -> Iterator[Segment]:
@@ -546,6 +544,10 @@ class Log:
         """The journal. A read-only log does not open it."""
         assert self._journal is not None, "a read-only log cannot be written"
         return self._journal
+
+    def _is_worth_copying(self, size: int) -> bool:
+        """Return whether a second copy costs less than a second sync."""
+        return min(self._syncs_s) >= max(_SLOW_SYNC_S, size / _COPIED_BYTES_PER_S)
 
     def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
         """Write segments to the journal. Raises DiskFullError and StorageError, as `append` does."""
