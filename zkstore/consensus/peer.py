@@ -325,6 +325,12 @@ class Peer:
         return self._core.disk_queue_length
 
     @property
+    @compiled
+    def disk_latency_ms(self) -> int:
+        """The duration of the disk's last write, or of the current one if that is longer already."""
+        return self._core.disk_latency_ms
+
+    @property
     def disk_wait_ms(self) -> int:
         """How long the disk has been busy without finishing anything."""
         return self._core.disk_wait_ms

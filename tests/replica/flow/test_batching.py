@@ -28,7 +28,7 @@ class FakeMember:
         )
         self.clock = SteppingClock(0)
         self.replica.turns = Turns(limits.TURN_NS, self.replica.window, self.clock)
-        self.peer = SimpleNamespace(disk_queue_length=0, has_unsent_check=False)
+        self.peer = SimpleNamespace(disk_queue_length=0, disk_latency_ms=0, has_unsent_check=False)
         self.can_propose = True
         self.sealed: list[int] = []
         self.carried_out = 0
@@ -151,6 +151,21 @@ def test_two_groups_of_clients_that_take_turns_at_the_disk_become_one(leader: Fa
     assert leader.batching.before_wait() == 0.0
     leader.ask(2)
     assert leader.sealed == [2, 5]
+
+
+@pytest.mark.parametrize(
+    ("disk_ms", "size_bytes", "sealed"),
+    [(0, 500_000, [2, 3]), (8, 500_000, [2, 5]), (8, 5_000_000, [2, 3]), (9_000, 5_000_000, [2, 3])],
+)
+def test_clients_with_large_values_share_a_sync_that_takes_longer_than_their_bytes(
+    leader: FakeMember, disk_ms: int, size_bytes: int, sealed: list[int]
+) -> None:
+    leader.peer.disk_latency_ms, leader.replica.window.size_bytes = disk_ms, size_bytes
+    leader.ask(2)
+    leader.ask(3, 2 * MS)
+    leader.answer()
+    leader.ask(2)
+    assert leader.sealed[:2] == sealed
 
 
 def test_a_batch_is_awaited_only_while_its_requests_keep_coming(leader: FakeMember) -> None:

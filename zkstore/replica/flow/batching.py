@@ -6,7 +6,8 @@ The network has no part in it, so any number of segments may be on their way to 
 A batch that waits for the disk loses nothing, because it could not be stored sooner. The leader sees only its own disk.
 It allows the followers' a moment for each segment, unless the commit shows earlier that they are done.
 
-Beside heavy work, a batch waits for that moment alone. A long turn could otherwise make it miss the next sync.
+Beside heavy work, a batch waits for that moment alone. A long turn could otherwise make it miss the next sync. Large
+values are heavy if writing them takes longer than a sync. Below that, their clients gain by sharing one.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _LONG_WAIT_S: Final = 0.004  # Other trio tasks are delayed this long, but no lo
 _LINGER_NS: Final[i64] = 50_000
 _FOLLOWERS_NS: Final[i64] = 1_000_000
 _LATE_DISK_NS: Final[i64] = LATE_DISK_MS * 1_000_000  # The others can commit without a disk that takes longer.
-_HEAVY_BYTES: Final[i64] = 128 << 10
+_HEAVY_BYTES_PER_MS: Final[i64] = 128 << 10  # A cheap cloud disk.
 
 
 @compiled
@@ -106,7 +107,9 @@ class Batching:
         now_ns: i64 = self._clock()
         count: i64 = open_count + self._replica.pending_count
         self._expected_count = max(self._expected_count, count)
-        is_heavy: bool = self._window.size_bytes > _HEAVY_BYTES or self._window.is_full() or self._turns.is_busy
+        disk_ms: i64 = max(1, min(LATE_DISK_MS, self._member.peer.disk_latency_ms))
+        heavy_bytes: i64 = disk_ms * _HEAVY_BYTES_PER_MS
+        is_heavy: bool = self._window.size_bytes > heavy_bytes or self._window.is_full() or self._turns.is_busy
         if count > open_count:
             # With a longer queue, the disk goes on to its next sync without a pause.
             awaits_own_disk: bool = self._member.peer.disk_queue_length == 1 and not is_heavy
