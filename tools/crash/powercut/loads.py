@@ -112,6 +112,14 @@ def _appends(recorded: RecordedStore) -> None:
     recorded.stop()
 
 
+def _slow_disk(recorded: RecordedStore) -> None:
+    """Fill the journal with long records, and overwrite them with others of different lengths."""
+    with mock.patch.object(recorded.store.log, "_is_worth_copying", return_value=True):
+        for count in (5, 2, 4, 3, 1):
+            recorded.store.append([each for _ in range(count) for each in recorded.writer.group(1, big=True)])
+            recorded.append(1)
+
+
 def _checkpoints(recorded: RecordedStore) -> None:
     for turn in range(5):
         recorded.append(7)
@@ -187,6 +195,7 @@ LOADS: Final[dict[str, tuple[Callable[[RecordedStore], None], dict[str, Any]]]] 
     "first start": (_first_start, {}),
     "appends": (_appends, {"map_bytes": _SMALL_MAP_BYTES}),
     "cached appends": (_appends, {"has_direct_writes": False}),
+    "slow disk": (_slow_disk, {}),
     "checkpoints": (
         _checkpoints,
         {"map_bytes": _SMALL_MAP_BYTES, "history_bytes_max": _HISTORY_BYTES, "snapshots_kept": 2},
