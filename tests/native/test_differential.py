@@ -57,9 +57,12 @@ def test_release_735a9d00_did_the_same(runs: Runs, released_code: Callable[[str]
     )
 
 
-def test_release_74e34755_did_the_same_with_keepers_requests(runs: Runs, released_code: Callable[[str], Path]) -> None:
+@pytest.mark.parametrize("release", ["74e34755", "dc6ee43d"])
+def test_release_with_keepers_requests_did_the_same(
+    release: str, runs: Runs, released_code: Callable[[str], Path]
+) -> None:
     with_keeper = {name: run for name, run in runs.items() if name[0] == scenario.WITH_KEEPER}
-    assert_replays(with_keeper, released_code("74e34755"))
+    assert_replays(with_keeper, released_code(release))
 
 
 def reply_codes(run: Replicas) -> Iterator[int]:
