@@ -252,6 +252,7 @@ class SimulatedDisk:
         self._writing: list[DiskEffect] = []
         self._unreported: list[DiskEffect] = []
         self._write_generation = 0
+        self._timer = 0  # Only the newest timer ends the write in progress.
         self._reported_us = 0
         self._incoming: tuple[InstallBegin, list[Row]] | None = None
         self._checkpoint_generation = 0
@@ -326,6 +327,15 @@ class SimulatedDisk:
         self._incoming = None
         self.trusted = True
 
+    def heal(self) -> None:
+        """End all faults, also for the write in progress."""
+        condition = self.condition
+        condition.factor, condition.stalled_until_us, condition.is_full, condition.is_failing = 1, 0, False, False
+        self.log.rotten.clear()
+        self.files.rotten.clear()
+        if self._writing:
+            self._end_in(condition.write_us)
+
     def wipe(self) -> None:
         """Erase the disk. Its server must be down."""
         assert not self._writing, "the server must be down before its disk is wiped"
@@ -358,7 +368,11 @@ class SimulatedDisk:
         lasts_us = (
             condition.write_us + self._random.randrange(condition.jitter_us + 1) + size * condition.byte_ns // 1000
         ) * condition.factor
-        self._scheduler.call_in(min(lasts_us, _WRITE_US_MAX), self._end, self._write_generation)
+        self._end_in(min(lasts_us, _WRITE_US_MAX))
+
+    def _end_in(self, delay_us: int) -> None:
+        self._timer += 1
+        self._scheduler.call_in(delay_us, self._end, self._timer)
 
     def _record_version(self) -> None:
         """Record a pending version before any later write, like the real server's disk writer."""
@@ -366,12 +380,12 @@ class SimulatedDisk:
             self.go_over(*self._pending_version)
             self._pending_version = None
 
-    def _end(self, generation: int) -> None:
-        if generation != self._write_generation:
+    def _end(self, timer: int) -> None:
+        if timer != self._timer or not self._writing:
             return
         condition = self.condition
         if self._scheduler.now_us < condition.stalled_until_us:
-            self._scheduler.call_at(condition.stalled_until_us, self._end, generation)
+            self._end_in(condition.stalled_until_us - self._scheduler.now_us)
             return
         writing, self._writing = self._writing, []
         if condition.is_full or condition.is_failing or not self.trusted:

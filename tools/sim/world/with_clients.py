@@ -279,9 +279,6 @@ class ServingWorld(World):
         self._run_for(2 * max(TIMEOUTS_MS) * 1000 + 4 * self.case.tick_ms * 1000)
         if self.case.epoch_counter_max < EPOCH_COUNTER_MAX and not self.workload.are_all_connected():
             self._run_for(_WORK_ON_US)  # The last expiries may have used up an epoch just now, and caused an election.
-        if not self._no_disk_hangs():  # Healing does not shorten a write that has begun.
-            self.scheduler.run(self.scheduler.now_us + SERVE_US_MAX, self._no_disk_hangs)
-            self._run_for(2 * self.case.tick_ms * 1000)
         self.workload.final_read()
         self._run_for(_FINAL_READS_US)
         for member in sorted(self.observer.config.by_id):
@@ -307,10 +304,6 @@ class ServingWorld(World):
                 serve_us=SERVE_US_MAX,
             )
             self.verdict = check(self.history, allowances)
-
-    def _no_disk_hangs(self) -> bool:
-        limit_ms = self.case.sync_limit * self.case.tick_ms
-        return all(node.host is None or node.host.peer.disk_wait_ms < limit_ms for node in self.nodes.values())
 
     def _run_for(self, for_us: int) -> None:
         self.scheduler.run(self.scheduler.now_us + for_us, lambda: bool(self.observer.violations))

@@ -187,11 +187,8 @@ class World:
             self.trace.line(self.scheduler.now_us, 0, "ALL FAULTS HEALED")
         self.network.heal()
         for node in self.nodes.values():
-            condition = node.disk.condition
-            condition.factor, condition.stalled_until_us, condition.is_full, condition.is_failing = 1, 0, False, False
+            node.disk.heal()
             node.traps.clear()
-            node.disk.log.rotten.clear()
-            node.disk.files.rotten.clear()
             node.resume()
             if node.host is not None and not node.disk.trusted:
                 node.crash(0)
