@@ -281,6 +281,10 @@ class Peer:
         """The version that a joining server must speak: the ensemble's, or the one that it is switching to."""
         return max(config.ensemble_version for config in (self.config, self.pending_config) if config is not None)
 
+    def version_with(self, server_id: int) -> int:
+        """Return the version of the messages for that server. It is the lowest one until they have shaken hands."""
+        return self._core.version_with(server_id)
+
     @property
     def local_members(self) -> Membership | None:
         """The members in the local configuration while that applies, else None."""

@@ -40,7 +40,7 @@ LEADER_ACK: Final = 28
 (QUERY, QUERY_REPLY) = range(29, 31)
 """The message kinds. A number never changes its meaning, so a new message gets a new number."""
 
-VERSION: Final = 6
+VERSION: Final = 7
 """The protocol version of these messages. `versions` defines which versions a server speaks."""
 
 ENSEMBLE_ID_BYTES: Final = 16

@@ -1,10 +1,10 @@
 """Version negotiation between servers, which lets different releases run in one ensemble.
 
-A release speaks every version from `least` to `most`, and two servers use the highest that both speak. A message, txn
-kind or disk format of a later version is written only after the whole ensemble has switched to that version
-(`Membership.ensemble_version`). Until then, every server can roll back to its previous release.
+A release speaks every version from `least` to `most`, and two servers use the highest that both speak. So a message or
+field of a later version goes only to a server that speaks it (`Peer.version_with`). Before version 7, each had a flag.
 
-A message that changes nothing on disk needs no version. It is sent to those servers that advertise it in the handshake.
+A txn kind or disk format of a later version is written only after the whole ensemble has switched to that version
+(`Membership.ensemble_version`). Until then, every server can roll back to its previous release.
 """
 
 from __future__ import annotations
@@ -55,6 +55,12 @@ FIRST: Final = 5
 OVERFLOWING: Final = 6
 """The version from which sequence counters wrap to negative numbers, using CREATE_OVERFLOWING txns."""
 
+RELEASE_0_6: Final = 7
+"""The version of the messages and fields that came with release 0.6.0. It changes nothing on disk."""
+
+ENSEMBLE_VERSION_MAX: Final = OVERFLOWING
+"""The last version that changed what is stored. Switching to a later one would only lock older releases out."""
+
 SUPPORTED: Final = Versions(FIRST, VERSION)
 """The versions that this release speaks."""
 
@@ -68,7 +74,7 @@ SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)
 
 
 def target_version(now: int, before: int, abilities: Sequence[VersionSupport | None]) -> int:
-    """Return the version that the ensemble should have: the highest that all members speak, unless one pins it.
+    """Return the version that the ensemble should have: the highest that all members store, unless one pins it.
 
     If all members pin it, they want to roll back, and the result is `before`, the version of the older release. If only
     some do, it is `now`, the current version. The result is also `now` if a member is None, meaning that it is offline
@@ -81,4 +87,4 @@ def target_version(now: int, before: int, abilities: Sequence[VersionSupport | N
         return min(now, before)
     if any(ability.holds for ability in known):
         return now
-    return max(now, min(ability.versions.most for ability in known))
+    return max(now, min(ENSEMBLE_VERSION_MAX, *(ability.versions.most for ability in known)))

@@ -380,7 +380,7 @@ class StateMachine:
         """Return the version that the ensemble could switch to now, or else its current version."""
         own, now, before = self.peer.settings.ability, self.members.ensemble_version, versions.SUPPORTED_BY_0_1.most
         own = own._replace(holds=own.holds or goes_back)
-        if now <= before if own.holds else now >= own.versions.most:
+        if now <= before if own.holds else now >= min(own.versions.most, versions.ENSEMBLE_VERSION_MAX):
             return now
         if self.absent_members():
             return now
