@@ -152,7 +152,7 @@ def test_a_member_is_told_to_start_empty_and_nothing_else(
     store.log.set_ensemble_id(bytes(range(16)))
     store.close()
     if has_log:
-        (directory / "log" / "generation").unlink()
+        (directory / "log" / "data.mdb").unlink()
     else:
         shutil.rmtree(directory / "log")
     with pytest.raises(DamageError) as refused:

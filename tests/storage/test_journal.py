@@ -16,11 +16,13 @@ from tests.storage.histories import History, flip
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.protocol.segment import Segment
-from zkstore.storage import envelope, journal
+from zkstore.storage import envelope, journal_generation, journal_reader
 from zkstore.storage.journal import JOURNAL_BYTES, SECTOR_BYTES, Journal
 from zkstore.storage.journal_generation import Generation
+from zkstore.storage.segment_chain import SegmentEnd
 
 NOW = Generation(7, False, b"k" * 16)
+SLOTS = journal_generation.content_of(NOW)
 
 
 @pytest.fixture(scope="module")
@@ -39,14 +41,26 @@ def written(path: Path, *records: list[Segment]) -> bytes:
     for record in records:
         made.write(NOW.key, rows(record))
     made.close()
-    content = journal.read(path)
+    content = path.read_bytes()
     path.unlink()
     return content
 
 
+def decoded(content: bytes, end: Segment | None = None, slots: bytes = SLOTS) -> journal_reader.JournalContent:
+    table_end = SegmentEnd(end.last_zxid, end.crc) if end else SegmentEnd(0, 0)
+    return journal_reader.decode(journal_reader.JournalFiles(Path("log"), slots, content), table_end)
+
+
 def found(content: bytes, end: Segment | None = None, of: Generation = NOW) -> list[Segment]:
-    zxid, crc = (end.last_zxid, end.crc) if end else (0, 0)
-    return journal.segments(content, of, zxid, crc, where=Path("journal"))
+    """Return the segments, or raise whatever is wrong."""
+    result = decoded(content, end, journal_generation.content_of(of))
+    if error := result.loss or next(iter(result.damage), None):
+        raise error
+    return result.segments
+
+
+def zeroed(content: bytes, at: int) -> bytes:
+    return content[:at] + bytes(SECTOR_BYTES) + content[at + SECTOR_BYTES :]
 
 
 def test_records_give_back_what_the_table_does_not_have(tmp_path: Path, segments: list[Segment]) -> None:
@@ -60,7 +74,7 @@ def test_a_journal_of_another_generation_is_damage_unless_that_was_about_to_begi
     tmp_path: Path, segments: list[Segment]
 ) -> None:
     content = written(tmp_path / "journal", segments)
-    assert found(content, of=Generation(6, False, b"o" * 16)) == []
+    assert found(content, of=NOW._replace(number=6)) == []
     for number in (5, 8, 9):
         with pytest.raises(DamageError, match="of generation 7"):
             found(content, of=Generation(number, False, b"o" * 16))
@@ -83,7 +97,7 @@ def test_what_is_left_of_earlier_records_after_the_newest_is_no_damage(tmp_path:
     made.rewind()  # The table has four segments.
     made.write(NOW.key, rows([segments[4]]))
     made.close()
-    assert found(journal.read(tmp_path / "journal"), segments[3]) == segments[4:5]
+    assert found((tmp_path / "journal").read_bytes(), segments[3]) == segments[4:5]
 
 
 @pytest.mark.parametrize("habit", ["refuses the flag", "refuses the write", "writes a part"])
@@ -133,7 +147,7 @@ def test_short_records_bypass_the_cache_in_whole_pages_and_readers_see_them(
     monkeypatch.setattr(os, "pwrite", write)
     for size in (1, 5_000, 100_000, 1):
         made.write(NOW.key, rows(history.fill(1, bytes(size))))
-        assert found(journal.read(made.path)) == history.segments
+        assert found(made.path.read_bytes()) == history.segments
     made.close()
     assert writes == [(True, 0), (True, 0), (False, 0), (True, 0)]
 
@@ -163,10 +177,71 @@ def crash(tmp_path_factory: pytest.TempPathFactory) -> Crash:
     return Crash(segments[:2], segments, before, after, changed)
 
 
-@given(at=st.integers(0, JOURNAL_BYTES - 1))
-def test_a_flipped_bit_anywhere_is_found(crash: Crash, at: int) -> None:
-    with pytest.raises(DamageError, match="do not match their checksum"):
-        found(flip(crash.after, at))
+@given(at=st.integers(0, 20_000) | st.integers(0, JOURNAL_BYTES - 1))
+def test_a_flipped_bit_anywhere_is_found_and_costs_nothing(crash: Crash, at: int) -> None:
+    result = decoded(flip(crash.after, at))
+    assert (result.segments, result.loss) == (crash.written, None)
+    assert f"from {at - at % SECTOR_BYTES} on do not match their checksum" in str(result.damage)
+
+
+def test_a_lost_sector_is_a_loss_only_where_a_record_is_or_could_begin(tmp_path: Path, segments: list[Segment]) -> None:
+    content = written(tmp_path / "journal", *([each] for each in segments[:3]))
+    for at in range(0, 6 * 4096, SECTOR_BYTES):
+        result, record = decoded(zeroed(content, at)), at // 4096 - 1
+        assert result.damage
+        if at % 4096 == 0 and 0 <= record <= 3:
+            assert result.loss is not None
+            assert result.loss.zxid == segments[record].prev_zxid + 1
+            assert (result.segments, result.stranded) == (segments[:record], segments[record + 1 : 3])
+        else:
+            assert (result.segments, result.loss) == (segments[:3], None)
+
+
+def test_damage_in_the_newest_record_is_not_taken_for_a_torn_write_and_spares_its_other_rows(crash: Crash) -> None:
+    for at in crash.changed:
+        result = decoded(zeroed(crash.after, at))
+        assert result.loss is not None
+        assert len(result.segments + result.stranded) >= len(crash.written) - 2
+        assert decoded(crash.after[:at]).loss is not None
+        assert decoded(zeroed(crash.after, at), crash.written[-1]).loss is None  # The table has that record.
+
+
+@pytest.mark.parametrize(
+    "slots",
+    [b"", SLOTS[:4096], flip(SLOTS, 20), flip(SLOTS, 4116), zeroed(SLOTS, 0), zeroed(SLOTS, 4096)],
+    ids=["gone", "cut", "older bit", "newer bit", "older zeroed", "newer zeroed"],
+)
+def test_the_journal_stands_in_for_a_damaged_generation_file(crash: Crash, slots: bytes) -> None:
+    result = decoded(crash.after, slots=slots)
+    assert (result.generation, result.segments, result.loss) == (NOW, crash.written, None)
+    assert [error.where for error in result.damage] == [Path("log/generation")]
+    assert decoded(zeroed(crash.after, 0), slots=slots).loss is not None
+
+
+def test_records_of_an_ended_generation_stay_away_without_the_generation_file(tmp_path: Path, crash: Crash) -> None:
+    (tmp_path / "journal").write_bytes(crash.after)
+    made = Journal(tmp_path / "journal")
+    made.begin(NOW.number + 1)
+    made.close()
+    for end in (None, crash.acknowledged[-1]):
+        result = decoded(made.path.read_bytes(), end, slots=b"")
+        assert (result.segments, result.loss) == ([], None)
+
+
+def test_a_page_that_the_disk_cannot_read_leaves_the_others(
+    tmp_path: Path, crash: Crash, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "journal").write_bytes(crash.after)
+    pread = os.pread
+
+    def fail(*_: object) -> bytes:
+        raise OSError(errno.EIO, "Input/output error")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", fail)
+        patch.setattr(os, "pread", lambda descriptor, size, at: pread(descriptor, size, at) if at else fail())
+        files = journal_reader.read(tmp_path)
+    assert files == (tmp_path, b"", bytes(4096) + crash.after[4096:])
 
 
 @given(data=st.data())
@@ -184,7 +259,7 @@ def test_records_after_a_gap_are_damage(tmp_path: Path, segments: list[Segment])
     """This happens if a disk loses a write that it has confirmed."""
     content = written(tmp_path / "journal", segments[:1], segments[1:2])
     at = 2 * 4096
-    with pytest.raises(DamageError, match="follows a gap at zxid 0x1"):
+    with pytest.raises(DamageError, match=r"follows a gap, .* at zxid 0x1"):
         found(written(tmp_path / "journal")[:at] + content[at:])
 
 
@@ -195,7 +270,7 @@ def test_a_journal_of_another_length_stays_as_long_as_it_is(tmp_path: Path, segm
     number = (NOW.number.to_bytes(8, "big") + before.to_bytes(4, "big")).ljust(SECTOR_BYTES - 4, b"\0")
     first = number + crc32(number, 0).to_bytes(4, "big")
     file.write_bytes(first + content[SECTOR_BYTES:before])
-    assert found(journal.read(file)) == segments[:3]
+    assert found(file.read_bytes()) == segments[:3]
     made = Journal(file)
     made.begin(NOW.number)
     while made.has_room(len(rows(segments))):
@@ -204,10 +279,10 @@ def test_a_journal_of_another_length_stays_as_long_as_it_is(tmp_path: Path, segm
     made.write(NOW.key, rows(segments))
     made.close()
     assert file.stat().st_size == before
-    assert found(journal.read(file)) == segments
+    assert found(file.read_bytes()) == segments
     for length in (before - SECTOR_BYTES, before - 1, SECTOR_BYTES):
         with pytest.raises(DamageError, match=f"{length} bytes, not {before}|do not match their checksum"):
-            found(journal.read(file)[:length])
+            found(file.read_bytes()[:length])
 
 
 @pytest.mark.parametrize("size", [0, 512, 4096])
@@ -226,8 +301,3 @@ def test_a_journal_that_was_emptied_after_a_shutdown_is_recreated(tmp_path: Path
 def test_another_file_is_no_journal(content: bytes) -> None:
     with pytest.raises(DamageError):
         found(content)
-
-
-def test_a_journal_that_is_gone_is_damage(tmp_path: Path) -> None:
-    with pytest.raises(DamageError, match="No such file"):
-        journal.read(tmp_path / "journal")

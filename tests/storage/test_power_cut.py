@@ -286,7 +286,8 @@ def test_segments_that_were_cut_off_never_come_back(tmp_path: Path, history: His
 def test_segments_before_a_restart_never_come_back(tmp_path: Path, history: History) -> None:
     path = tmp_path / "log"
     log = Log(path)
-    log.append(history.fill(6))
+    log.append(history.fill(2))
+    log.append(history.fill(4))
     log.restart(SegmentEnd(EPOCH + 2, history.segments[1].crc))
     assert history.segments[4].data in (path / "journal").read_bytes()
     assert restarted(cut(path, content(path))) == []

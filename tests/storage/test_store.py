@@ -354,7 +354,7 @@ def test_unrecoverable_damage_suggests_the_command_that_restores_the_newest_inta
     older, newest = store.snapshots.all()
     with (newest.path / "data.mdb").open("r+b") as corrupted:
         corrupted.write(b"spoilt")
-    (tmp_path / "log" / "generation").unlink()
+    (tmp_path / "log" / "data.mdb").unlink()
     with pytest.raises(DamageError) as refused:
         Store.open(tmp_path)
     assert f"`zkstore verify {tmp_path} --repair-to NEWDIR` saves the newest tree" in str(refused.value)

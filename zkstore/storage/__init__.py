@@ -8,7 +8,7 @@ Threads, trio and clocks are left to the caller, and `model.apply` interprets tx
 LMDB's transactions are called *write batch* and *read view* here, so that "txn" always means ZooKeeper's.
 
 Read in this order: `durable_files`, `directory`, `lock`, `lmdb_env`; `journal_generation`, `envelope`, `journal`,
-`log`; `tree_image`, `checkpoint`, `snapshots`; `recovery`, `retention`; then `store`, which ties them together.
+`journal_reader`, `log`; `tree_image`, `checkpoint`, `snapshots`; `recovery`, `retention`; then `store`, which has all.
 For files that rot under a running server, go on with `damage`, `image_check`, `scrub` and `repair`.
 
     lmdb_file/    a reader of LMDB's pages that works without LMDB, for corrupt files and those of a running server

@@ -1,6 +1,6 @@
 """The header that the log puts before each segment, both in the journal and in the segment table.
 
-Only the length is ever read, to find the next row in a journal record. The segment has its own checksum.
+It is read only to find the rows in the journal. The segment has its own checksum.
 `zkstore manual formats` has the layout.
 """
 
@@ -48,6 +48,11 @@ def unwrap(stored: bytes) -> bytes:
 def row_bytes(rows: bytes, at: int) -> int:
     """Return the length of the row at offset `at`, including its envelope."""
     return ENVELOPE_BYTES + int(_FIELDS.unpack_from(rows, at)[3])
+
+
+def prev_zxid(rows: bytes, at: int) -> int:
+    """Return the zxid that the row at offset `at` continues."""
+    return int(_FIELDS.unpack_from(rows, at)[1])
 
 
 use_compiled(__name__)

@@ -20,8 +20,7 @@ from typing import Final, NamedTuple
 
 from zkstore.common import failpoints, system
 from zkstore.common.checksum import crc32
-from zkstore.errors import DamageError, StorageError
-from zkstore.storage.durable_files import replace_file, to_storage_error, unreadable
+from zkstore.storage.durable_files import replace_file, storage_errors, to_storage_error
 
 KEY_BYTES: Final = 16
 
@@ -54,50 +53,20 @@ def create(path: Path) -> None:
 class GenerationFile:
     """The generation file. It stays open, so that a server without free descriptors can still end a generation.
 
-    `current` is the newest generation. Raises DamageError if the file is missing or has no valid slot, and StorageError
-    if it cannot be read.
+    Raises StorageError.
     """
 
-    def __init__(self, path: Path, *, read_only: bool = False) -> None:
+    def __init__(self, path: Path) -> None:
         self.path = path
-        try:
-            self._descriptor = os.open(path, (os.O_RDONLY if read_only else os.O_RDWR) | os.O_CLOEXEC)
-        except OSError as error:
-            lost = DamageError(
-                f"the log's generation cannot be read ({error.strerror})",
-                where=path,
-            )
-            raise unreadable(error, lost) from error
-        try:
-            content = b"".join(self._slot(at) for at in (0, _SLOT_BYTES))
-        except StorageError:
-            self.close()
-            raise
-        newest = newest_in(content)
-        if newest is None:
-            self.close()
-            raise DamageError(
-                "both slots of the log's generation file are corrupt",
-                where=path,
-            )
-        self.current = newest
+        with storage_errors(path):
+            self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
 
-    def _slot(self, at: int) -> bytes:
-        """Read one slot. A lost disk block reads as zeros. Raises StorageError."""
-        try:
-            return os.pread(self._descriptor, _SLOT_BYTES, at).ljust(_SLOT_BYTES, b"\0")
-        except OSError as error:
-            failure = unreadable(error, DamageError(f"cannot be read ({error.strerror})", where=self.path))
-            if not isinstance(failure, DamageError):
-                raise failure from error
-            return bytes(_SLOT_BYTES)
-
-    def replace(self, *, is_closed: bool = False) -> None:
-        """Begin a new generation and fsync it.
+    def write_next(self, current: Generation, *, is_closed: bool = False) -> Generation:
+        """Begin the generation after `current`, fsync it, and return it.
 
         Raises DiskFullError and StorageError, after which either generation may be on disk.
         """
-        following = Generation(self.current.number + 1, is_closed, os.urandom(KEY_BYTES))
+        following = Generation(current.number + 1, is_closed, os.urandom(KEY_BYTES))
         try:
             failpoints.hit("log.generation.before_write")
             os.pwrite(self._descriptor, following.encode(), following.number % 2 * _SLOT_BYTES)
@@ -106,7 +75,7 @@ class GenerationFile:
             failpoints.hit("log.generation.after_sync")
         except OSError as error:
             raise to_storage_error(error, self.path) from error
-        self.current = following
+        return following
 
     def close(self) -> None:
         """Close the file. Closing twice is harmless."""
@@ -116,13 +85,15 @@ class GenerationFile:
 
 
 def content_of(generation: Generation) -> bytes:
-    """Return a whole file that holds only this generation."""
-    return (bytes(generation.number % 2 * _SLOT_BYTES) + generation.encode()).ljust(2 * _SLOT_BYTES, b"\0")
+    """Return a whole file in which this generation is the newest. Only the first one has an empty slot beside it."""
+    number = generation.number
+    other = Generation(number - 1, False, bytes(KEY_BYTES)).encode() if number else bytes(_SLOT_BYTES)
+    return other + generation.encode() if number % 2 else generation.encode() + other
 
 
-def newest_in(content: bytes) -> Generation | None:
-    """Return the newest generation in a file's content, or None if no slot is valid."""
-    return max(filter(None, map(_decode, (content[:_SLOT_BYTES], content[_SLOT_BYTES:]))), default=None)
+def valid_slots(content: bytes) -> list[Generation]:
+    """Return the generations in a file's content."""
+    return list(filter(None, map(_decode, (content[:_SLOT_BYTES], content[_SLOT_BYTES:]))))
 
 
 def _decode(slot: bytes) -> Generation | None:

@@ -171,7 +171,15 @@ class Environment:
                         raise
                     raise from_lmdb_error(error.__cause__, self.path) from error
                 except lmdb.Error as error:
-                    raise from_lmdb_error(error, self.path) from error
+                    raise from_lmdb_error(self._panic() or error, self.path) from error
+
+    def _panic(self) -> lmdb.Error | None:
+        """Return LMDB's panic after a failed write of the meta page. The next start may or may not find that batch."""
+        try:
+            self._env.begin().abort()
+        except lmdb.Error as error:
+            return error if isinstance(error, lmdb.PanicError) else None
+        return None
 
     def disable_writes(self) -> None:
         """Reject all further writes, because the state on disk is unknown."""

@@ -16,12 +16,14 @@ Only one caller at a time may append. Other threads may read and purge concurren
 
 from __future__ import annotations
 
+import logging
 import shutil
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
+from operator import index
 from pathlib import Path
 from threading import RLock
 from typing import Any, Final, NamedTuple
@@ -34,17 +36,20 @@ from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import ENROLLED, FRESH, EpochStart
 from zkstore.protocol.segment import Segment
-from zkstore.storage import envelope, journal, journal_generation, segment_chain
+from zkstore.storage import envelope, journal_generation, journal_reader, segment_chain
 from zkstore.storage.directory import check_format_version
 from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory, to_storage_error
 from zkstore.storage.journal import Journal
 from zkstore.storage.journal_generation import Generation, GenerationFile
 from zkstore.storage.lmdb_env import MAP_BYTES, lmdb_error
-from zkstore.storage.lmdb_rewrite import REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
+from zkstore.storage.lmdb_file import last_commit
+from zkstore.storage.lmdb_rewrite import LOG_DATABASES, REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
 from zkstore.storage.log_metadata import Epochs, ErasureRecord, LastForgetRequest
 from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
+
+logger = logging.getLogger(__name__)
 
 FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
@@ -84,23 +89,16 @@ class Log:
         if not read_only and not self._file.exists():
             make_directory(path)
             journal_generation.create(path / "generation")
-        self._generation = GenerationFile(path / "generation", read_only=read_only)
+        self._generation_file: GenerationFile | None = None
         self._journal: Journal | None = None
         self._journal_lock = RLock()
         self._must_end_generation = False
         self._syncs_s = deque([0.0], _TIMED_APPENDS)
-        try:
-            self._env = LogEnvironment(
-                path,
-                (b"segments", b"meta"),
-                map_bytes=map_bytes,
-                shared=True,
-                read_only=read_only,
-                checks_pages=True,
-            )
-        except StorageError:
-            self._generation.close()
-            raise
+        if self._file.exists():
+            last_commit.prepare(self._file, read_only=read_only)
+        self._env = LogEnvironment(
+            path, LOG_DATABASES, map_bytes=map_bytes, shared=True, read_only=read_only, checks_pages=True
+        )
         self._read_only = read_only
         try:
             self._open(read_only)
@@ -113,35 +111,48 @@ class Log:
             raise DamageError("there is nothing in this log", where=self.path, advice=ADVICE)
         with self._env.view() as view:  # It has no checksum, so only this copy can show that the file has rotted.
             self._metadata: dict[bytes, bytes] = dict(view.cursor(db=self._meta).iternext())
-        format_version = self._get(b"format_version")
-        if format_version is not None:
-            check_format_version(format_version, FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
+        if self._metadata:
+            self._check_metadata()
         self._table = SegmentTable(self._env, self.path)
         self.start = self.stored_start()
         renewed = self._get(b"renewed")
         self.rewritten = None if renewed is None else RewrittenRange(*renewed)
-        self.unflushed: list[Segment] = []
-        self.end = self._table.end
-        self.unflushed = [] if format_version is None else self._read_unflushed()
+        found = journal_reader.decode(journal_reader.read(self.path), self._table.end)
+        if found.loss is not None:
+            raise found.loss
+        self._generation, self.unflushed, self.end = found.generation, found.segments, self._table.end
         if self.unflushed:
             self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
         if read_only:
             return
         failpoints.hit("log.open.found")
         shutil.rmtree(self.path / REWRITE_TEMP_NAME, ignore_errors=True)
-        self._journal = Journal(self.path / "journal")
-        if format_version is None:
+        if found.damage:
+            self.replace_journal()
+            for error in found.damage:
+                logger.warning("%s. No write is lost, and the file was written again. Check the disk", error)
+        else:
+            self._journal = Journal(self.path / "journal")
+            self._generation_file = GenerationFile(self.path / "generation")
+        if not self._metadata:
             new = {b"epochs": Epochs(0, 0), b"start": SegmentEnd(0, 0), b"enrolment": FRESH}
             self._put({b"format_version": FORMAT_VERSION, **new})
         with suppress(DiskFullError):  # The next append retries it.
             self._end_generation()
 
-    def _read_unflushed(self) -> list[Segment]:
-        current = self._generation.current
-        if current.is_closed:
-            return []
-        content = journal.read(self.path / "journal")
-        return journal.segments(content, current, *self.end, where=self.path / "journal")
+    def _check_metadata(self) -> None:
+        """Raise DamageError unless the rows have their forms. Defaults for missing ones would forget promises."""
+        try:
+            values = {name: msgpack.unpackb(row) for name, row in self._metadata.items()}
+            check_format_version(values[b"format_version"], FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
+            numbers = [*Epochs(*values[b"epochs"]), *SegmentEnd(*values[b"start"]), *self.discarded_zxids]
+            numbers += [*RewrittenRange(*values.get(b"renewed") or (0, 0)), self.committed_epoch]
+            if min(map(index, numbers)) < 0 or not FRESH <= values[b"enrolment"] <= ENROLLED:
+                raise ValueError("a number is out of range")
+            if list(values) != sorted(values):
+                raise ValueError("the names are out of order")
+        except (KeyError, TypeError, ValueError) as error:
+            raise DamageError(f"the log's metadata is corrupt ({error!r})", where=self._file, advice=ADVICE) from error
 
     def close(self) -> None:
         """Flush the journal to the table, and close the files. Raises StorageError if the flush fails."""
@@ -158,9 +169,12 @@ class Log:
 
     def _close_files(self) -> None:
         self._env.close()
-        self._generation.close()
-        if self._journal is not None:
-            self._journal.close()
+        self._close_journal()
+
+    def _close_journal(self) -> None:
+        for file in (self._journal, self._generation_file):
+            if file is not None:
+                file.close()
 
     @property
     def _file(self) -> Path:
@@ -218,7 +232,7 @@ class Log:
     @property
     def generation(self) -> int:
         """A number that changes whenever segments are truncated, or the log restarts."""
-        return self._generation.current.number
+        return self._generation.number
 
     def stored_start(self) -> SegmentEnd:
         """Return `start` as it is on disk. During a purge in another thread, that changes before the attribute."""
@@ -338,7 +352,7 @@ class Log:
         """Keep appends, truncations and changes of metadata out, but not a purge. Keep it short: writes wait."""
         with self._journal_lock:
             metadata = self._metadata | _packed({b"start": self.start})
-            yield LogState(metadata, self.start, self._table.end, list(self.unflushed), self._generation.current)
+            yield LogState(metadata, self.start, self._table.end, list(self.unflushed), self._generation)
 
     def replace_table(self, file: Path) -> None:
         """Go on with another LMDB file, whose table has the same end. The log must be `frozen`. Raises StorageError."""
@@ -355,7 +369,7 @@ class Log:
         """
         with self.frozen() as state, storage_errors(self.path), ExitStack() as unused:
             self._env.check_writable()
-            old, key = (self._writable_journal, self._generation), state.generation.key
+            key = state.generation.key
             journal_draft, generation_draft = self.path / ".journal.new", self.path / ".generation.new"
             journal_draft.unlink(missing_ok=True)
             journal_ = unused.enter_context(closing(Journal(journal_draft)))
@@ -364,16 +378,15 @@ class Log:
             replace_file(generation_draft, journal_generation.content_of(state.generation))
             generation = unused.enter_context(closing(GenerationFile(generation_draft)))
             try:
-                journal_.path = journal_draft.rename(old[0].path)
-                generation.path = generation_draft.rename(old[1].path)
+                journal_.path = journal_draft.rename(self.path / "journal")
+                generation.path = generation_draft.rename(self.path / "generation")
                 sync_directory(self.path)
             except OSError:
                 self._env.disable_writes()  # It is unknown which files the next start finds.
                 raise
             unused.pop_all()
-            self._journal, self._generation = journal_, generation
-            for file in old:
-                file.close()
+            self._close_journal()
+            self._journal, self._generation_file = journal_, generation
 
     # --- metadata: msgpack values in the table "meta"; each is durable when its setter returns ----
 
@@ -551,7 +564,7 @@ class Log:
 
     def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
         """Write segments to the journal. Raises DiskFullError and StorageError, as `append` does."""
-        key = self._generation.current.key
+        key = self._generation.key
         try:
             journal_.write(key, envelope.wrap_all(segments, key), self._env.descriptor)
         except OSError as error:
@@ -583,7 +596,7 @@ class Log:
         """
         segments = [*self.unflushed, *more]
         if segments:
-            self._table.put(segments, self._generation.current.key)
+            self._table.put(segments, self._generation.key)
             self.unflushed = []  # Use a new list, so that a thread that still reads the old one misses nothing.
         self._writable_journal.rewind()
 
@@ -593,15 +606,16 @@ class Log:
         After DiskFullError, the next append retries this first. After any other StorageError, the log rejects all
         further writes.
         """
-        journal_ = self._writable_journal
         with self._journal_lock:
+            journal_, file = self._writable_journal, self._generation_file
+            assert file is not None, "it is opened with the journal"
             self._must_end_generation = True
             self._flush()
             try:
                 # Update the journal first: if it is one generation ahead, recovery knows that the table is complete.
                 with storage_errors(journal_.path):
-                    journal_.begin(self._generation.current.number + 1)
-                self._generation.replace(is_closed=is_closing)
+                    journal_.begin(self._generation.number + 1)
+                self._generation = file.write_next(self._generation, is_closed=is_closing)
             except DiskFullError:
                 raise
             except StorageError:

@@ -11,6 +11,7 @@ locally, so recovery raises an error that says where it is.
 from __future__ import annotations
 
 import shutil
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -93,7 +94,8 @@ def recover(
         if is_suspect:
             lmdb_probe.check_in_subprocess(checkpoint.path)
         loaded = loaded or checkpoint.load()
-        if loaded is not None and loaded[1].zxid < log.start.zxid and not loaded[1].restarts_log:
+        is_installed = loaded is not None and is_install_unfinished(loaded[1], log.start, log.end, log.crc_at)
+        if loaded is not None and loaded[1].zxid < log.start.zxid and not is_installed:
             raise DamageError(f"it is of {loaded[1].zxid:#x}, before the log begins", where=checkpoint.path)
     except DamageError as error:
         return _recover_without_checkpoint(error, log, checkpoint, snapshots, damaged, up_to_zxid)
@@ -104,13 +106,34 @@ def recover(
         missing = DamageError("there is no checkpoint", where=checkpoint.path)
         return _recover_without_checkpoint(missing, log, checkpoint, snapshots, damaged, up_to_zxid)
     tree, mark = loaded
-    if mark.restarts_log and log.start != (mark.zxid, mark.crc):
-        # The checkpoint has just been installed from elsewhere, so the log and snapshots belong to another history.
+    if is_installed:
+        finish_install(mark, log, snapshots)
+    _check_log_covers_snapshots(log, snapshots)
+    return _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, RecoveryReport("checkpoint", mark.zxid), up_to_zxid)
+
+
+def finish_install(mark: ImageMark, log: Log, snapshots: Snapshots) -> None:
+    """Remove the history, because the checkpoint with this mark has come from elsewhere."""
+    if log.start != (mark.zxid, mark.crc):
         for snapshot in snapshots.all():
             snapshots.remove(snapshot.zxid)
         log.restart(SegmentEnd(mark.zxid, mark.crc))
-    _check_log_covers_snapshots(log, snapshots)
-    return _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, RecoveryReport("checkpoint", mark.zxid), up_to_zxid)
+
+
+def is_install_unfinished(
+    mark: ImageMark, start: SegmentEnd, end: SegmentEnd, crc_at: Callable[[int], int | None]
+) -> bool:
+    """Return whether a crash came before `finish_install`, so that the log from `start` to `end` is obsolete.
+
+    Neither the mark nor the log's start has a checksum, and damage in them must not empty the log. So a log stays if it
+    continues the mark, or if its start differs from it in only one byte.
+    """
+    if not mark.restarts_log or start == (mark.zxid, mark.crc):
+        return False
+    difference = abs(start.zxid ^ mark.zxid).to_bytes(9) + abs(start.crc ^ mark.crc).to_bytes(9)
+    if start.zxid and sum(map(bool, difference)) == 1:
+        return False
+    return not (mark.zxid <= end.zxid and crc_at(mark.zxid) == mark.crc)
 
 
 def _check_log_covers_snapshots(log: Log, snapshots: Snapshots) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, GivenUpError
-from zkstore.storage import image_check, journal, journal_generation, row_chunks, segment_chain, segment_table
+from zkstore.storage import image_check, journal_reader, row_chunks, segment_chain, segment_table
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
 from zkstore.storage.lmdb_file.scan import Pause, Scan, ScannedFile, blocks_on_disk
 from zkstore.storage.lmdb_rewrite import LOG_DATABASES
@@ -66,10 +66,12 @@ def _check_journal(log: Log) -> None:
     """Check that a start after a crash would find the segments that are not in the table yet."""
     with log.frozen() as state:
         slots, content = _content(log.path / "generation"), _content(log.path / "journal")
-    if journal_generation.newest_in(slots) != state.generation:
+    found = journal_reader.decode(journal_reader.JournalFiles(log.path, slots, content), state.table_end)
+    if error := next(iter(found.damage), found.loss):
+        raise error
+    if found.generation != state.generation:
         raise DamageError("the file does not hold the journal's generation", where=log.path / "generation")
-    segments = journal.segments(content, state.generation, *state.table_end, where=log.path / "journal")
-    if segments[: len(state.unflushed)] != state.unflushed:  # A failed append may have left one more.
+    if found.segments[: len(state.unflushed)] != state.unflushed:  # A failed append may have left one more.
         raise DamageError("the file lacks segments that were written to it", where=log.path / "journal")
 
 

@@ -367,9 +367,11 @@ class Store:
         """
         arrived = incoming.load() if loaded is None else loaded
         assert arrived is not None, "the incoming checkpoint is not finished"
-        assert arrived[1].restarts_log, "an incoming tree restarts the log"
+        mark = arrived[1]
+        assert mark.restarts_log, "an incoming tree restarts the log"
         del arrived  # Free this tree, because recovery may be about to load another one.
         self.checkpoint.replace_by(incoming.path)
+        recovery.finish_install(mark, self.log, self.snapshots)
         return self.recover(loaded=loaded)
 
     def open_outgoing(self) -> OutgoingSnapshot | None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.storage.histories import History, flip
-from zkstore.storage import journal
+from zkstore.storage import journal_reader
 from zkstore.storage.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
 
@@ -25,13 +25,13 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
     log = Log(tmp_path)
     log.append(history.fill(4, BIG))
     while log.unflushed:  # Continue until the journal is flushed to the table, and is written from its start again.
-        before = journal.read(log.path / "journal")
+        before = (log.path / "journal").read_bytes()
         log.append(history.fill(4, BIG))
     for _ in range(3):
         log.append(history.fill(4, BIG))
-    overtaken = before[:300_000] + journal.read(log.path / "journal")[300_000:]
-    replies, read = [overtaken], journal.read
-    monkeypatch.setattr(journal, "read", lambda path: replies.pop() if replies else read(path))
+    overtaken = before[:300_000] + (log.path / "journal").read_bytes()[300_000:]
+    replies, read = [journal_reader.read(log.path)._replace(journal=overtaken)], journal_reader.read
+    monkeypatch.setattr(journal_reader, "read", lambda path: replies.pop() if replies else read(path))
     stored = StoredLog(tmp_path)
     assert (stored.problems, stored.end.zxid, len(stored.unflushed)) == ([], history.tree.zxid, 12)
     stored.close()
@@ -47,5 +47,5 @@ def test_damage_in_the_journal_is_reported_once(tmp_path: Path, history: History
     stored = StoredLog(tmp_path)
     [problem] = stored.problems
     assert "do not match their checksum" in problem
-    assert stored.end.zxid == 0
+    assert stored.end.zxid == history.tree.zxid
     stored.close()

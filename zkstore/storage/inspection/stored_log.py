@@ -13,12 +13,11 @@ from typing import Any, Final
 
 import msgpack
 
-from zkstore.errors import DamageError, MovedOnError, StorageError
+from zkstore.errors import DamageError, MovedOnError
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage import envelope, journal, row_chunks, segment_chain
+from zkstore.storage import envelope, journal_reader, row_chunks, segment_chain
 from zkstore.storage.directory import check_format_version
-from zkstore.storage.journal_generation import Generation, GenerationFile
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.tables import Table, tables
 from zkstore.storage.log import FORMAT_VERSION
@@ -54,7 +53,7 @@ class StoredLog:
             raise
 
     def _open(self) -> None:
-        journal_state = self._read_journal()
+        journal_state = journal_reader.read(self.path)
         metadata: dict[bytes, Any] = {}
         for name, value in self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]):
             try:
@@ -82,7 +81,7 @@ class StoredLog:
         for _ in range(_JOURNAL_ATTEMPTS):
             if self._load_unflushed(journal_state, is_last=False):
                 break
-            journal_state, self.end = self._read_journal(), self._find_end()
+            journal_state, self.end = journal_reader.read(self.path), self._find_end()
         else:
             self._load_unflushed(journal_state, is_last=True)
         self.problems = list(dict.fromkeys(self.problems))  # Each attempt reported the same ones.
@@ -211,39 +210,17 @@ class StoredLog:
             return end
         return self.start if newest is None else SegmentEnd(newest.last_zxid, newest.crc)
 
-    def _read_journal(self) -> tuple[Generation, bytes | None] | None:
-        """Return the generation and the journal's content, or None if the log was closed cleanly.
-
-        Read these before the table, because a running server may flush the journal at any time.
-        """
-        try:
-            generation = GenerationFile(self.path / "generation", read_only=True)
-            generation.close()
-        except StorageError as error:
-            self.problems.append(str(error))
-            return None
-        if generation.current.is_closed:
-            return None
-        try:
-            return generation.current, journal.read(self.path / "journal")
-        except StorageError as error:
-            self.problems.append(str(error))
-            return generation.current, None
-
-    def _load_unflushed(self, journal_state: tuple[Generation, bytes | None] | None, *, is_last: bool) -> bool:
+    def _load_unflushed(self, journal_state: journal_reader.JournalFiles, *, is_last: bool) -> bool:
         """Load the segments that are only in the journal, or return False if the journal looks corrupt.
 
         A running server may have been writing to it, so only a failure on the last attempt counts as damage.
         """
-        generation, content = journal_state or (None, None)
-        if generation is None or content is None:
-            return True
-        try:
-            self.unflushed = journal.segments(content, generation, *self.end, where=self.path / "journal")
-        except DamageError as error:
-            if is_last:
-                self.problems.append(str(error))
+        found = journal_reader.decode(journal_state, self.end)
+        problems = [found.loss.problem] if found.loss else list(map(str, found.damage))
+        if problems and not is_last:
             return False
+        self.problems += problems
+        self.unflushed = found.segments
         if self.unflushed:
             self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
         return True

@@ -57,6 +57,7 @@ _HEADER_BYTES: Final = _PAGE.size
 _NODE_BYTES: Final = _NODE.size
 _HEAD_BYTES: Final = _HEADER_BYTES + _META.size  # the used part of a meta page
 ROOT_BYTES: Final = _ROOT.size
+TXNID_AT: Final = _HEAD_BYTES - _NUMBER.size
 
 _MAGIC: Final = 0xBEEFC0DE
 _VERSION: Final = 1
@@ -220,6 +221,10 @@ class PageFile:
     def key_position(self, page: TreePage, key: bytes) -> int:
         """Return how many of the page's keys are less than or equal to `key`."""
         return bisect_right(page.offsets, key, key=lambda offset: _key_at(page.content, offset))
+
+    def last_key(self, page: TreePage) -> bytes:
+        """Return the page's highest key."""
+        return _key_at(page.content, page.offsets[-1])
 
     def value(self, page: TreePage, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if this leaf does not have it."""

@@ -149,7 +149,7 @@ class Scan(StructureCheck):
         pause: called after each page, or a few large values.
     """
 
-    def __init__(self, file: ScannedFile, *, in_key_order: bool = False) -> None:
+    def __init__(self, file: PageFile, *, in_key_order: bool = False) -> None:
         self.pause: Pause = lambda: None
         self._in_key_order = in_key_order
         super().__init__(file)
@@ -163,6 +163,21 @@ class Scan(StructureCheck):
         """Check a table, and yield its rows one by one."""
         for keys, values in self.columns(name):
             yield from zip(keys, values, strict=True)
+
+    def check_last_pages(self, name: bytes) -> None:
+        """Check only the pages that lead to a table's last row."""
+        root, what = self.tables[name], f"database {name!r}"
+        if root.page == NO_PAGE and not root.entries:
+            return
+        number, low, free = root.page, b"", set(self._free_lists)
+        for depth in range(min(max(root.depth, 1), DEPTH_MAX), 0, -1):
+            page = self._enter(number, what, is_leaf=depth == 1)
+            self._check_nodes(page)
+            last_key = self._file.last_key(page)
+            if number in free or last_key < low:
+                raise self._file.page_damage(number, f"it is not where {what} ends")
+            if not page.is_leaf:
+                number, low = self._file.branches(page)[1][-1], last_key
 
     def _slices(self, what: str, root: Root, flags_known: int) -> Iterator[Columns]:
         if root.page == NO_PAGE and not root.depth:

@@ -59,13 +59,13 @@ def opened(file: Path) -> Iterator[StructureCheck]:
 
 
 class StructureCheck:
-    """One check of one file, created by `opened`. Every method may raise DamageError.
+    """One check of one file, as of `meta` or else its newest commit. Every method may raise DamageError.
 
     Attributes:
         tables: the roots of the tables that have not been checked yet, by name.
     """
 
-    def __init__(self, file: PageFile) -> None:
+    def __init__(self, file: PageFile, meta: Meta | None = None) -> None:
         self._file = file
         self._size = file.size_bytes
         self._page_bytes = file.page_bytes
@@ -77,7 +77,7 @@ class StructureCheck:
         self._keeps_large = True
         self.tables: dict[bytes, Root] = {}
         if self._size:
-            self._begin()
+            self._begin(meta or self._newest())
 
     def columns(self, name: bytes) -> Iterator[Columns]:
         """Check a table and yield its rows in slices, in key order if the table is intact.
@@ -100,9 +100,8 @@ class StructureCheck:
         if self._pages > 2 * known + _STRAY_PAGES_MAX:
             raise self._file.damage(f"its metadata counts {self._pages} pages, of which {known} are known")
 
-    def _begin(self) -> None:
-        """Read the meta pages, the free list and the list of tables."""
-        meta = self._newest()
+    def _begin(self, meta: Meta) -> None:
+        """Read the free list and the list of tables."""
         self._pages = meta.last_page + 1
         self._used = bytearray(min(self._pages, self._size // self._page_bytes + _METAS))
         self._used[:_METAS] = b"\1" * _METAS

@@ -67,7 +67,6 @@ def test_unreadable_pages_cause_an_error_message_and_no_signal(sample: Sample, t
     ("file", "outcome", "text"),
     [
         ("log/data.mdb", REFUSED, "the file is missing, though"),
-        ("log/generation", REFUSED, "the log's generation cannot be read"),
         ("tree/data.mdb", HEALED, "The checkpoint cannot be used"),
         ("format", REFUSED, "there is a log beside it"),
     ],
@@ -144,9 +143,9 @@ def test_an_unexpected_exception_counts_as_a_traceback(
 def test_a_refusal_whose_repair_command_is_missing_or_fails_is_wrong(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert attempt(sample, gone("log/generation"), tmp_path, lambda arguments: 1).outcome == trial.NO_REPAIR
+    assert attempt(sample, gone("format"), tmp_path, lambda arguments: 1).outcome == trial.NO_REPAIR
     monkeypatch.setattr(recovery, "add_repair_advice", lambda error, directory, has_peers: None)
-    found = attempt(sample, gone("log/generation"), tmp_path, zkstore)
+    found = attempt(sample, gone("format"), tmp_path, zkstore)
     assert found.outcome == trial.NO_REPAIR
     assert "it names no command" in found.text
 

@@ -17,7 +17,17 @@ from tools.crash.powercut.campaign import Campaign
 from zkstore.common import system
 from zkstore.errors import DiskFullError
 from zkstore.native.primitives import write_and_sync
-from zkstore.storage import checkpoint, durable_files, journal, lmdb_env, paced_io, quarantine, retention, snapshots
+from zkstore.storage import (
+    checkpoint,
+    durable_files,
+    journal,
+    journal_reader,
+    lmdb_env,
+    paced_io,
+    quarantine,
+    retention,
+    snapshots,
+)
 from zkstore.storage.lmdb_env import Environment
 from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.log import Log
@@ -63,7 +73,7 @@ def _open_with(patch: Patch, **more: bool) -> None:
 
 
 def _journal_not_replayed(patch: Patch) -> None:
-    patch.setattr(journal, "segments", lambda *_, **__: [])
+    patch.setattr(journal_reader, "_walk", lambda *_: ([], [], ""))
 
 
 def _journal_rewound_before_flush(patch: Patch) -> None:

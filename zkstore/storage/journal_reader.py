@@ -1,0 +1,238 @@
+"""Reads the `journal` and its generation, and finds out whether damage in them can have cost an acknowledged write.
+
+The records that the table lacks lie one after the other from the journal's second page on. So nothing is missing if the
+place after the last of them provably holds no further one. Damage anywhere else is harmless.
+
+Each file can stand in for the other's header. The journal names its generation's number, and its first record has that
+generation's key.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from struct import error as StructError
+from typing import Final, NamedTuple
+
+from zkstore.common.checksum import crc32
+from zkstore.errors import DamageError
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.storage import envelope, journal, journal_generation
+from zkstore.storage.durable_files import unreadable
+from zkstore.storage.journal import FILE_HEADER, PAGE_BYTES, RECORD_HEADER, SECTOR_BYTES
+from zkstore.storage.journal_generation import KEY_BYTES, Generation
+from zkstore.storage.segment_chain import ADVICE, SegmentEnd
+
+_CRC_BYTES: Final = 4
+_PAYLOAD_BYTES: Final = SECTOR_BYTES - _CRC_BYTES
+_FIRST_RECORD: Final = PAGE_BYTES // SECTOR_BYTES
+
+
+class JournalFiles(NamedTuple):
+    """The bytes of the two files in the log's directory `path`. A missing file has none."""
+
+    path: Path
+    generation: bytes
+    journal: bytes
+
+
+class JournalContent(NamedTuple):
+    """What the journal adds to the segment table.
+
+    Attributes:
+        generation: what the generation file says, or should say.
+        segments: the intact segments that continue the table, oldest first.
+        damage: what is wrong with the files. Without a `loss`, it has cost no write.
+        loss: why acknowledged writes after `segments` may be missing, or None.
+        stranded: the intact segments behind that gap.
+    """
+
+    generation: Generation
+    segments: list[Segment]
+    damage: list[DamageError]
+    loss: DamageError | None
+    stranded: list[Segment]
+
+
+def read(path: Path) -> JournalFiles:
+    """Read the files, for `decode`. Raises StorageError, but not for damage.
+
+    Call this before you read the table, because a running server may flush the journal at any time.
+    """
+    return JournalFiles(path, _content(path / "generation"), _content(path / "journal"))
+
+
+def decode(files: JournalFiles, table_end: SegmentEnd) -> JournalContent:
+    """Return what follows the end of the segment table."""
+    sectors = _Sectors(files.journal)
+    slots = journal_generation.valid_slots(files.generation)
+    generation = _generation(slots, sectors)
+    segments, stranded, doubt = _walk(sectors, generation, table_end)
+    newest = max(slots, default=None)
+    is_new = newest is not None and files.generation == journal_generation.content_of(newest)
+    has_all_slots = len(slots) == 2 or is_new  # The second slot of a new log is empty.
+
+    damage = []
+    if not has_all_slots or (generation != newest and segments):
+        text = "a slot of this file is corrupt" if slots else "this file is missing, or has no valid slot"
+        damage.append(DamageError(text, where=files.path / "generation"))
+    if sectors.problem and not (generation.is_closed and len(files.journal) <= PAGE_BYTES):
+        damage.append(DamageError(sectors.problem, where=files.path / "journal"))
+    if newest is not None and sectors.number not in (None, newest.number, newest.number + 1):
+        if not generation.is_closed:
+            doubt = f"this journal is of generation {sectors.number}, the log of {newest.number}"
+    elif sectors.number is None and not has_all_slots:
+        doubt = "neither this file nor the file generation says which records are valid"
+
+    loss = None
+    if doubt:
+        zxid = (segments[-1].last_zxid if segments else table_end.zxid) + 1
+        text = f"{doubt}, so acknowledged writes may be missing, beginning"
+        loss = DamageError(text, zxid=zxid, where=files.path / "journal", advice=ADVICE)
+    return JournalContent(generation if damage or newest is None else newest, segments, damage, loss, stranded)
+
+
+def _generation(slots: list[Generation], sectors: _Sectors) -> Generation:
+    """Return the newest slot, unless the journal is ahead of it. Then a slot is lost, or was about to be written."""
+    number = sectors.number or 0
+    if slots and number <= max(slots).number:
+        return max(slots)
+    key = sectors.payload(_FIRST_RECORD, KEY_BYTES)
+    has_record = any(key) and all(key != slot.key for slot in slots)
+    return Generation(number, False, key if has_record else os.urandom(KEY_BYTES))
+
+
+def _walk(sectors: _Sectors, generation: Generation, end: SegmentEnd) -> tuple[list[Segment], list[Segment], str]:
+    """Return the segments that continue `end`, those behind a gap, and why some may be missing, or ""."""
+    if generation.is_closed:
+        return [], [], ""
+    key, at = generation.key, _FIRST_RECORD
+    next_record, intact = at, list[Segment]()
+    while at < sectors.count:
+        rows = sectors.rows(at) if sectors.payload(at, KEY_BYTES) == key else None
+        newer = [segment for segment in _segments_in(rows or b"", key) if segment.last_zxid > end.zxid]
+        at += journal.record_sectors(len(rows or b""))
+        if newer or (rows == b"" and not intact):  # A repaired journal may begin with an empty record.
+            next_record = at
+        intact += newer
+    segments, stranded = _chained(intact, end)
+    if not stranded and sectors.is_end(next_record, key, segments[-1].last_zxid if segments else end.zxid):
+        return segments, [], ""
+    doubt = sectors.problem or f"the segment from {stranded[0].first_zxid:#x} follows a gap"
+    # A damaged record may have intact rows.
+    return *_chained(list(_segments_in(sectors.payloads, key)), end), doubt
+
+
+def _chained(segments: list[Segment], end: SegmentEnd) -> tuple[list[Segment], list[Segment]]:
+    chain, stranded = [], []
+    for segment in sorted(segments, key=lambda each: each.first_zxid):
+        if (segment.prev_zxid, segment.prev_crc) == end:
+            chain.append(segment)
+            end = SegmentEnd(segment.last_zxid, segment.crc)
+        elif segment.last_zxid > end.zxid:
+            stranded.append(segment)
+    return chain, stranded
+
+
+def _segments_in(content: bytes, key: bytes) -> Iterator[Segment]:
+    """Yield the segments of all intact rows. Each row begins with the key, which no client knows."""
+    at = 0
+    while (at := content.find(key, at)) >= 0:
+        try:
+            size = envelope.row_bytes(content, at)
+            yield segments_.decode(envelope.unwrap(content[at : at + size]))
+        except (DamageError, StructError):
+            size = KEY_BYTES
+        at += size
+
+
+class _Sectors:
+    """The journal's sectors. A single flipped bit in one is set back, which counts only if a record's CRC agrees.
+
+    Attributes:
+        payloads: those of all sectors, joined.
+        number: the generation in the header, or None if that is damaged.
+        count: how many sectors there should be.
+        problem: describes the damage, or is empty.
+    """
+
+    def __init__(self, content: bytes) -> None:
+        self._bad: set[int] = set()
+        self._corrected: set[int] = set()
+        present = len(content) // SECTOR_BYTES
+        self.payloads = b"".join([self._checked(content, sector) for sector in range(present)])
+        self.number: int | None = None
+        length = journal.JOURNAL_BYTES
+        if present and 0 not in self._bad:
+            self.number, length = FILE_HEADER.unpack_from(self.payloads)
+        self.count = length // SECTOR_BYTES
+        self.problem = ""
+        if self._bad:
+            more = f", nor do {len(self._bad) - 1} later sectors" if len(self._bad) > 1 else ""
+            first = min(self._bad) * SECTOR_BYTES
+            self.problem = f"the {SECTOR_BYTES} bytes from {first} on do not match their checksum{more}"
+        elif len(content) != length:
+            self.problem = f"it has {len(content)} bytes, not {length}" if content else "this file is missing or empty"
+        self._bad.update(range(present, self.count))
+
+    def _checked(self, content: bytes, sector: int) -> bytes:
+        end = sector * SECTOR_BYTES + _PAYLOAD_BYTES
+        payload = content[end - _PAYLOAD_BYTES : end]
+        if difference := crc32(payload, sector) ^ int.from_bytes(content[end : end + _CRC_BYTES]):
+            self._bad.add(sector)
+            if (bit := _flipped_bits().get(difference)) is not None:
+                self._corrected.add(sector)
+                return (int.from_bytes(payload) ^ 1 << bit).to_bytes(_PAYLOAD_BYTES)
+            if difference.bit_count() == 1:  # The bit is in the CRC.
+                self._corrected.add(sector)
+        return payload
+
+    def payload(self, sector: int, size: int) -> bytes:
+        """Return up to `size` bytes from the start of this sector on."""
+        return self.payloads[sector * _PAYLOAD_BYTES : sector * _PAYLOAD_BYTES + size]
+
+    def rows(self, sector: int) -> bytes | None:
+        """Return the rows of the record that starts here, or None unless it is complete and intact."""
+        _, length, crc = RECORD_HEADER.unpack_from(self.payloads, sector * _PAYLOAD_BYTES)
+        rows = self.payload(sector, RECORD_HEADER.size + length)[RECORD_HEADER.size :]
+        is_wiped = not length and sector in self._bad - self._corrected  # Zeros are the CRC of no rows.
+        return rows if len(rows) == length and crc32(rows) == crc and not is_wiped else None
+
+    def is_end(self, sector: int, key: bytes, end_zxid: int) -> bool:
+        """Return whether it is certain that no acknowledged record after `end_zxid` starts here."""
+        if sector in self._bad:
+            return sector in self._corrected and self.rows(sector) is not None  # It is blank, or an old record.
+        head = self.payload(sector, _PAYLOAD_BYTES)
+        if not head.startswith(key) or envelope.prev_zxid(head, RECORD_HEADER.size) < end_zxid:
+            return True
+        # A crash tears a record between valid sectors.
+        size = RECORD_HEADER.size + RECORD_HEADER.unpack_from(head)[1]
+        return self._bad.isdisjoint(range(sector, sector + -(-size // _PAYLOAD_BYTES)))
+
+
+@cache
+def _flipped_bits() -> dict[int, int]:
+    """Return each bit of a payload, by the difference that it makes to the CRC."""
+    blank = crc32(bytes(_PAYLOAD_BYTES))
+    return {crc32((1 << bit).to_bytes(_PAYLOAD_BYTES)) ^ blank: bit for bit in range(8 * _PAYLOAD_BYTES)}
+
+
+def _content(file: Path) -> bytes:
+    """Return a file's bytes, with zeros for each page that the disk has lost."""
+    try:
+        return file.read_bytes()
+    except OSError as error:
+        failure = unreadable(error, DamageError("cannot be read", where=file))
+        if not isinstance(failure, DamageError):
+            raise failure from error
+    pages = []
+    with suppress(OSError), file.open("rb", buffering=0) as opened:
+        for at in range(0, file.stat().st_size, PAGE_BYTES):
+            pages.append(bytes(PAGE_BYTES))
+            with suppress(OSError):
+                pages[-1] = os.pread(opened.fileno(), PAGE_BYTES, at).ljust(PAGE_BYTES, b"\0")
+    return b"".join(pages)

@@ -1,0 +1,76 @@
+"""Proves that the log's LMDB file shows all of its last commit.
+
+LMDB has no checksums, and keeps old pages. So a flipped bit in a transaction's number, a page's number or a count of
+nodes can present an older state that looks sound. A chain of segments shows any gap, but not that its end is missing.
+
+The free list is the witness: each commit enters the pages that it has replaced, under its own number.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from zkstore.errors import DamageError
+from zkstore.storage.durable_files import storage_errors, sync_file
+from zkstore.storage.lmdb_file.page_file import DEPTH_MAX, NO_PAGE, TXNID_AT, Meta, PageFile
+from zkstore.storage.lmdb_file.scan import Scan
+from zkstore.storage.lmdb_file.structure import StructureCheck
+
+logger = logging.getLogger(__name__)
+
+
+def check(file: PageFile) -> None:
+    """Raise DamageError if the newest rows may be hidden. This reads few pages, and a server may write meanwhile."""
+    newest = file.newest()
+    try:
+        scan = Scan(file)
+        for name in scan.tables:
+            scan.check_last_pages(name)
+        if (newest.txnid > 1 and _freed_by(file, newest) != newest.txnid) or _hidden_commit(file):
+            raise file.damage("a meta page has the wrong number, which hides the last commit")
+    except DamageError:
+        if file.newest() == newest:  # Otherwise the writer has replaced these pages, and may have reused them.
+            raise
+
+
+def prepare(path: Path, *, read_only: bool) -> None:
+    """Like `check`, for the file's owner, who first gives a hidden commit its number back. Raises StorageError.
+
+    That cannot be refused as damage, because LMDB leaves the same behind if the disk fails to sync a meta page.
+    """
+    with PageFile(path) as file:
+        if not file.size_bytes:
+            return
+        if not read_only and (hidden := _hidden_commit(file)):
+            with storage_errors(path), path.open("r+b", buffering=0) as opened:
+                os.pwrite(
+                    opened.fileno(), hidden.txnid.to_bytes(8, "little"), hidden.number * file.page_bytes + TXNID_AT
+                )
+                sync_file(path)
+            logger.warning("%s: the last commit had a wrong number. No write is lost. Check the disk", path)
+        check(file)
+
+
+def _hidden_commit(file: PageFile) -> Meta | None:
+    """Return the meta page that seems older, with its true number, if it describes a complete later commit."""
+    newest = file.newest()
+    other = file.metas()[1 - newest.number]
+    with suppress(DamageError):
+        if isinstance(other, Meta) and _freed_by(file, other) == newest.txnid + 1:
+            hidden = other._replace(txnid=newest.txnid + 1)
+            StructureCheck(file, hidden).finish()
+            return hidden
+    return None
+
+
+def _freed_by(file: PageFile, meta: Meta) -> int:
+    """Return the newest transaction in the free list, or 0."""
+    if meta.free.page == NO_PAGE:
+        return 0
+    page = file.page(meta.free.page)
+    for _ in range(DEPTH_MAX):
+        page = page if page.is_leaf else file.page(file.branches(page)[1][-1])
+    return int.from_bytes(file.last_key(page), "little")
