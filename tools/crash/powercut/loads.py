@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 from collections.abc import Callable, Mapping
@@ -36,6 +37,7 @@ _SMALL_MAP_BYTES: Final = 1 << 17
 """Too small for almost any load, so that the map has to grow."""
 
 _HISTORY_BYTES: Final = 60_000
+_SLOW_APPEND_S: Final = 0.03
 _ROWS: Final = 20
 
 DAMAGED_MEMBER: Final = "damaged member"
@@ -114,10 +116,15 @@ def _appends(recorded: RecordedStore) -> None:
 
 def _slow_disk(recorded: RecordedStore) -> None:
     """Fill the journal with long records, and overwrite them with others of different lengths."""
-    with mock.patch.object(recorded.store.log, "_is_worth_copying", return_value=True):
-        for count in (5, 2, 4, 3, 1):
-            recorded.store.append([each for _ in range(count) for each in recorded.writer.group(1, big=True)])
-            recorded.append(1)
+    log = recorded.store.log
+    # Only the log's clock is slow. Its own rule has to find that out, and send large values to the journal.
+    with mock.patch("zkstore.storage.log.time", mock.Mock(perf_counter=itertools.count(0, _SLOW_APPEND_S).__next__)):
+        for _ in range(8):
+            recorded.store.append([recorded.writer.value(66_000)])
+        for sizes in ((1_000_000,), (300_000, 300_000), (150_000,)):
+            recorded.store.append(group := [recorded.writer.value(size) for size in sizes])
+            assert log.unflushed[-len(group) :] == group, "on a slow disk, large values go to the journal"
+            recorded.store.append([recorded.writer.value(66_000)])  # After the longest record, this needs a flush.
 
 
 def _checkpoints(recorded: RecordedStore) -> None:

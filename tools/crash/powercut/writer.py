@@ -79,16 +79,22 @@ class HistoryWriter:
         """Return `count` segments of a few random txns each. If `big`, the last one is large."""
         return [self._segment(big=big and index == count - 1) for index in range(count)]
 
+    def value(self, size: int) -> Segment:
+        """Return a segment with one txn, which writes a value of this size."""
+        while isinstance(txn := self._change(1, size), DeleteTxn):
+            pass
+        return self._segment(big=False, only=txn)
+
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _segment(self, *, big: bool) -> Segment:
+    def _segment(self, *, big: bool, only: Txn | None = None) -> Segment:
         tree, random = self.tree, self._random
         prev_zxid = tree.zxid
         first_zxid = max(prev_zxid, self._epoch << 32) + 1
         committed_zxid, digest = self._committed or (tree.zxid, tree.digest)
         txns: list[Txn] = []
-        for number in range(random.choice((1, 1, 2, 5))):
-            txn = self._txn(_BIG_BYTES if big and not txns else random.choice(_BYTES))
+        for number in range(1 if only else random.choice((1, 1, 2, 5))):
+            txn = only or self._txn(_BIG_BYTES if big and not txns else random.choice(_BYTES))
             apply_segment(tree, first_zxid + number, (txn,))
             txns.append(txn)
         segment = segments_.encode(
