@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import shutil
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from tests import small_disk
+from tests.storage.histories import History
 from zkstore.cli import reset
+from zkstore.storage import history_archive
 from zkstore.storage.store import Store
 
 
@@ -45,3 +52,100 @@ def test_another_directory_is_left_alone(tmp_path: Path, capsys: pytest.CaptureF
     (tmp_path / "log").mkdir()
     assert reset.main([str(tmp_path)]) == 1 and "holds no data" in capsys.readouterr().err
     assert [path.name for path in tmp_path.iterdir()] == ["log"]
+
+
+class TwoVolumes:
+    """A stopped member whose log is larger than its whole data volume."""
+
+    def __init__(self, data: Path, log: Path) -> None:
+        self.data, self.log, self._history = data, log, History()
+        with closing(opened(data, log)) as store:
+            store.append(self._history.fill(3))
+            self._history.checkpoint(store)
+            store.append(self._history.fill(3, bytes(400_000)))
+
+    def reset(self) -> int:
+        return reset.main([str(self.data), "--log-directory", str(self.log)])
+
+    def check_whole(self, root: Path, log: Path | None = None) -> None:
+        with closing(Store.open(root, log_directory=log)) as store:
+            assert store.recover().tree.records == self._history.tree.records
+
+    def check_reset(self) -> None:
+        [former] = self.data.glob("former-*")
+        self.check_whole(former)
+        with closing(opened(self.data, self.log)) as store:
+            assert store.is_new
+
+
+@pytest.fixture
+def member(tmp_path: Path) -> Iterator[TwoVolumes]:
+    with small_disk.small_disk(tmp_path, 1) as data:
+        yield TwoVolumes(data, tmp_path / "datalog")
+
+
+def test_a_log_stays_on_its_volume_also_on_a_full_disk_and_a_second_time(
+    member: TwoVolumes, capsys: pytest.CaptureFixture[str]
+) -> None:
+    ballast = small_disk.fill(member.data)
+    assert member.reset() == 0 and "make room" in capsys.readouterr().out
+    assert member.reset() == 0 and "reset already" in capsys.readouterr().out
+    ballast.unlink()
+    member.check_reset()
+
+
+def test_a_copy_of_the_log_stays_on_its_volume_too(member: TwoVolumes) -> None:
+    with closing(opened(member.data, member.log)) as store:
+        kept = history_archive.copy_all(store.directory)
+        past = [history_archive.copy(store.directory, 0) for _ in range(2)]
+    member.check_whole(kept)
+    assert [path.name for path in member.log.glob("past-*")] == [past[1].name]
+
+
+@pytest.mark.parametrize("name", ["log", "tree", "format"])
+def test_an_interrupted_reset_is_completed_by_the_next(
+    member: TwoVolumes, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    rename = Path.rename
+
+    def fail(source: Path, target: Path) -> Path:
+        if source.name == name and source.parent == target.parent.parent:
+            raise OSError(errno.EIO, "Input/output error")
+        return rename(source, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "rename", fail)
+        assert member.reset() == 1
+    assert member.reset() == 0
+    member.check_reset()
+
+
+@pytest.mark.parametrize("starts_first", [False, True])
+def test_a_log_that_an_older_release_left_half_moved_is_taken_back(member: TwoVolumes, starts_first: bool) -> None:
+    (target := member.data / "former-2026" / "log").mkdir(parents=True)
+    (member.log / "log.zkstore-move").write_text(os.path.relpath(target, member.log))
+    shutil.move(member.log / "log" / "generation", target)
+    small_disk.fill(member.data).rename(target / "journal")
+    if starts_first:
+        member.check_whole(member.data, member.log)
+        assert not target.exists()
+    assert member.reset() == 0
+    member.check_reset()
+
+
+def test_a_link_to_the_volume_of_the_log_stays(tmp_path: Path) -> None:
+    for name in ("data", "volume"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "data" / "log").symlink_to(tmp_path / "volume")
+    member = TwoVolumes(tmp_path / "data", tmp_path / "data")
+    assert member.reset() == 0
+    member.check_reset()
+    assert (tmp_path / "volume" / "data.mdb").exists()
+
+
+def test_a_lost_format_file_is_no_obstacle_but_a_log_directory_is_no_data_directory(member: TwoVolumes) -> None:
+    assert reset.main([str(member.log)]) == 1
+    member.data.joinpath("format").unlink()
+    assert member.reset() == 0
+    with closing(opened(member.data, member.log)) as store:
+        assert store.is_new

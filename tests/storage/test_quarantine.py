@@ -92,7 +92,7 @@ def test_the_label_names_the_damaged_part_wherever_the_data_directory_is(
 def test_a_log_directory_of_its_own_keeps_its_damaged_log(tmp_path: Path) -> None:
     directory = make_data(tmp_path / "data", tmp_path / "log")
     path = quarantine_and_restart(directory)
-    assert (path / "format").exists() and not (path / "log").exists()
+    assert (path / "format").exists() and (path / "log").is_symlink()
     assert (tmp_path / "log" / path.name / "log" / "data.mdb").exists()
 
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -22,13 +23,13 @@ _MARKER_SUFFIX: Final = ".zkstore-move"
 
 def move(source: Path, target: Path) -> None:
     """Move a directory or a file to a new name. The caller syncs both parents. Raises OSError and StorageError."""
-    if not _rename(source, target):
+    if not rename(source, target):
         _begin_move_by_files(source, os.path.relpath(target.parent.resolve() / target.name, source.parent.resolve()))
 
 
 def discard(source: Path, trash: Path) -> None:
     """Like `move`, for a directory that the caller will remove at `trash`. It may be removed at once instead."""
-    if not _rename(source, trash):
+    if not rename(source, trash):
         _begin_move_by_files(source, "")  # Moving a file out of a container image would copy it.
 
 
@@ -41,10 +42,35 @@ def finish(parent: Path) -> None:
     """Complete interrupted moves in `parent`, which this process must own. Raises StorageError."""
     with storage_errors(parent):
         for marker in list(parent.glob(f"*{_MARKER_SUFFIX}")):
-            _complete_move(marker)
+            source, target = _described_by(marker)
+            if source.exists() and Path(target).match("*/former-*/log"):
+                _take_back(source, parent.resolve() / target)
+                _remove_marker(marker)
+            else:
+                _complete_move(marker)
 
 
-def _rename(source: Path, target: Path) -> bool:
+def _take_back(log: Path, target: Path) -> None:
+    """Undo the move of a log to the data volume. Releases up to 0.5.0 began that even if it could not fit."""
+    for file in sorted(target.glob("*")):
+        if file.is_file() and not (log / file.name).exists():
+            draft = log / f".{file.name}.draft"
+            shutil.copy2(file, draft)
+            with suppress(PermissionError):
+                os.chown(draft, log.stat().st_uid, log.stat().st_gid)
+            sync_file(draft)
+            draft.rename(log / file.name)
+    sync_directory(log)
+    shutil.rmtree(target, ignore_errors=True)
+    with suppress(OSError):
+        target.parent.rmdir()
+
+
+def _described_by(marker: Path) -> tuple[Path, str]:
+    return marker.with_name(marker.name.removesuffix(_MARKER_SUFFIX)), os.fsdecode(marker.read_bytes())
+
+
+def rename(source: Path, target: Path) -> bool:
     """Rename `source`, or return False if the system cannot do that in one step."""
     try:
         source.rename(target)
@@ -66,17 +92,19 @@ def _begin_move_by_files(source: Path, target: str) -> None:
 
 def _complete_move(marker: Path) -> None:
     """Perform the move that a marker describes. Every step is idempotent."""
-    source, target = marker.with_name(marker.name.removesuffix(_MARKER_SUFFIX)), os.fsdecode(marker.read_bytes())
+    source, target = _described_by(marker)
     if os.path.lexists(source):
         if target:
             _move_by_files(source, marker.parent / target)
         else:
             shutil.rmtree(source)
+    _remove_marker(marker)
+
+
+def _remove_marker(marker: Path) -> None:
     sync_directory(marker.parent)
     marker.unlink()
-    sync_directory(
-        marker.parent
-    )  # Otherwise a power cut could revive the marker, for a new directory of the same name.
+    sync_directory(marker.parent)  # A power cut must not revive it, for a new directory of the same name.
 
 
 def _move_by_files(source: Path, target: Path) -> None:
@@ -88,7 +116,7 @@ def _move_by_files(source: Path, target: Path) -> None:
             _move_by_files(child, target / child.name)
         source.rmdir()
         return
-    if not _rename(source, target):
+    if not rename(source, target):
         target.unlink(missing_ok=True)
         shutil.copy2(source, target, follow_symlinks=False)
         if not target.is_symlink():

@@ -3,7 +3,8 @@
     past-2026-11-24T20-45-12/     from before a snapshot sync; the oldest are removed to fit the history budget
     former-2026-11-24T20-45-12/   from before a reset, or a snapshot that may be of another history; never removed
 
-Each archive is a data directory of its own, which `zkstore inspect` can read.
+Each archive is a data directory of its own, which `zkstore inspect` can read. A log never leaves its volume, because
+the other one may be much smaller. It goes into a directory of the same name there, and the archive has a link to it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,9 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from contextlib import suppress
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -31,7 +34,13 @@ from zkstore.storage.lock import DirectoryLock
 
 _PAST: Final = "past-"
 _FORMER: Final = "former-"
-_MOVED_NAMES: Final = ("tree", "tree.damaged", "snapshots", "clean", backup_markers.COMMITTED, "format")
+DATA_NAMES: Final = (
+    ".tree.doomed", "tree.incoming", "tree", "tree.damaged", "snapshots", "clean", "opening", backup_markers.COMMITTED,
+    "format",
+)  # fmt: skip
+"""What is set aside with the log. Until the last one has gone, no server takes the directory for a new one."""
+
+_LOG_FILES: Final = ("data.mdb", "generation", "journal")
 _ROOM_FACTOR: Final = 3  # A copy must leave the server room for its next checkpoints and snapshots.
 
 
@@ -45,33 +54,43 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
     target = _new_archive_path(directory, _PAST)
     free_bytes = bytes_max - disk_usage_bytes(directory.log) - disk_usage_bytes(directory.snapshots)
     for earlier in reversed(copies(directory)):
-        free_bytes -= disk_usage_bytes(earlier)
+        free_bytes -= sum(map(disk_usage_bytes, {earlier, log_home(directory, earlier)}))
         if free_bytes < 0:
-            shutil.rmtree(earlier, ignore_errors=True)
-    return _copy(directory, target, [directory.log])
+            _remove(directory, earlier)
+    return _copy(directory, target, with_tree=False)
 
 
 def copy_all(directory: DataDirectory) -> Path:
     """Like `copy`, but with the checkpoint, and for good. Raises DiskFullError if that would leave little room."""
-    parts = [part for part in (directory.log, directory.tree) if part.exists()]
+    needed_bytes: Counter[int] = Counter()
     with storage_errors(directory.root):
-        needed_bytes = sum(file.stat().st_size for part in parts for file in part.iterdir())
-        if shutil.disk_usage(directory.root).free < _ROOM_FACTOR * needed_bytes:
-            raise DiskFullError(f"there is too little room for a copy of {needed_bytes:,} bytes", where=directory.root)
-    return _copy(directory, _new_archive_path(directory, _FORMER), parts)
+        for part in filter(Path.exists, (directory.log, directory.tree)):
+            volume = part.stat().st_dev
+            needed_bytes[volume] += sum(file.stat().st_size for file in part.iterdir())
+            if shutil.disk_usage(part).free < _ROOM_FACTOR * needed_bytes[volume]:
+                raise DiskFullError(
+                    f"there is too little room for a copy of {needed_bytes[volume]:,} bytes", where=part
+                )
+    return _copy(directory, _new_archive_path(directory, _FORMER), with_tree=True)
 
 
-def _copy(directory: DataDirectory, target: Path, environments: list[Path]) -> Path:
+def _copy(directory: DataDirectory, target: Path, *, with_tree: bool) -> Path:
     try:
         make_directory(target)
-        for path in environments:
-            shutil.copytree(path, target / path.name, ignore=shutil.ignore_patterns("lock.mdb"))
+        is_apart = directory.log.stat().st_dev != target.stat().st_dev
+        log = (_make_log_home(directory, target) if is_apart else target) / "log"
+        make_directory(log)
+        for name in _LOG_FILES:
+            shutil.copy2(directory.log / name, log)
+        _sync_recursively(log)
+        if with_tree and directory.tree.exists():
+            shutil.copytree(directory.tree, target / "tree")
         if directory.snapshots.exists():
             shutil.copytree(directory.snapshots, target / "snapshots", copy_function=_link)
         shutil.copy2(directory.format, target / "format")
         _sync_recursively(target)
     except (OSError, shutil.Error) as error:
-        shutil.rmtree(target, ignore_errors=True)
+        _remove(directory, target)
         raise to_storage_error(error if isinstance(error, OSError) else OSError(str(error)), target) from error
     return target
 
@@ -81,39 +100,101 @@ def copies(directory: DataDirectory) -> list[Path]:
     return sorted(directory.root.glob(f"{_PAST}*"))
 
 
+def newest_former(directory: DataDirectory) -> Path | None:
+    """Return the newest archive that is kept for good and is not empty, or None."""
+    return max((entry.parent for entry in directory.root.glob(f"{_FORMER}*/*")), default=None)
+
+
+def unfinished_move(directory: DataDirectory) -> Path | None:
+    """Return the archive of an interrupted `move`: it lacks all that is still in the directory."""
+    archive = newest_former(directory)
+    pairs = [(directory.root / name, name) for name in DATA_NAMES if name != "opening"]
+    pairs += [(directory.log / name, f"log/{name}") for name in _LOG_FILES]
+    left = [name for path, name in pairs if path.exists()]
+    return archive if archive and left and not any((archive / name).exists() for name in left) else None
+
+
+def has_data(directory: DataDirectory) -> bool:
+    """Return whether a server has left data in the data directory itself, even if its format file is lost."""
+    has_log = (directory.root / "log" / "data.mdb").exists() and directory.myid.exists()  # A dataLogDir has no myid.
+    return has_log or directory.format.exists() or (directory.tree / "data.mdb").exists()
+
+
 def move(directory: DataDirectory) -> Path | None:
     """Move all data into an archive and return it, or None if there is no data. Raises StorageError.
 
-    No server may be using the directory.
+    No server may be using the directory. This only renames, and completes an earlier call that was interrupted.
     """
-    if not directory.format.exists():
+    if not (has_data(directory) or unfinished_move(directory)):
         return None
-    locks = [DirectoryLock(root) for root in directory.roots]
-    target = _new_archive_path(directory, _FORMER)
-    try:
+    with locked(directory), storage_errors(directory.root):
+        target = unfinished_move(directory) or _new_archive_path(directory, _FORMER)
         make_directory(target)
-        for root in directory.roots:
-            directory_moves.finish(root)
         if directory.log.exists():
-            directory_moves.move(directory.log, target / "log")
-        for name in _MOVED_NAMES:
+            is_free = not (_is_volume(directory.log) or os.path.lexists(target / "log"))
+            if not (is_free and directory_moves.rename(directory.log, target / "log")):
+                move_log(directory, target, directory_moves.move)
+            sync_directory(directory.log_root)
+        for name in DATA_NAMES:
             with suppress(FileNotFoundError):
                 directory_moves.move(directory.root / name, target / name)
-        for changed in (target, *directory.roots):
-            sync_directory(changed)
-    except OSError as error:
-        raise to_storage_error(error, target) from error
-    finally:
-        for lock in locks:
-            lock.release()
+                sync_directory(target)
+                sync_directory(directory.root)
     return target
+
+
+@contextmanager
+def locked(directory: DataDirectory) -> Iterator[None]:
+    """Keep servers out of the directory, in which no move is half done. Raises StorageError."""
+    with ExitStack() as stack:
+        for root in directory.roots:
+            stack.callback(DirectoryLock(root).release)
+            directory_moves.finish(root)
+        yield
+
+
+def move_log(directory: DataDirectory, archive: Path, move_one: Callable[[Path, Path], None]) -> None:
+    """Move the log durably into the archive's `log_home`. Raises OSError and StorageError."""
+    log = _make_log_home(directory, archive) / "log"
+    moves = [(directory.log, log)]
+    if _is_volume(directory.log):
+        make_directory(log)
+        moves = [(directory.log / name, log / name) for name in _LOG_FILES]
+    for source, target in moves:
+        if source.exists():
+            move_one(source, target)
+        sync_directory(target.parent)
+        sync_directory(source.parent)
+
+
+def log_home(directory: DataDirectory, archive: Path) -> Path:
+    """Return the archive's namesake on the log's volume. That may be the archive itself, and need not exist."""
+    return (directory.log if _is_volume(directory.log) else directory.log_root) / archive.name
+
+
+def _is_volume(log: Path) -> bool:
+    """Return whether the operator has put `log/` itself on another disk, so that it must stay."""
+    return log.is_symlink() or log.is_mount()
+
+
+def _make_log_home(directory: DataDirectory, archive: Path) -> Path:
+    make_directory(home := log_home(directory, archive))
+    if home != archive:
+        with suppress(OSError):  # Without the link, the reading commands need --log-directory.
+            (archive / "log").symlink_to(home / "log")
+    return home
+
+
+def _remove(directory: DataDirectory, archive: Path) -> None:
+    for path in (log_home(directory, archive), archive):
+        shutil.rmtree(path, ignore_errors=True)
 
 
 def _new_archive_path(directory: DataDirectory, prefix: str) -> Path:
     """Return an unused name. Timestamps can repeat within a second, or when daylight saving time ends."""
     named = target = directory.root / f"{prefix}{time.strftime('%Y-%m-%dT%H-%M-%S')}"
     for number in count(2):
-        if not target.exists():
+        if not (target.exists() or log_home(directory, target).exists()):
             break
         target = named.with_name(f"{named.name}-{number}")
     return target

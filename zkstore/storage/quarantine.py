@@ -11,21 +11,18 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.protocol.messages import LOST
-from zkstore.storage import directory_moves, lmdb_probe
+from zkstore.storage import directory_moves, history_archive, lmdb_probe
 from zkstore.storage.directory import QUARANTINE_PREFIX, DataDirectory
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
-from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs, read_log_metadata
 
-_IN_ROOT: Final = ("format", "clean", "opening", "tree", "tree.incoming", "tree.damaged", "snapshots")
 _UNFINISHED: Final = "unfinished"
 _WHY: Final = "why"
 
@@ -41,7 +38,7 @@ def begin(directory: DataDirectory, damage: DamageError) -> QuarantinePaths:
     """Move all data into quarantine. The store must be closed. Raises StorageError."""
     name = f"{QUARANTINE_PREFIX}{time.strftime('%Y-%m-%dT%H-%M-%S')}-{_damaged_part(directory, damage)}"
     path = directory.root / name
-    with _locked(directory):
+    with history_archive.locked(directory):
         make_directory(path)
         replace_file(path / _WHY, f"{damage}\n".encode())
         replace_file(path / _UNFINISHED, b"")
@@ -55,7 +52,7 @@ def resume(directory: DataDirectory) -> QuarantinePaths | None:
     unfinished = sorted(path.parent for path in directory.root.glob(f"{QUARANTINE_PREFIX}*/{_UNFINISHED}"))
     if not unfinished:
         return None
-    with _locked(directory):
+    with history_archive.locked(directory):
         return _move(directory, unfinished[-1])
 
 
@@ -68,7 +65,10 @@ def finish(quarantined: QuarantinePaths, log: Log) -> None:
     with suppress(StorageError):
         lmdb_probe.check_in_subprocess(quarantined.log / "log")
         metadata = read_log_metadata(quarantined.log / "log")
-        accepted, ensemble_id = metadata.epochs.accepted, metadata.ensemble_id
+        if isinstance(metadata.epochs.accepted, int) and metadata.epochs.accepted > 0:  # The damage may be here.
+            accepted = metadata.epochs.accepted
+        if isinstance(metadata.ensemble_id, bytes) and len(metadata.ensemble_id) == 16:
+            ensemble_id = metadata.ensemble_id
     log.set_epochs(Epochs(accepted, 0))
     if ensemble_id is not None:
         log.set_ensemble_id(ensemble_id)
@@ -95,31 +95,16 @@ def _damaged_part(directory: DataDirectory, damage: DamageError) -> str:
     return next((name for path, name in parts.items() if where.is_relative_to(path.resolve())), "data")
 
 
-@contextmanager
-def _locked(directory: DataDirectory) -> Iterator[None]:
-    locks: list[DirectoryLock] = []
-    try:
-        for root in directory.roots:
-            locks.append(DirectoryLock(root))
-            directory_moves.finish(root)
-        yield
-    finally:
-        for lock in locks:
-            lock.release()
-
-
 def _move(directory: DataDirectory, path: Path) -> QuarantinePaths:
-    log_path = directory.log_root / path.name
-    make_directory(log_path)
     try:
-        for name in _IN_ROOT:
+        for name in history_archive.DATA_NAMES:
             _move_one(directory.root / name, path / name)
-        _move_one(directory.log, log_path / "log")
-        for changed in {path, log_path, *directory.roots}:
+        history_archive.move_log(directory, path, _move_one)
+        for changed in (path, directory.root):
             sync_directory(changed)
     except OSError as error:
         raise to_storage_error(error, path) from error
-    return QuarantinePaths(path, log_path)
+    return QuarantinePaths(path, history_archive.log_home(directory, path))
 
 
 def _move_one(source: Path, target: Path) -> None:
