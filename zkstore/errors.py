@@ -246,6 +246,10 @@ class MovedOnError(StorageError):
     """A running server overwrote LMDB pages while another process was reading them. Discard the result and retry."""
 
 
+class MissingFileError(StorageError):
+    """A file or directory was deleted while it was in use. The failed write left nothing behind."""
+
+
 class DiskFullError(StorageError):
     """The disk is full. The failed write left nothing behind, and all earlier writes are intact."""
 

@@ -127,6 +127,9 @@ These are Apache's values.
 SEGMENT_TXNS_MAX: Final = 4_096
 """The most txns in one segment. This bounds the duration of one LMDB commit, and of applying one segment."""
 
+CLOUD_DISK_BYTES_PER_MS: Final = 128 << 10
+"""The throughput of a cheap cloud disk, by which the write path weighs bytes against syncs."""
+
 SEGMENT_BYTES_MAX: Final = 8 << 20
 """The most data in one segment. The check follows each addition, so a request of any size fits."""
 

@@ -378,7 +378,7 @@ def test_no_append_is_acknowledged_once_the_table_has_been_deleted(tmp_path: Pat
     (tmp_path / "data.mdb").unlink()
     with pytest.raises(StorageError, match="removed while it was in use"):
         log.append(history.fill(1))
-    log.close()
+    log.abandon()
 
 
 def test_a_large_value_is_written_once_unless_that_costs_a_slow_sync(

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.common import failpoints, system
-from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, StorageError
+from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, MissingFileError, StorageError
 
 FULL_CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 DENIED_CODES: Final = (errno.EACCES, errno.EPERM)
@@ -106,6 +106,14 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
         raise to_storage_error(error, path) from error
 
 
+def is_in_place(descriptor: int, path: Path) -> bool:
+    """Return False if `path` is known to lead no longer to this open file."""
+    try:
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except OSError as error:
+        return error.errno not in (errno.ENOENT, errno.ENOTDIR)
+
+
 def disk_usage_bytes(path: Path) -> int:
     """Return the disk space that all files below a directory use. Sparse files count by allocated blocks."""
     total = 0
@@ -128,9 +136,8 @@ def to_storage_error(error: OSError, where: Path) -> StorageError:
             where=where,
             advice="Run this as its owner, or give this user access to it",
         )
-    return StorageError(
-        f"the disk refused ({error.strerror})", where=where, advice="Check the disk and the system's log"
-    )
+    kind = MissingFileError if error.errno == errno.ENOENT else StorageError
+    return kind(f"the disk refused ({error.strerror})", where=where, advice="Check the disk and the system's log")
 
 
 def unreadable(error: OSError, damage: DamageError) -> StorageError:

@@ -22,6 +22,7 @@ from __future__ import annotations
 import errno
 import mmap
 import os
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from struct import Struct
@@ -31,7 +32,7 @@ from zkstore.common import failpoints, system
 from zkstore.common.checksum import crc32
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import write_and_sync
-from zkstore.storage.durable_files import replace_file, storage_errors
+from zkstore.storage.durable_files import is_in_place, replace_file, storage_errors
 from zkstore.storage.journal_generation import KEY_BYTES
 
 JOURNAL_BYTES: Final = 1 << 20
@@ -80,6 +81,14 @@ class Journal:
     def is_in_doubt(self) -> bool:
         """Whether the last write failed, but its record may be on disk anyway."""
         return self._is_in_doubt
+
+    @property
+    def is_in_place(self) -> bool:
+        """Whether a start would find this file, at its full length."""
+        with suppress(OSError):
+            if self.path.stat().st_size < self._length:
+                return False
+        return is_in_place(self._descriptor, self.path)
 
     @compiled
     def has_room(self, size: i64) -> bool:

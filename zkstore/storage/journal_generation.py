@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from zkstore.common import failpoints, system
 from zkstore.common.checksum import crc32
-from zkstore.storage.durable_files import replace_file, storage_errors, to_storage_error
+from zkstore.storage.durable_files import is_in_place, replace_file, storage_errors, to_storage_error
 
 KEY_BYTES: Final = 16
 
@@ -60,6 +60,11 @@ class GenerationFile:
         self.path = path
         with storage_errors(path):
             self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+
+    @property
+    def is_in_place(self) -> bool:
+        """Whether a start would find this file."""
+        return is_in_place(self._descriptor, self.path)
 
     def write_next(self, current: Generation, *, is_closed: bool = False) -> Generation:
         """Begin the generation after `current`, fsync it, and return it.

@@ -22,7 +22,7 @@ from typing import Any, Final, TypeVar
 import lmdb
 
 from zkstore.common import failpoints, system
-from zkstore.errors import DamageError, StorageError
+from zkstore.errors import DamageError, MissingFileError, StorageError
 from zkstore.storage import lmdb_probe, lmdb_version, paced_io
 from zkstore.storage.durable_files import (
     FULL_CODES,
@@ -34,7 +34,6 @@ from zkstore.storage.durable_files import (
 )
 from zkstore.storage.durable_files import to_storage_error as system_error
 from zkstore.storage.lmdb_file import structure
-from zkstore.storage.segment_chain import MEMBER_ADVICE
 
 MAP_BYTES: Final = 256 << 20
 """The initial size of the map. It is doubled as needed."""
@@ -71,6 +70,7 @@ class Environment:
         is_blank: the environment is read-only, and its databases were never created.
         allows_writes: the state on disk is known, so writes are allowed.
         descriptor: the open `data.mdb`, or -1 if the environment is read-only or closed.
+        size_bytes: the length of that file after the last `write`.
 
     Raises DamageError if the files are corrupt, DiskFullError, and StorageError for other failures.
     """
@@ -89,6 +89,7 @@ class Environment:
         self.path = path
         self.allows_writes = True
         self.descriptor = -1
+        self.size_bytes = 0
         self._write_lock = Lock()
         self._views: _ReadViews | None = None
         file = path / "data.mdb"
@@ -126,6 +127,7 @@ class Environment:
             if not read_only:
                 self.descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
                 self._extend_file()
+                self._note_size()
             self.is_blank = read_only and self._env.stat()["entries"] == 0
             self.databases = self._open_databases(() if self.is_blank else databases, read_only)
             self._views = _ReadViews(lambda: self._env.begin()) if shared else None
@@ -141,7 +143,7 @@ class Environment:
 
     def close(self) -> None:
         """Unmap and close the files. Closing twice is harmless."""
-        if self.descriptor >= 0:
+        if self.descriptor >= 0 and not self.is_cut:
             self._extend_file()
         self._env.close()
         if self.descriptor >= 0:
@@ -163,6 +165,7 @@ class Environment:
                         result = change(batch)
                     if self._views is not None:
                         self._views.after_batch()
+                    self._note_size()
                     return result
                 except lmdb.MapFullError:
                     self.grow()
@@ -196,6 +199,7 @@ class Environment:
     @contextmanager
     def view(self) -> Iterator[Any]:
         """Yield a read view. If the environment is `shared`, keep it short, because other readers wait for it."""
+        self._check_length()
         try:
             with self._env.begin() if self._views is None else self._views.newest() as view:
                 yield view
@@ -274,19 +278,39 @@ class Environment:
         with self._env.begin(write=True) as batch:  # One batch, so that a crash leaves all of them or none.
             return {name: self._env.open_db(name, txn=batch) for name in names}
 
-    def check_writable(self) -> None:
-        """Raise StorageError if an earlier write failed, or if the file has been deleted."""
+    @property
+    def is_cut(self) -> bool:
+        """Whether the file has been cut short since the last write. LMDB would then die by SIGBUS."""
+        size_bytes = self.size_bytes  # Another thread may write to the file, or replace it.
+        try:
+            return self.descriptor >= 0 and os.fstat(self.descriptor).st_size < min(size_bytes, self.size_bytes)
+        except OSError:
+            return False  # The next write reports a disk that has failed.
+
+    def check_enabled(self) -> None:
+        """Raise StorageError if an earlier write failed."""
         if not self.allows_writes:
             raise StorageError(
                 "writes are disabled because the disk failed", where=self.path, advice="Start the server again"
             )
+
+    def check_writable(self) -> None:
+        """Like `check_enabled`. Also raise MissingFileError for a deleted file, and DamageError for a cut one."""
+        self.check_enabled()
         if self.descriptor >= 0 and os.fstat(self.descriptor).st_nlink == 0:
-            self.disable_writes()
-            raise StorageError(
+            raise MissingFileError(
                 "the file was removed while it was in use, so nothing that is written would be kept",
                 where=self.path / "data.mdb",
-                advice=f"{MEMBER_ADVICE}. A standalone server needs a backup",
             )
+        self._check_length()
+
+    def _check_length(self) -> None:
+        if self.is_cut:
+            raise DamageError("the file was cut short while it was in use", where=self.path / "data.mdb")
+
+    def _note_size(self) -> None:
+        with suppress(OSError):
+            self.size_bytes = os.fstat(self.descriptor).st_size
 
     def _check_not_truncated(self, file: Path) -> None:
         """Raise DamageError if the file ends before a page in use. Touching that page would kill the process by SIGBUS.
@@ -353,7 +377,8 @@ def from_lmdb_error(error: lmdb.Error, where: Path) -> StorageError:
         return out_of_memory(where)
     if isinstance(error, _DAMAGE) or os.strerror(errno.EFAULT) in text:  # A copy was led beyond the end of the file.
         return DamageError(f"not a readable LMDB environment ({text})", where=where)
-    return StorageError(f"the disk refused ({text})", where=where, advice="Check the disk and the system's log")
+    kind = MissingFileError if os.strerror(errno.ENOENT) in text else StorageError
+    return kind(f"the disk refused ({text})", where=where, advice="Check the disk and the system's log")
 
 
 # --- read views, without LMDB's reader table ----------------------------------------------------------

@@ -21,7 +21,13 @@ from zkstore.model import record as records_
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.protocol.segment import Segment
 from zkstore.storage import tree_image
-from zkstore.storage.durable_files import storage_errors, sync_directory, sync_file
+from zkstore.storage.durable_files import (
+    is_in_place,
+    owner_only_opener,
+    storage_errors,
+    sync_directory,
+    sync_file,
+)
 from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
@@ -41,9 +47,26 @@ class LogEnvironment(Environment):
     @contextmanager
     def write_lock(self) -> Iterator[None]:
         """Block other writers for the duration of the block. Readers are not affected."""
-        self.check_writable()
+        self.check_enabled()
         with self._write_lock:
             yield
+
+    @property
+    def is_in_place(self) -> bool:
+        """Whether a start would find the open file."""
+        return is_in_place(self.descriptor, self.path / "data.mdb")
+
+    def restore_file(self) -> None:
+        """Go on with a copy of the open file, which has lost its name. Raises StorageError."""
+        draft = self.path / ".data.mdb.draft"
+        with self.write_lock(), storage_errors(self.path):
+            try:
+                with open(draft, "wb", opener=owner_only_opener) as copy:
+                    while block := os.pread(self.descriptor, SLICE_BYTES, copy.tell()):
+                        copy.write(block)
+                self.swap_file(draft)
+            finally:
+                draft.unlink(missing_ok=True)
 
     def swap_file(self, file: Path) -> None:
         """Replace this environment's file by `file`, which must be closed. The caller must hold `write_lock`.
@@ -53,11 +76,11 @@ class LogEnvironment(Environment):
         with self._readers_excluded(), storage_errors(self.path):
             sync_file(file)
             # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
-            descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
-            os.dup2(descriptor, self.descriptor, inheritable=False)
-            os.close(descriptor)
+            with file.open("r+b", buffering=0) as new:
+                map_bytes = MAP_BYTES if self.is_cut else self.map_bytes
+                self.size_bytes = 0
+                os.dup2(new.fileno(), self.descriptor, inheritable=False)
             try:
-                map_bytes = self.map_bytes
                 self._env.close()
                 file.rename(self.path / "data.mdb")
                 sync_directory(self.path)
@@ -65,7 +88,7 @@ class LogEnvironment(Environment):
             except BaseException:
                 self.disable_writes()
                 raise
-            self._env, self.databases = opened._env, opened.databases
+            self._env, self.databases, self.size_bytes = opened._env, opened.databases, opened.size_bytes
             os.close(opened.descriptor)
 
 

@@ -22,7 +22,7 @@ from typing import Final
 
 from zkstore.common import failpoints, system
 from zkstore.errors import DirectoryInUseError, DirectoryUnusableError, StorageError
-from zkstore.storage.durable_files import advice_on
+from zkstore.storage.durable_files import advice_on, is_in_place
 
 logger = logging.getLogger(__name__)
 
@@ -60,6 +60,11 @@ class DirectoryLock:
         with suppress(OSError):  # On a full disk the lock still works; only the holder's name is missing.
             os.ftruncate(self._descriptor, 0)
             os.pwrite(self._descriptor, f"pid {os.getpid()} on {socket.gethostname()}\n".encode(), 0)
+
+    @property
+    def is_in_place(self) -> bool:
+        """Whether the locked file is still the one that another process would find."""
+        return is_in_place(self._descriptor, self._path)
 
     def release(self) -> None:
         """Release the lock, so that another process can take the directory."""

@@ -16,7 +16,6 @@ Only one caller at a time may append. Other threads may read and purge concurren
 
 from __future__ import annotations
 
-import logging
 import shutil
 import time
 from collections import deque
@@ -33,6 +32,7 @@ import msgpack
 from zkstore.common import failpoints
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, DiskFullError, StorageError
+from zkstore.limits import CLOUD_DISK_BYTES_PER_MS
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import ENROLLED, FRESH, EpochStart
 from zkstore.protocol.segment import Segment
@@ -49,8 +49,6 @@ from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 
-logger = logging.getLogger(__name__)
-
 FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
 
@@ -58,7 +56,7 @@ _LARGE_BYTES: Final = 64 << 10
 """The least bytes per txn of an append that skips the journal. LMDB adds about half as much to each commit."""
 
 _SLOW_SYNC_S: Final = 0.002
-_COPIED_BYTES_PER_S: Final = 100e6  # A little below a cheap cloud disk, because the measured times include one copy.
+_COPIED_BYTES_PER_S: Final = 0.75 * CLOUD_DISK_BYTES_PER_MS * 1000  # The measured times include one copy already.
 _TIMED_APPENDS: Final = 8  # The quickest of these counts. The others may have waited for the CPU.
 
 
@@ -80,6 +78,7 @@ class Log:
         end: the end of the newest segment, or `start` if the log is empty.
         unflushed: the newest segments, which are only in the journal so far. A flush replaces the list.
         rewritten: the range in which `forget` has changed the segments' CRCs, or None.
+        mended: the damage that was repaired when the log was opened. It has cost no write.
 
     Raises FormatTooNewError, DamageError and StorageError.
     """
@@ -94,8 +93,7 @@ class Log:
         self._journal_lock = RLock()
         self._must_end_generation = False
         self._syncs_s = deque([0.0], _TIMED_APPENDS)
-        if self._file.exists():
-            last_commit.prepare(self._file, read_only=read_only)
+        self.mended = last_commit.prepare(self._file, read_only=read_only) if self._file.exists() else []
         self._env = LogEnvironment(
             path, LOG_DATABASES, map_bytes=map_bytes, shared=True, read_only=read_only, checks_pages=True
         )
@@ -129,8 +127,7 @@ class Log:
         shutil.rmtree(self.path / REWRITE_TEMP_NAME, ignore_errors=True)
         if found.damage:
             self.replace_journal()
-            for error in found.damage:
-                logger.warning("%s. No write is lost, and the file was written again. Check the disk", error)
+            self.mended += found.damage
         else:
             self._journal = Journal(self.path / "journal")
             self._generation_file = GenerationFile(self.path / "generation")
@@ -354,6 +351,16 @@ class Log:
             metadata = self._metadata | _packed({b"start": self.start})
             yield LogState(metadata, self.start, self._table.end, list(self.unflushed), self._generation)
 
+    @property
+    def table_file(self) -> LogEnvironment:
+        """The table's open file."""
+        return self._env
+
+    @property
+    def is_journal_in_place(self) -> bool:
+        """Whether a start would find the open journal and generation file."""
+        return all(file.is_in_place for file in (self._journal, self._generation_file) if file is not None)
+
     def replace_table(self, file: Path) -> None:
         """Go on with another LMDB file, whose table has the same end. The log must be `frozen`. Raises StorageError."""
         with self._env.write_lock():
@@ -368,7 +375,7 @@ class Log:
         Each new file says the same as the old one should, so a crash may leave any combination of them.
         """
         with self.frozen() as state, storage_errors(self.path), ExitStack() as unused:
-            self._env.check_writable()
+            self._env.check_enabled()
             key = state.generation.key
             journal_draft, generation_draft = self.path / ".journal.new", self.path / ".generation.new"
             journal_draft.unlink(missing_ok=True)
@@ -381,6 +388,8 @@ class Log:
                 journal_.path = journal_draft.rename(self.path / "journal")
                 generation.path = generation_draft.rename(self.path / "generation")
                 sync_directory(self.path)
+            except FileNotFoundError:
+                raise  # The directory is being deleted, and `missing_files` tries again.
             except OSError:
                 self._env.disable_writes()  # It is unknown which files the next start finds.
                 raise

@@ -131,7 +131,7 @@ def is_install_unfinished(
     if not mark.restarts_log or start == (mark.zxid, mark.crc):
         return False
     difference = abs(start.zxid ^ mark.zxid).to_bytes(9) + abs(start.crc ^ mark.crc).to_bytes(9)
-    if start.zxid and sum(map(bool, difference)) == 1:
+    if start.zxid and mark.crc and sum(map(bool, difference)) == 1:
         return False
     return not (mark.zxid <= end.zxid and crc_at(mark.zxid) == mark.crc)
 

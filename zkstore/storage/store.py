@@ -81,6 +81,7 @@ class Store:
     Attributes:
         directory: the paths within the data directory.
         log, checkpoint, snapshots: its parts. Read them directly, but write through the store.
+        locks: one for each of `directory.roots`.
         is_new: whether this call of `open` initialised the directory.
         damage: what has been found damaged since then; see `report_damage`.
         checkpoint_mark, version_state, format_content, myid_content: what those files held when they were intact.
@@ -115,7 +116,7 @@ class Store:
         self.myid_content: bytes | None = None
         with suppress(OSError):
             self.myid_content = directory.myid.read_bytes()
-        self._locks = locks
+        self.locks = locks
         self._map_bytes = map_bytes
         self.history_bytes_max = history_bytes_max
         self._snapshots_kept = snapshots_kept
@@ -224,6 +225,10 @@ class Store:
             loaded=loaded,
         )
         self._is_suspect = False
+        recovered.report.warnings += [
+            f"{error}. The file was repaired, and no write is lost. Check the disk" for error in self.log.mended
+        ]
+        self.log.mended = []
         if marker is not None:
             recovery.check_shutdown_marker(marker, recovered.tree, self.directory)
         if unreadable is not None:
@@ -271,13 +276,16 @@ class Store:
         """Close the store and unlock the directory. Pass `marker` on a clean shutdown."""
         try:
             self.checkpoint.abandon()
+            is_lost = not self.log.table_file.is_in_place
             self.log.close()
+            if marker is not None and is_lost:
+                raise StorageError("the log is gone, and could not be written again", where=self.log.path)
             if marker is not None:
                 failpoints.hit("store.clean.before_write")
                 durable_files.replace_file(self.directory.clean, checked_json.encode(marker._asdict()))
         finally:
             self.directory.opening.unlink(missing_ok=True)
-            _release(self._locks)
+            _release(self.locks)
 
     def abandon(self) -> None:
         """Close the store without flushing, so that the next start finds what a crash would leave."""
@@ -285,7 +293,7 @@ class Store:
             self.checkpoint.abandon()
             self.log.abandon()
         finally:
-            _release(self._locks)
+            _release(self.locks)
 
     # --- checkpoints and snapshots ------------------------------------------------------------------------
 

@@ -21,12 +21,13 @@ from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageErro
 from zkstore.history.files import HistoryFiles
 from zkstore.protocol import segment as segments_
 from zkstore.server.health.scrubs import ScrubStatus
-from zkstore.server.member.disk_tasks import Writer
+from zkstore.server.member.disk_tasks import Probe, Writer
 from zkstore.server.member.scrubber import Scrubber
 from zkstore.storage import repair, row_chunks, scrub, snapshots
 from zkstore.storage.checkpoint import Znodes
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
 from zkstore.storage.lmdb_file.page_file import ROOT_BYTES, PageFile
+from zkstore.storage.lock import holder_of
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.trio
@@ -104,6 +105,65 @@ async def test_a_deleted_file_is_written_again(server: OpenStore, name: str) -> 
     (server.root / name).unlink()
     assert await server.scrubber.scrub(share=1)
     server.write(2)
+    server.check_restart()
+
+
+@pytest.mark.parametrize("name", ["", "log", "tree", "log/data.mdb", "log/journal", "lock"])
+@pytest.mark.parametrize("is_stopping", [False, True])
+async def test_what_is_moved_away_is_back_without_a_scrub(server: OpenStore, name: str, is_stopping: bool) -> None:
+    start = server.store.log.start
+    server.write(2)
+    (server.root / name).rename(server.root.with_name("away"))
+    await (server.checkpoints.write_final() if is_stopping else server.scrubber.repair())
+    assert not server.store.damage.places and holder_of(server.root)
+    assert not name or server.store.log.start == start
+    server.write(2)
+    server.check_restart()
+
+
+async def test_a_write_that_meets_a_deleted_log_puts_it_back_and_succeeds(server: OpenStore) -> None:
+    server.write(2)
+    shutil.rmtree(server.root / "log")
+    [report] = Writer(server.store, server.checkpoints.lock).execute([Probe()])
+    assert report.error is None
+    server.check_restart()
+
+
+async def test_without_room_for_a_deleted_log_only_its_history_is_lost(
+    server: OpenStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    usage = shutil.disk_usage(server.root)._replace(free=1)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    table_end = server.store.log.end
+    server.write(2)
+    shutil.rmtree(server.root / "log")
+    assert await server.scrubber.repair()
+    assert server.store.log.start >= table_end
+    server.check_restart()
+
+
+async def test_a_directory_that_is_deleted_during_a_checkpoint_is_written_again(
+    server: OpenStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(server.store, "put_checkpoint", lambda _: (shutil.rmtree(server.root), patch.undo()))
+        await server.checkpoints.write()
+    assert await server.scrubber.repair()
+    server.check_restart()
+
+
+async def test_other_data_in_the_place_of_a_deleted_directory_is_left_alone(server: OpenStore) -> None:
+    shutil.rmtree(server.root)
+    server.root.mkdir()
+    Store.open(other := server.root.with_name("other")).close()
+    other.replace(server.root)
+    before = {file: file.read_bytes() for file in server.root.rglob("*") if file.is_file()}
+    [report] = Writer(server.store, server.checkpoints.lock).execute([Probe()])
+    assert report.error is not None and not report.is_fatal
+    assert not await server.scrubber.repair()
+    assert {file: file.read_bytes() for file in server.root.rglob("*") if file.is_file()} == before
+    shutil.rmtree(server.root)
+    assert await server.scrubber.repair()
     server.check_restart()
 
 

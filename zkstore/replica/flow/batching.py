@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from zkstore.consensus.settings import LATE_DISK_MS
+from zkstore.limits import CLOUD_DISK_BYTES_PER_MS
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.replica.flow.host import BatchingHost, FlowHost
 from zkstore.replica.flow.turns import SLICE_NS, Turns
@@ -27,7 +28,7 @@ _LONG_WAIT_S: Final = 0.004  # Other trio tasks are delayed this long, but no lo
 _LINGER_NS: Final[i64] = 50_000
 _FOLLOWERS_NS: Final[i64] = 1_000_000
 _LATE_DISK_NS: Final[i64] = LATE_DISK_MS * 1_000_000  # The others can commit without a disk that takes longer.
-_HEAVY_BYTES_PER_MS: Final[i64] = 128 << 10  # A cheap cloud disk.
+_HEAVY_BYTES_PER_MS: Final[i64] = CLOUD_DISK_BYTES_PER_MS
 
 
 @compiled

@@ -24,11 +24,11 @@ from zkstore.common import failpoints
 from zkstore.common.alarm import Sleep
 from zkstore.common.slicing import batches
 from zkstore.common.summary import Summary
-from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
+from zkstore.errors import DamageError, DiskFullError, GivenUpError, MissingFileError, StorageError
 from zkstore.limits import SNAPSHOT_EVERY_S
 from zkstore.model.tree import Tree
 from zkstore.server.runtime import memory
-from zkstore.storage import history_archive, repair, retention
+from zkstore.storage import history_archive, missing_files, repair, retention
 from zkstore.storage.damage import CHECKPOINT, LOG, Place, Step
 from zkstore.storage.paced_io import Pacer
 from zkstore.storage.store import Store
@@ -66,6 +66,7 @@ _FAILURES: Final = {
     Step.REBUILD_LOG: "could not repair the log yet",
     Step.PURGE: "could not purge history",
 }
+_PASSING_ERRORS: Final = (DamageError, DiskFullError, GivenUpError, MissingFileError)
 _LOG_POLL_S: Final = 0.005
 _LOG_TIMEOUT_S: Final = 10.0
 _READER_TIMEOUT_S: Final = 30.0
@@ -242,7 +243,8 @@ class Checkpoints:
     async def write_final(self) -> None:
         """Write a last checkpoint if that is quick, to save the next start the replay."""
         self.begin_shutdown()
-        if self._store.damage.needs_checkpoint:  # This is the last chance to repair it from memory.
+        # This is the last chance to repair the files from memory.
+        if self._store.damage.needs_checkpoint or missing_files.any_missing(self._store):
             self._store.snapshots.urgency.until_s = math.inf
             await self.write()
         elif self._tree.dirty_count and self._tree.zxid:
@@ -255,13 +257,15 @@ class Checkpoints:
 
     async def _write(self, with_snapshot: bool) -> bool:
         started_s = time.perf_counter()
+        if not await trio.to_thread.run_sync(self._restore_files):
+            return False
         is_afresh = CHECKPOINT in self._store.damage
         try:
             if is_afresh:
                 await self._put_all_znodes()
             else:
                 await trio.to_thread.run_sync(self._store.snapshot_installed_tree)
-        except (DamageError, DiskFullError, GivenUpError) as error:
+        except _PASSING_ERRORS as error:
             self._on_failure(_NONE_WRITTEN, error)
             return False
         if self._is_paused:  # Paused while the thread was running.
@@ -289,7 +293,7 @@ class Checkpoints:
                 zxid, dirty_count = self._tree.zxid, self._tree.dirty_count
             await self._await_log(capture.zxid)
             await in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
-        except (DamageError, DiskFullError, GivenUpError) as error:
+        except _PASSING_ERRORS as error:
             self._on_failure(_NONE_WRITTEN, error)
             with trio.CancelScope(shield=True):
                 for paths in batches(capture.paths, _SLICE_MAX):  # Like `abandon_capture`, but in slices.
@@ -318,6 +322,16 @@ class Checkpoints:
         is_idle = capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE
         if (is_idle or is_afresh) and not self._is_stopping:
             await in_thread(memory.release_free_memory)
+        return True
+
+    def _restore_files(self) -> bool:
+        """Return whether the directory is there. A server that stopped over this would give up the only copy."""
+        try:
+            missing_files.report_checkpoint(self._store)
+            missing_files.restore(self._store)
+        except StorageError as error:
+            logger.error("could not write the missing files again. Keep the server running: it tries again. %s", error)
+            return False
         return True
 
     async def _put_all_znodes(self) -> None:
@@ -378,7 +392,7 @@ class Checkpoints:
         for step in steps:
             try:
                 await self._run_step(step)
-            except (DamageError, DiskFullError, GivenUpError) as error:
+            except _PASSING_ERRORS as error:
                 self._on_failure(_FAILURES[step], error)
                 if not (step is Step.TAKE_SNAPSHOT and isinstance(error, DiskFullError)):
                     return

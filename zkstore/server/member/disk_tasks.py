@@ -24,11 +24,11 @@ from zkstore.consensus.effects import (
     SetEnsembleVersion,
     TruncateLog,
 )
-from zkstore.errors import ConfigError, DamageError, DiskFullError, LogRepairError, StorageError
+from zkstore.errors import ConfigError, DamageError, DiskFullError, LogRepairError, MissingFileError, StorageError
 from zkstore.model.tree import SessionRecord
 from zkstore.protocol.messages import EpochStart
 from zkstore.replica.leading.reconfig import members_in
-from zkstore.storage import history_archive
+from zkstore.storage import history_archive, missing_files
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.durable_files import out_of_memory
 from zkstore.storage.log_metadata import Epochs
@@ -69,6 +69,8 @@ class MarkEpochStarts(NamedTuple):
 
 MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled | MarkOldServers | MarkEpochStarts
 """Tasks that record metadata. Nothing waits for them."""
+
+_InstallTask: TypeAlias = InstallBegin | InstallRows | InstallAll | Install
 
 Task: TypeAlias = DiskEffect | Probe | MetadataTask | SetEnsembleVersion
 
@@ -113,7 +115,7 @@ class Writer:
         self._incoming: tuple[InstallBegin, Checkpoint] | None = None
         self._pending_version: SetEnsembleVersion | None = None
 
-    def execute(self, tasks: Sequence[Task]) -> list[TaskReport]:
+    def execute(self, tasks: Sequence[Task], *, is_retry: bool = False) -> list[TaskReport]:
         """Execute one task, or several appends that share a commit. On return, either all are on disk or none is."""
         started_s = time.perf_counter()
         recovered: Recovered | None = None
@@ -126,6 +128,12 @@ class Writer:
             else:
                 recovered = self._apply(tasks[0])
         except StorageError as error:
+            if isinstance(error, MissingFileError) and not isinstance(tasks[0], _InstallTask):
+                if is_retry:
+                    return [TaskReport(tasks[0], LogRepairError("The log was deleted, and is being written again"))]
+                with suppress(StorageError):  # The scrubber tries again, and logs what hinders it.
+                    missing_files.restore(self._store)
+                return self.execute(tasks, is_retry=True)
             if self._is_standalone and isinstance(error, DamageError) and type(tasks[0]) is Append:
                 # The log is unchanged, as on a full disk. Stopping would give up the only whole copy of the data.
                 self._store.report_damage(error)
@@ -144,7 +152,7 @@ class Writer:
             self._incoming = None
 
     def _is_fatal(self, task: Task, error: StorageError) -> bool:
-        if isinstance(task, InstallBegin | InstallRows | InstallAll | Install):
+        if isinstance(task, _InstallTask):
             return self._incoming is None and isinstance(task, Install)
         return not isinstance(error, DiskFullError)
 

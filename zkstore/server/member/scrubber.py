@@ -21,7 +21,7 @@ from zkstore.common.clock import wall_ms
 from zkstore.errors import DamageError, GivenUpError, StorageError
 from zkstore.server.health.scrubs import ScrubStatus
 from zkstore.server.member.checkpoints import CHECK_SHARE, Checkpoints
-from zkstore.storage import checked_json, repair, scrub
+from zkstore.storage import checked_json, missing_files, repair, scrub
 from zkstore.storage.damage import SMALL_FILES, Place
 from zkstore.storage.durable_files import replace_file
 from zkstore.storage.paced_io import Pacer, Urgency
@@ -31,6 +31,7 @@ logger = logging.getLogger(__name__)
 
 _PROGRESS_NAME: Final = "last-scrub"
 _POLL_INTERVAL_S: Final = 0.25
+_LOOK_INTERVAL_S: Final = 2.0
 _RETRY_S_MAX: Final = 60.0
 _HOUR_MS: Final = 3_600_000
 
@@ -57,13 +58,13 @@ class Scrubber:
         self._created_ms = int(store.directory.format.stat().st_mtime * 1000)
         self._stopping = Urgency()
         self._repairing = trio.Lock()
-        self._rest_until_s = -math.inf
+        self._rest_until_s = self._looked_s = -math.inf
 
     async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Scrub and repair until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_repeat, self._is_due, self.scrub, sleep)
-            nursery.start_soon(_repeat, lambda: bool(self._store.damage.places), self.repair, sleep)
+            nursery.start_soon(_repeat, self._is_repair_due, self.repair, sleep)
             try:
                 await trio.sleep_forever()
             finally:  # The thread must have ended before the store is closed.
@@ -81,6 +82,10 @@ class Scrubber:
         # A time far in the future comes from a wrong clock, and must not put the scrubs off.
         is_old = abs(self._clock_ms() - (self._status.last_ms or self._created_ms)) >= self._interval_ms
         return (is_old or self._store.damage.is_suspected) and trio.current_time() >= self._rest_until_s
+
+    def _is_repair_due(self) -> bool:
+        """Return whether there is damage, or it is time to look for missing files. An idle server touches none."""
+        return bool(self._store.damage.places) or trio.current_time() >= self._looked_s + _LOOK_INTERVAL_S
 
     async def scrub(self, share: float = CHECK_SHARE) -> bool:
         """Read all files with this share of a core, and repair them. Return False if one could not be checked."""
@@ -140,9 +145,13 @@ class Scrubber:
         return time.thread_time() - began_s
 
     async def repair(self) -> bool:
-        """Try to repair all known damage, and return whether none is left."""
+        """Try to repair all known damage and missing files, and return whether none is left."""
         damage = self._store.damage
         async with self._repairing:
+            self._looked_s = trio.current_time()
+            is_missing = await trio.to_thread.run_sync(missing_files.any_missing, self._store)
+            if is_missing and not await self._checkpoints.write():
+                return False
             for place in filter(damage.__contains__, SMALL_FILES):
                 try:
                     await trio.to_thread.run_sync(repair.rewrite_small_file, self._store, place)

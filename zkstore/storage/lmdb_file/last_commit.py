@@ -8,7 +8,6 @@ The free list is the witness: each commit enters the pages that it has replaced,
 
 from __future__ import annotations
 
-import logging
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -18,8 +17,6 @@ from zkstore.storage.durable_files import storage_errors, sync_file
 from zkstore.storage.lmdb_file.page_file import DEPTH_MAX, NO_PAGE, TXNID_AT, Meta, PageFile
 from zkstore.storage.lmdb_file.scan import Scan
 from zkstore.storage.lmdb_file.structure import StructureCheck
-
-logger = logging.getLogger(__name__)
 
 
 def check(file: PageFile) -> None:
@@ -36,22 +33,22 @@ def check(file: PageFile) -> None:
             raise
 
 
-def prepare(path: Path, *, read_only: bool) -> None:
-    """Like `check`, for the file's owner, who first gives a hidden commit its number back. Raises StorageError.
+def prepare(path: Path, *, read_only: bool) -> list[DamageError]:
+    """Like `check`, for the file's owner, who first gives a hidden commit its number back. Return what was mended.
 
     That cannot be refused as damage, because LMDB leaves the same behind if the disk fails to sync a meta page.
     """
     with PageFile(path) as file:
         if not file.size_bytes:
-            return
-        if not read_only and (hidden := _hidden_commit(file)):
+            return []
+        if hidden := None if read_only else _hidden_commit(file):
             with storage_errors(path), path.open("r+b", buffering=0) as opened:
                 os.pwrite(
                     opened.fileno(), hidden.txnid.to_bytes(8, "little"), hidden.number * file.page_bytes + TXNID_AT
                 )
                 sync_file(path)
-            logger.warning("%s: the last commit had a wrong number. No write is lost. Check the disk", path)
         check(file)
+        return [file.damage("the last commit had a wrong number")] if hidden else []
 
 
 def _hidden_commit(file: PageFile) -> Meta | None:

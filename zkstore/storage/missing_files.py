@@ -1,0 +1,100 @@
+"""Puts back the files that were deleted or moved away under a running server.
+
+The log's table is still open, so it is copied whole. All else comes from memory, the tree with the next checkpoint.
+Files that somebody has put in their place, such as a restored backup, are never overwritten.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from zkstore.errors import DirectoryInUseError, DiskFullError, GivenUpError
+from zkstore.storage import repair
+from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
+from zkstore.storage.durable_files import make_directory, storage_errors
+from zkstore.storage.lock import DirectoryLock
+from zkstore.storage.store import Store
+
+_GONE: Final = "It was deleted, moved or cut short while it was in use"
+
+
+def any_missing(store: Store) -> bool:
+    """Return whether a file that a start needs seems to be gone. It may only be in the middle of being replaced."""
+    return bool(_missing(store)) or _lacks_checkpoint(store) or not all(lock.is_in_place for lock in store.locks)
+
+
+def report_checkpoint(store: Store) -> None:
+    """Have the next checkpoint write the whole tree if its file is gone. No other thread may be replacing it."""
+    if _lacks_checkpoint(store):
+        store.report_damage(_GONE, CHECKPOINT)
+
+
+def restore(store: Store) -> None:
+    """Put back what is missing, except the checkpoint. Writes wait meanwhile.
+
+    What finds no room stays known as damage. Raises GivenUpError if other data is in the way, and StorageError.
+    """
+    if not any_missing(store):
+        return
+    with store.log.frozen(), storage_errors(store.directory.root):
+        missing = _missing(store)
+        if Place(Part.FORMAT) in missing and store.myid_content is not None and not store.directory.myid.exists():
+            missing.append(Place(Part.MYID))
+        for place in missing:
+            store.report_damage(_GONE, place)
+        _take_directories(store)
+        with suppress(DiskFullError):
+            for place in filter(missing.__contains__, SMALL_FILES):  # With `format`, no start takes the rest for new.
+                repair.rewrite_small_file(store, place)
+            table = store.log.table_file
+            # A copy must leave room for the checkpoint. Otherwise `repair.rebuild_log` gives up the history.
+            if LOG in missing and not table.is_cut and shutil.disk_usage(store.log.path).free > 2 * table.size_bytes:
+                table.restore_file()
+                store.report_repair(LOG, "it was copied from the open file, with all its history")
+                store.damage.suspect()  # The old file may have been damaged too.
+
+
+def _missing(store: Store) -> list[Place]:
+    is_there = {
+        Place(Part.FORMAT): not _is_gone(store.directory.format),
+        Place(Part.JOURNAL): store.log.is_journal_in_place,
+        LOG: store.log.table_file.is_in_place and not store.log.table_file.is_cut,
+    }
+    return [place for place in is_there if not is_there[place]]
+
+
+def _lacks_checkpoint(store: Store) -> bool:
+    return store.checkpoint_mark is not None and _is_gone(store.checkpoint.path / "data.mdb")
+
+
+def _is_gone(file: Path) -> bool:
+    try:
+        return not file.stat().st_size
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+
+
+def _take_directories(store: Store) -> None:
+    """Make the directories again, and lock them."""
+    directory = store.directory
+    in_the_way = GivenUpError(
+        "other data stands in the place of this server's files, so only its memory has its tree",
+        where=directory.root,
+        advice="Move that data away, and the server writes its files again. If you stop it instead, its tree is lost",
+    )
+    if not store.log.table_file.is_in_place and (directory.log / "data.mdb").exists():
+        raise in_the_way
+    for at, root in enumerate(directory.roots):
+        if not store.locks[at].is_in_place:
+            if directory.format.exists() and directory.format.read_bytes() != store.format_content:
+                raise in_the_way
+            make_directory(root)
+            try:
+                lost, store.locks[at] = store.locks[at], DirectoryLock(root)
+            except DirectoryInUseError as error:
+                raise in_the_way from error
+            lost.release()
+    make_directory(directory.log)
