@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from tests.storage.histories import SESSION, History, create, delete, open_session, set_data, tree_at
 from tests.trials import trials
 from zkstore.common import failpoints
-from zkstore.errors import StorageError
+from zkstore.errors import DiskFullError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.forget_requests import ForgetRequest
 from zkstore.model.forgetting import ForgetTarget, placeholder
@@ -26,6 +26,7 @@ from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.forgetting import forget, forget_offline
 from zkstore.storage.inspection.checking import check, verify
 from zkstore.storage.inspection.source import open_source
+from zkstore.storage.lmdb_rewrite import rewrite_image
 from zkstore.storage.log import Log
 from zkstore.storage.store import Store
 
@@ -377,3 +378,14 @@ def test_after_a_crash_at_any_step_the_store_opens_and_forget_can_be_repeated(mo
     with TemporaryDirectory(dir=MEMORY) as folder:
         for image in crash_images(Path(folder), monkeypatch):
             assert_opens_and_forgets_again(image)
+
+
+def test_a_rewrite_that_finds_no_room_gives_back_what_it_took(tmp_path: Path, small_disk: Path) -> None:
+    store, history = Store.open(tmp_path / "data"), History()
+    store.recover()
+    store.append(history.fill(8, bytes(500_000)))
+    history.checkpoint(store)
+    store.close()
+    with pytest.raises(DiskFullError):
+        rewrite_image(store.directory.tree, small_disk / "new", None, lambda _, record: record, lambda: None)
+    assert not list(small_disk.iterdir())

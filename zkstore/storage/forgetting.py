@@ -266,7 +266,7 @@ def _rewrite_snapshots(store: Store, versions: SupersededVersions, check_cancell
 def _copies(directory: DataDirectory, path: bytes) -> Iterator[Path]:
     """Yield the directories beside the data, such as quarantined ones, whose files contain the path."""
     own = {directory.log, directory.tree, directory.snapshots}
-    for root in directory.roots:
+    for root in (*directory.roots, directory.log):  # See `history_archive.log_home`.
         for entry in sorted(root.iterdir()):
             if entry.is_dir() and entry not in own and any(_mentions(file, path) for file in entry.rglob("*")):
                 yield entry

@@ -170,7 +170,10 @@ def rewrite_image(
             _copy_meta(source, target, mark._replace(digest=digest & DIGEST_MASK, crc=mark.crc if crc is None else crc))
         finally:
             target.close()
-    except lmdb.Error as error:
+    except (lmdb.Error, StorageError) as error:
+        shutil.rmtree(temp_path, ignore_errors=True)  # Half a copy would keep the disk full.
+        if isinstance(error, StorageError):
+            raise
         raise from_lmdb_error(error, path) from error
     finally:
         source.close()

@@ -143,7 +143,10 @@ def decode_mark(content: bytes, where: Path) -> ImageMark:
     try:
         fields = msgpack.unpackb(content)
         check_format_version(fields.pop("format_version"), FORMAT_VERSION, where)
-        return ImageMark(**fields)
+        mark = ImageMark(**fields)
+        if not all(isinstance(field, int) and field >= 0 for field in mark) or mark.zxid >> 63:
+            raise ValueError("a number is out of range")
+        return mark
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise DamageError(f"the image's mark cannot be read ({error})", where=where) from error
 

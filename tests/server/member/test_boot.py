@@ -13,11 +13,13 @@ import pytest
 from tests.storage.histories import History, create, flip, rewrite_segment
 from zkstore.consensus.membership import Membership
 from zkstore.errors import DamageError, DirectoryInUseError, StorageError
+from zkstore.protocol.messages import ENROLLED, LOST
 from zkstore.server import transfer_files
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
 from zkstore.server.member import boot
 from zkstore.storage.lmdb_file import page_file
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 from zkstore.testing.ports import free_ports
 
@@ -130,3 +132,23 @@ def test_startup_removes_leftover_transfer_files_unless_another_server_uses_them
 
     boot.open_store(config)[0].close()
     assert sorted(config.data_dir.iterdir()) == others
+
+
+@pytest.mark.parametrize(
+    ("name", "at", "enrolment"),
+    [("generation", 4096, ENROLLED), ("journal", 40_960, ENROLLED), ("journal", 4096, LOST)],
+)
+def test_a_crashed_member_keeps_its_vote_only_with_all_that_it_has_acknowledged(
+    config: Config, name: str, at: int, enrolment: int
+) -> None:
+    config = replace(config, data_dir=config.data_dir / "crashed")
+    store, _ = boot.open_store(config)
+    store.log.set_epochs(Epochs(1, 1), enrols=True)
+    store.append(segments := History().fill(3))
+    store.abandon()
+    with (store.log.path / name).open("r+b") as file:
+        os.pwrite(file.fileno(), bytes(512), at)
+    store, _ = boot.open_store(config)
+    assert (store.log.enrolment, store.log.epochs.accepted) == (enrolment, 1)
+    assert list(store.log.read(0)) == (segments if enrolment == ENROLLED else [])
+    store.close()
