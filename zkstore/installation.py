@@ -25,10 +25,11 @@ from typing import Any, Final
 
 from zkstore import native
 from zkstore.common import system
-from zkstore.native import build
+from zkstore.native import build, object_cache
 
 _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
+_OPTIONAL_MODULES: Final = {"bz2": "libbz2-dev", "lzma": "liblzma-dev", "sqlite3": "libsqlite3-dev"}
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
 _LMDB_ADVICE: Final = """\
@@ -40,10 +41,15 @@ Use one of those, or install the tools that compile lmdb:
 
 
 def explain(error: BaseException) -> str | None:
-    """Return advice for the user if `error` came from importing lmdb, else None.
+    """Return advice for the user if `error` came from importing lmdb or an optional part of Python, else None.
 
     Without its C module, lmdb tries to compile one during the import, so the error can be of any class.
     """
+    if isinstance(error, ImportError) and (module := (error.name or "").lstrip("_")) in _OPTIONAL_MODULES:
+        return (
+            f"this needs the module {module}, which {sys.executable} lacks. Use another Python, or build this one"
+            f" again with that library's headers (Debian: apt install {_OPTIONAL_MODULES[module]})"
+        )
     is_absent = isinstance(error, ImportError) and error.name == "lmdb"
     frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
     if not is_absent and not any(frame.f_locals.get("__name__") == "lmdb" for frame in frames):
@@ -124,7 +130,7 @@ def compile_extension(directory: Path, target: Path) -> bool:
         why = f"it needs {_CYTHON}, but {f'version {found}' if found else 'none'} is installed"
     if why is None:
         try:
-            binary = build.build(_compiler(), directory, system.usable_cores())
+            binary = build.build(_compiler(), directory, system.usable_cores(), cache=object_cache.directory())
             target.parent.mkdir(parents=True, exist_ok=True)
             Path(shutil.copy(binary, target.with_suffix(".new.so"))).replace(target)
             return True

@@ -35,6 +35,10 @@ class Box:
     def is_full(self) -> bool:
         return self.count == self.limit
 
+    @compiled
+    def _limit(self) -> object:
+        return self.limit
+
     def unmarked(self) -> int:
         return self.count + 1
 
@@ -58,6 +62,14 @@ class Point:
 @compiled
 def points(far: FarPoint) -> object:
     return far.x, far.distance, far.moved(), Point(1).moved(), len({Point(1), Point(1), Point(2)})
+
+
+@compiled
+def called_on(box: Box, point: Point, way: i64) -> object:
+    try:
+        return box._limit() if way == 0 else box.is_full if way == 1 else point.moved() if way == 2 else Box._limit(box)
+    except (AttributeError, TypeError):
+        return "refused"
 
 
 @compiled
@@ -123,6 +135,7 @@ def results() -> list[str]:
         *(outcome(mixed, count) for count in range(3)),
         *(outcome(divided, one, other) for one in (-7, 7) for other in (-2, 0, 2)),
         *(outcome(unpacked, bytes(range(120, 140)), offset) for offset in (0, 4)),
+        *(outcome(called_on, None, None, way) for way in range(4)),
         outcome(fields, b"/a"),
         outcome(points, FarPoint(1)),
         outcome(squared, -1 << 31),

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import ast
+import builtins
 import pickle
 import subprocess
 import sys
 import traceback
 from copy import deepcopy
+from functools import cache
 from importlib import import_module
 from pathlib import Path
 from types import BuiltinFunctionType, FunctionType, GetSetDescriptorType, MethodDescriptorType
@@ -23,6 +25,7 @@ from zkstore.native import translation
 from zkstore.native.translation import ROOT
 
 pytestmark = pytest.mark.usefixtures("extension")
+translated = cache(translation.translate)
 
 
 def marked(body: list[ast.stmt]) -> list[ast.FunctionDef | ast.ClassDef]:
@@ -38,7 +41,7 @@ def test_the_modules_with_marks_are_those_that_call_use_compiled() -> None:
 
 @pytest.mark.parametrize("name", translation.compiled_modules())
 def test_every_marked_definition_is_compiled_and_every_public_one_replaced(name: str) -> None:
-    module, code = import_module(name), translation.translate(name).code.splitlines()
+    module, code = import_module(name), translated(name).code.splitlines()
     lines = Path(module.__file__).read_text().splitlines()
     definitions = marked(ast.parse("\n".join(lines)).body)
     methods = [(node.name, method) for node in definitions for method in marked(node.body)]
@@ -79,6 +82,30 @@ def test_a_compiled_class_has_its_own_name_and_file() -> None:
         Summary().add([])
     assert traceback.extract_tb(raised.tb)[-1].filename == "zkstore/common/summary.py"
     assert (Summary.__name__, Summary.__module__) == ("Summary", "zkstore.common.summary")
+
+
+@pytest.mark.parametrize("name", translation.compiled_modules())
+def test_each_slot_keeps_a_value_of_its_type_and_refuses_others(name: str) -> None:
+    def new(prefixed: str) -> object:
+        units = (module for each, module in sys.modules.items() if each.startswith("zkstore.native._unit"))
+        kind = next(vars(module)[prefixed] for module in (builtins, *units) if prefixed in vars(module))
+        return kind.__new__(kind)
+
+    import_module(name)
+    slots = translated(name).slots
+    owners, stored = {owner: new(owner) for owner, _, _ in slots}, {}
+    for index, (owner, slot, kind) in enumerate(slots):
+        stored[owner, slot] = index - (1 << 62) if kind == "i64" else index % 2 == 0 if kind == "bint" else new(kind)
+        setattr(owners[owner], slot, stored[owner, slot])
+        if kind not in ("object", "bint"):
+            with pytest.raises(TypeError):
+                setattr(owners[owner], slot, "text")
+    for owner, slot, kind in slots:
+        found = getattr(owners[owner], slot)
+        assert found == stored[owner, slot] if kind == "i64" else found is stored[owner, slot]
+        if kind not in ("i64", "bint"):
+            delattr(owners[owner], slot)
+            assert getattr(owners[owner], slot) is None
 
 
 def test_compiled_objects_can_be_copied_and_pickled() -> None:

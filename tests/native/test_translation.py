@@ -89,8 +89,9 @@ def test_annotations_give_the_c_types(sample: Translated) -> None:
     assert "cpdef i64 _s__pack(_model_tree__Tree tree, dict paths, object number, bint is_new=*) except? -1" in declared
     assert sample.uses == {("zkstore.model.tree", "_model_tree__Tree")}
     assert "@cython.locals(path=bytes)" in declared
-    slots = {"cdef public i64 count", "cdef public object limit", "cdef public object anything"}
-    assert {"@cython.final", *slots} <= set(declared)
+    slots = {"count": "i64", "limit": "object", "anything": "object"}.items()
+    assert {"@cython.final", *(f'cdef {kind} {name} "slot_{name}"' for name, kind in slots)} <= set(declared)
+    assert {("_s__Box", *slot) for slot in slots} <= set(sample.slots)
 
 
 def test_only_classes_and_public_functions_are_replaced(sample: Translated) -> None:

@@ -7,8 +7,9 @@ extension, or with ZKSTORE_COMPILED=false, it does nothing. The choice holds for
     primitives.py, primitives.h   the few routines on bytes, sockets and files that have a body in both languages
     translation.py                turns a module into Cython's input, and has the rules for compiled code
     checks.py                     finds the code that breaks them
-    units.py                      joins the translated modules into a few translation units
+    units.py, units.h             joins the translated modules into a few translation units, and shortens their C code
     build.py                      runs Cython and the C compiler
+    object_cache.py               keeps their output for the next install
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ STATE_DESCRIPTIONS: Final = {
     ExtensionState.SWITCHED_OFF: "in Python alone: the C extension is switched off (zkstore.compiled)",
     ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a 64-bit Python with"
     " the GIL. For more speed there, install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev),"
-    f" then {_AGAIN}",
+    f" leave {VARIABLE} unset, and {_AGAIN}",
     ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {_AGAIN}",
     ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {_AGAIN}",
 }

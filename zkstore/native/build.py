@@ -1,7 +1,4 @@
-"""Builds the C extension: translates each compiled module, runs Cython and the C compiler in parallel, and links.
-
-Files that an earlier build has left in the same directory are reused if their input is unchanged.
-"""
+"""Builds the C extension: translates each compiled module, runs Cython and the C compiler in parallel, and links."""
 
 from __future__ import annotations
 
@@ -10,26 +7,34 @@ import shlex
 import subprocess
 import sys
 import sysconfig
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
+from hashlib import sha256
 from importlib import import_module
 from pathlib import Path
 from typing import Final
 
 from zkstore import native
-from zkstore.native import translation, units
+from zkstore.native import object_cache, translation, units
 from zkstore.native.translation import PRIMITIVES, ROOT
 
 _CYTHON: Final = (
-    "-m", "cython", "-3", "--no-docstrings",
+    # Collecting garbage, also at the exit, would take much of Cython's time.
+    "-c", "import gc, runpy; gc.disable(); runpy.run_module('cython', run_name='__main__'); gc.freeze()",
+    "-3", "--force", "--no-docstrings", "-X", "emit_code_comments=False,optimize.unpack_method_calls=False",
     "-X", "annotation_typing=False,infer_types=True,nonecheck=True,binding=False,auto_pickle=False",
 )  # fmt: skip
 _FLAGS: Final = (
-    "-O1",  # -O2 takes a third longer to build, and gains less than a tenth.
+    "-Og",  # -O1 takes half as long again to build, and gains less than a tenth.
     "-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG", "-w",
     "-DCYTHON_USE_TYPE_SPECS=1",  # `use_compiled` can add methods only to heap types.
     "-DCYTHON_VECTORCALL_TPNEW=0",  # From Python 3.14 on, it would skip the `__init__` that is added there.
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
 )  # fmt: skip
+_GCC_FLAGS: Final = (  # These leave out work that costs gcc time and gains the server nothing.
+    "-ftrack-macro-expansion=0", "--param=ggc-min-heapsize=262144", "-fira-region=one", "-fira-algorithm=priority",
+    "-fno-forward-propagate", "-fno-cprop-registers", "-fno-shrink-wrap", "-fno-tree-copy-prop", "-fno-dce",
+)  # fmt: skip
+_PROGRESS_INTERVAL_S: Final = 1.0
 
 
 def check_compiler(compiler: list[str]) -> None:
@@ -37,8 +42,10 @@ def check_compiler(compiler: list[str]) -> None:
     _run([*_command(compiler), "-fsyntax-only", "-x", "c", "-"], stdin="#include <Python.h>\n")
 
 
-def build(compiler: list[str], directory: Path, cores: int = 1, *, checks_overflow: bool = False) -> Path:
-    """Build in `directory`, and return the binary's path.
+def build(
+    compiler: list[str], directory: Path, cores: int = 1, *, checks_overflow: bool = False, cache: Path | None = None
+) -> Path:
+    """Build in `directory`, and return the binary's path. Units that are in the `cache` are not built again.
 
     With `checks_overflow`, a word that overflows raises OverflowError. That is slower, and meant for tests.
     Raises SyntaxError, or CalledProcessError, whose `stdout` has the reason.
@@ -46,26 +53,39 @@ def build(compiler: list[str], directory: Path, cores: int = 1, *, checks_overfl
     cython = (*_CYTHON, "-X", f"overflowcheck={checks_overflow}")
     directory = directory.absolute()
     sources, command = _write_sources(directory), _command(compiler)
-    options = directory / "options"
-    _write(options, shlex.join([*command, *cython, cython_version(), sys.version]))
-    declarations = [options, *directory.glob("**/*.pxd")]
 
-    def run(*words: str | Path) -> None:
+    def run(*words: str | Path) -> str:
         # With relative paths, the binary does not depend on where it was built.
-        _run([str(each.relative_to(directory)) if isinstance(each, Path) else each for each in words], directory)
+        relative = [str(each.relative_to(directory)) if isinstance(each, Path) else each for each in words]
+        return _run(relative, directory)
+
+    # This has Python's headers and the system's, and the macros that describe the compiler and the processor.
+    headers = run(*command, "-E", "-dD", "-P", "-include", "units.h", "primitives.h")
+    command += () if "#define __clang__" in headers else _GCC_FLAGS
+    tools = [command, run(*compiler, "--version"), headers, cython, cython_version(), sys.version]
+    keys = _keys(sources, repr(tools))
 
     def compile_one(path: Path) -> None:
-        generated, code, target = path.with_suffix(".c"), path.with_suffix(".final.c"), path.with_suffix(".o")
-        if _is_outdated(generated, path, *declarations):
-            run(sys.executable, *cython, path)
-        text, unit = generated.read_text("utf-8"), sources[path]
-        _write(code, text if unit is None else units.with_real_lines(text, unit))
-        if _is_outdated(target, code, options, directory / "primitives.h"):
-            run(*command, "-c", code, "-o", target)
+        code, target = path.with_suffix(".final.c"), path.with_suffix(".o")
+        if cache and (content := object_cache.read(cache / keys[path])):
+            target.write_bytes(content)
+            return
+        run(sys.executable, *cython, path)
+        text, unit = path.with_suffix(".c").read_text("utf-8"), sources[path]
+        _write(code, text if unit is None else units.finish(text, unit))
+        run(*command, "-c", code, "-o", target)
+        if cache:
+            object_cache.write(cache / keys[path], target.read_bytes())
 
     pool = ThreadPoolExecutor(cores)
     try:
-        list(pool.map(compile_one, sources))
+        pending = {pool.submit(compile_one, path) for path in sources}
+        while pending:
+            done, pending = wait(pending, _PROGRESS_INTERVAL_S, FIRST_EXCEPTION)
+            for each in done:
+                each.result()
+            # pip turns its spinner once for each line.
+            sys.stderr.write(f"building the C extension: {len(sources) - len(pending)} of {len(sources)} parts done\n")
     finally:
         pool.shutdown(cancel_futures=True)
     binary = directory / "extension.so"
@@ -87,9 +107,19 @@ def _command(compiler: list[str]) -> list[str]:
     return [*compiler, *_FLAGS, *headers, *shlex.split(os.environ.get("CFLAGS", ""))]
 
 
-def _run(command: list[str], directory: Path | None = None, stdin: str = "") -> None:
-    pipe, same = subprocess.PIPE, subprocess.STDOUT
-    subprocess.run(command, cwd=directory, input=stdin, stdout=pipe, stderr=same, errors="replace", check=True)
+def _run(command: list[str], cwd: Path | None = None, stdin: str = "") -> str:
+    return subprocess.check_output(command, cwd=cwd, input=stdin, stderr=subprocess.STDOUT, errors="replace")
+
+
+def _keys(sources: dict[Path, units.Unit | None], tools: str) -> dict[Path, str]:
+    """Return a hash of all that each object file depends on. That includes the declarations of the earlier units."""
+    shared, keys = sha256(tools.encode()), {}
+    for path in sorted(Path(__file__).parent.glob("[!.]*")):
+        shared.update(path.read_bytes() if path.suffix in (".py", ".h") else b"")
+    for path, unit in sources.items():
+        shared.update(repr(unit and (unit.modules, unit.declarations)).encode())
+        keys[path] = sha256(shared.digest() + path.read_bytes()).hexdigest()
+    return keys
 
 
 def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
@@ -98,7 +128,8 @@ def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
     package.mkdir(parents=True, exist_ok=True)
     _write(package / "__init__.py", "")
     _write(package.parent / "__init__.py", "")
-    _write(directory / "primitives.h", Path(__file__).with_name("primitives.h").read_text("utf-8"))
+    for header in ("primitives.h", "units.h"):
+        _write(directory / header, Path(__file__).with_name(header).read_text("utf-8"))
     primitives = translation.translate_primitives()
     _write(directory / _path_of(PRIMITIVES, ".pxd"), primitives.declarations)
     translated = {module: translation.translate(module) for module in translation.compiled_modules()}
@@ -111,7 +142,7 @@ def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
         sources[path] = unit
         homes |= dict.fromkeys(unit.modules, index)
     used = primitives.paths.union(*(each.paths for each in translated.values()))
-    used |= {Path(translation.__file__), Path(units.__file__)}
+    used |= {Path(translation.__file__), Path(units.__file__), Path(units.__file__).with_suffix(".h")}
     names = sorted(path.relative_to(ROOT).as_posix() for path in used)
     entry = directory / _path_of(native.EXTENSION, ".pyx")
     _write(entry, f"{primitives.code}UNITS = {homes}\nSOURCES = {names}\nSOURCE_CRC = {native.source_crc(names)}\n")
@@ -123,9 +154,4 @@ def _path_of(module: str, suffix: str) -> str:
 
 
 def _write(path: Path, text: str) -> None:
-    if not path.exists() or path.read_text("utf-8") != text:
-        path.write_text(text, "utf-8")
-
-
-def _is_outdated(target: Path, *inputs: Path) -> bool:
-    return not target.exists() or any(target.stat().st_mtime_ns < each.stat().st_mtime_ns for each in inputs)
+    path.write_text(text, "utf-8")

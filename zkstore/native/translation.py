@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator, Set
+from collections.abc import Iterator, Sequence, Set
 from functools import cache
 from pathlib import Path
 from struct import calcsize
@@ -85,6 +85,7 @@ class Translated(NamedTuple):
         paths: the files that it was derived from.
         uses: the marked definitions of other modules that it needs, as (module, prefixed name).
         primitives: the declarations that import the primitives which it needs.
+        slots: the fields of its classes, as (prefixed class, name, type).
     """
 
     code: str
@@ -92,6 +93,7 @@ class Translated(NamedTuple):
     paths: set[Path]
     uses: Set[tuple[str, str]] = frozenset()
     primitives: Set[str] = frozenset()
+    slots: Sequence[tuple[str, str, str]] = ()
 
 
 def _path_of(module: str) -> Path:
@@ -120,7 +122,7 @@ def translate_primitives() -> Translated:
     source = _source(PRIMITIVES)
     assert source is not None
     translator = _Translator(source)
-    declarations = ['cdef extern from "primitives.h":', "    ctypedef long i64"]
+    declarations = ['cdef extern from "primitives.h":', "    ctypedef long i64", "    int expose_slots() except -1"]
     code = [f"cimport {PRIMITIVES} as c", f"from {PRIMITIVES} cimport i64"]
     for node in source.body:
         if isinstance(node, ast.FunctionDef):
@@ -187,7 +189,8 @@ class _Translator:
         self._lines = ["import cython", *[""] * len(self._original)]
         self._paths = {source.path}
         self._uses: set[tuple[str, str]] = set()
-        self._primitives = {f"from {PRIMITIVES} cimport i64, new_tuple"}
+        self._primitives = {f"from {PRIMITIVES} cimport expose_slots, i64, new_tuple"}
+        self._fields: list[tuple[str, str, str]] = []
         self._globals: dict[str, str] = {}
         self._annotations: dict[str, ast.expr | None] = {}  # Those of the function that is being copied.
 
@@ -200,7 +203,7 @@ class _Translator:
             declarations += self._class(node) if isinstance(node, ast.ClassDef) else self._function(node, "")
         replaced = [node.name for node in marked if isinstance(node, ast.ClassDef) or not node.name.startswith("_")]
         code = as_text([*self._lines, *self._binder(replaced)])
-        return Translated(code, as_text(declarations), self._paths, self._uses, self._primitives)
+        return Translated(code, as_text(declarations), self._paths, self._uses, self._primitives, self._fields)
 
     def _refuse(self, *faults: Fault) -> None:
         if faults:
@@ -331,7 +334,9 @@ class _Translator:
         if has_decorator(node, "final"):
             yield "@cython.final"
         yield f"cdef class {name}:"
-        yield from (f"    cdef public {kind} {slot}" for slot, kind in self._slots(node).items())
+        for slot, kind in self._slots(node).items():
+            self._fields.append((name, slot, kind))
+            yield f'    cdef {kind} {slot} "slot_{slot}"'
         for method in node.body:
             if isinstance(method, ast.FunctionDef) and is_marked(method):
                 yield from (f"    {line}" for line in self._function(method, name))

@@ -2,10 +2,13 @@
 
 Cython adds the same support code to each unit, and reads the declarations of all that it uses. With a unit for each
 module, that would take half of the build's time. Calls within a unit are also direct.
+
+The C compiler's time grows with the code that it gets, so `finish` and units.h shorten what Cython has written.
 """
 
 from __future__ import annotations
 
+import re
 from graphlib import TopologicalSorter
 from typing import Final, NamedTuple
 
@@ -16,6 +19,8 @@ UNITS_MAX: Final = 4
 LINES_PER_MODULE: Final = 2_000
 """Each module gets this many lines of its unit, so that a division finds the real file and line."""
 
+_BUILTINS: Final = {"i64": "Long", "bint": "Bool", "object": "BaseObject", "frozenset": "FrozenSet"}
+
 
 class Unit(NamedTuple):
     """Cython's input for some modules. It uses only earlier units."""
@@ -24,6 +29,7 @@ class Unit(NamedTuple):
     modules: list[str]
     code: str
     declarations: str
+    slots: list[tuple[str, str, str]]
 
 
 def join(translated: dict[str, Translated]) -> list[Unit]:
@@ -49,10 +55,41 @@ def _unit(modules: list[str], translated: dict[str, Translated], homes: dict[str
         lines = part.code.count("\n")
         assert lines < LINES_PER_MODULE, f"{module} is too long"
         code += part.code + "\n" * (LINES_PER_MODULE - lines)
-    return Unit(homes[modules[0]], modules, code, as_text(cimports) + "".join(part.declarations for part in parts))
+    declarations = as_text(cimports) + "".join(part.declarations for part in parts)
+    slots = [slot for part in parts for slot in part.slots]
+    return Unit(homes[modules[0]], modules, code[:-1] + "expose_slots()\n", declarations, slots)
 
 
-def with_real_lines(c_code: str, unit: Unit) -> str:
+def finish(c_code: str, unit: Unit) -> str:
+    """Return the C compiler's input, given Cython's output for a unit."""
+    return f'#include "units.h"\n{_with_real_lines(_shortened(c_code), unit)}{_slot_table(c_code, unit)}'
+
+
+def _shortened(c_code: str) -> str:
+    """Leave out needless code. If another Cython spells it differently, it stays, and only the build is slower."""
+    # A traceback takes its file from the line's number.
+    c_code = c_code.replace("{ __PYX_MARK_ERR_POS(f_index, lineno) goto", "{ __pyx_lineno = lineno; goto")
+    # One hint at a function's exit for errors replaces those at all its conditions.
+    c_code = re.sub(r"(#define (?:un)?likely\(x\)) .*", r"\1 (!!(x))", c_code)
+    c_code = c_code.replace("_error:;\n", "_error: COLD;\n")
+    # A call is fast enough for the arguments from Python code, and after an error.
+    c_code = c_code.replace("Py_XDECREF(values[", "release(values[")
+    return re.sub(r"COLD;\n( *__Pyx_XDECREF.*\n)+", lambda run: run[0].replace("__Pyx_XDECREF", "release"), c_code)
+
+
+def _slot_table(c_code: str, unit: Unit) -> str:
+    """Return the table for `expose_slots`. Cython's own getter and setter for each slot would add a fifth."""
+    mangled = {name: whole for whole, name in re.findall(r"\*__pyx_ptype_(\w+?_unit\d+_(\w+));", c_code)}
+    types = {name: f"&__pyx_mstate_global_static.__pyx_ptype_{whole}" for name, whole in mangled.items()}
+    rows = ""
+    for owner, slot, kind in unit.slots:
+        kinds = f"0, {types[kind]}" if kind in types else f"&Py{_BUILTINS.get(kind, kind.title())}_Type"
+        offset = f"offsetof(struct __pyx_obj_{mangled[owner]}, slot_{slot})"
+        rows += f'{{{{"{slot}"}}, {types[owner]}, {offset}, {kinds}}},\n'
+    return f"static Slot *unit_slots(void) {{ static Slot slots[] = {{\n{rows}{{0}}}}; return slots; }}\n"
+
+
+def _with_real_lines(c_code: str, unit: Unit) -> str:
     """Make the tracebacks of a unit's C code show the real files and lines."""
     paths = ", ".join(f'"{module.replace(".", "/")}.py"' for module in unit.modules)
     path, line = f"((const char *[]){{{paths}}})[py_line / {LINES_PER_MODULE}]", f"py_line % {LINES_PER_MODULE}"
