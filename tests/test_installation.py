@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import base64
 import compileall
 import csv
@@ -26,7 +27,9 @@ from tests.waiting import DEADLINE_S
 from zkstore import installation, native
 from zkstore.cli.main import main
 from zkstore.cli.status import program as status
+from zkstore.common import system
 from zkstore.native import build, translation
+from zkstore.server import service
 from zkstore.testing import environment
 
 ROOT = Path(__file__).parents[1]
@@ -34,6 +37,11 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 BINARY = f"zkstore/native/_extension{sysconfig.get_config_var('EXT_SUFFIX')}"
 
 needs_extension = pytest.mark.skipif(not native.is_used(), reason="the C extension is not built, or is switched off")
+
+
+@pytest.fixture(autouse=True)
+def own_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
 
 @pytest.fixture
@@ -127,6 +135,37 @@ def test_a_server_without_the_c_module_of_lmdb_says_what_to_install(tmp_path: Pa
     assert done.returncode == 1
     assert done.stderr.startswith("zkstore serve: the Python package lmdb is missing, or its C module cannot be loaded")
     assert "apt install gcc" in done.stderr
+
+
+def test_a_python_that_is_too_old_gets_one_sentence() -> None:
+    ast.parse((ROOT / "zkstore/__init__.py").read_text(), feature_version=(3, 7))
+    program = "import sys; sys.hexversion, sys.version = 0x030A0CF0, '3.10.12 (main)'; import zkstore.installation"
+    done = subprocess.run([sys.executable, "-S", "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
+    [line] = done.stderr.splitlines()
+    oldest = PROJECT["project"]["requires-python"].removeprefix(">=")
+    assert line.startswith(f"zkstore needs Python {oldest} or later, not 3.10.12: install one")
+    assert done.returncode == 1
+
+
+@pytest.mark.parametrize(
+    ("state", "is_terminal", "is_possible", "level"),
+    [
+        ("not_built", True, True, "WARNING"),
+        ("not_built", False, True, "INFO"),
+        ("not_built", True, False, "INFO"),
+        ("switched_off", True, True, "INFO"),
+    ],
+)
+def test_a_server_at_a_terminal_warns_if_it_could_have_the_extension(
+    caplog: pytest.LogCaptureFixture, state: str, is_terminal: bool, is_possible: bool, level: str
+) -> None:
+    with pytest.MonkeyPatch.context() as patch, caplog.at_level("INFO"):
+        patch.setattr(native, "load", lambda: native.Loaded(native.ExtensionState(state)))
+        patch.setattr(os, "isatty", lambda _: is_terminal)
+        patch.setattr(system, "can_have_extension", lambda: is_possible)
+        service._log_extension()
+    [record] = caplog.records
+    assert (record.levelname, "apt install gcc" in record.message) == (level, state == "not_built")
 
 
 def test_other_errors_are_not_blamed_on_lmdb() -> None:

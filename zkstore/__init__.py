@@ -3,6 +3,15 @@
 `manual/architecture.md` has the map of the packages.
 """
 
+import sys
+
+# pip imports the build backend before it reads `requires-python`. Python 3.6 must be able to run this.
+if sys.hexversion < 0x030B0000:
+    raise SystemExit(
+        f"zkstore needs Python 3.11 or later, not {sys.version.split()[0]}: install one (RHEL: dnf install"
+        " python3.11-pip; Ubuntu 22.04: apt install python3.11-venv), and make a new virtual environment with it."
+    )
+
 from zkstore.version import VERSION
 
 __version__ = VERSION

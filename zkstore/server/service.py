@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import logging
+import os
 import secrets
 import sys
 import time
@@ -23,7 +24,7 @@ from typing import Final
 import trio
 
 from zkstore import limits, native
-from zkstore.common import failpoints
+from zkstore.common import failpoints, system
 from zkstore.common.clock import monotonic_ms, wall_ms
 from zkstore.consensus.membership import Member
 from zkstore.errors import ConfigError, DiskFullError, InvariantError
@@ -451,7 +452,8 @@ def _tune_interpreter() -> None:
 def _log_extension() -> None:
     """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
     state, _, error = native.load()
-    if state in (native.ExtensionState.STALE, native.ExtensionState.BROKEN):
+    is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
+    if is_missed or state in (native.ExtensionState.STALE, native.ExtensionState.BROKEN):
         logger.warning("the server runs %s%s", native.STATE_DESCRIPTIONS[state], error and f" ({error})")
     else:
         logger.info("the server runs %s", native.STATE_DESCRIPTIONS[state])
