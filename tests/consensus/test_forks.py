@@ -11,16 +11,17 @@ from tests.consensus.script import LeaderScript, LearnerScript, leading, new_epo
 from zkstore import limits
 from zkstore.consensus import effects as fx
 from zkstore.consensus import forks, lineage
-from zkstore.consensus.forks import Fork, ForkedPeers, ForkKind
+from zkstore.consensus.forks import NO_WRITES, Fork, ForkedPeer, ForkedPeers, ForkKind
 from zkstore.errors import PeerMessageError
 from zkstore.model.zxid import epoch_of, make
 from zkstore.protocol import message_codec
 from zkstore.protocol import messages as m
-from zkstore.protocol.messages import EpochStart, Lineage
+from zkstore.protocol.messages import EpochStart, Lineage, Writes
 
 FOUNDED = EpochStart(1, 0, 1_000, True)
-MEMBER = Lineage((FOUNDED,), make(1, 9), make(1, 9), 1, 1, make(1, 0), written_ms=2_000)
+MEMBER = Lineage((FOUNDED,), make(1, 9), make(1, 9), 1, 1, make(1, 0), has_leader=False)
 FORCED = Lineage((FOUNDED, EpochStart(2, make(1, 9), 5_000, True)), make(2, 4), make(2, 4), 2, 2, make(2, 0))
+FORCED = FORCED._replace(has_leader=True)
 MOVED = FORCED._replace(starts=(FOUNDED, EpochStart(2, make(1, 9), 5_000, False)), config_version=make(2, 1))
 RESTORED = Lineage((), make(1, 5), make(1, 5), 1_001, 1, 0, is_outsider=True)
 FROM_BACKUP = Lineage((EpochStart(1_002, make(1, 5), 0, True),), *[make(1_002, 3)] * 2, 1_002, 1_002, make(1_002, 0))
@@ -57,6 +58,9 @@ def test_whole_lineages_decide_whether_a_log_is_a_prefix_and_holes_never_mislead
             for each, missing in zip(pair, (holes, others), strict=True)
         ]
         assert lineage.has_commits_of(*thinned) in (is_prefix, None)
+        shared = [zxid for zxid, _ in original[:cut]]
+        assert lineage.shared_zxid(*thinned) <= lineage.shared_zxid(*pair) == max(shared, default=0)
+        assert lineage.txns_after(pair[0], lineage.shared_zxid(*pair)) == len(one) - len(shared)
 
 
 @pytest.mark.parametrize(
@@ -66,11 +70,12 @@ def test_whole_lineages_decide_whether_a_log_is_a_prefix_and_holes_never_mislead
         (RESTORED._replace(promised_epoch=1), MEMBER, ForkKind.RESTORED),
         (Lineage((), 7, 7, 0, 0, 0, is_outsider=True), MEMBER, ForkKind.RESTORED),
         (RESTORED._replace(last_zxid=make(1, 6), committed_zxid=make(1, 6)), FROM_BACKUP, ForkKind.RESTORED),
-        (MOVED._replace(is_moving=True), MEMBER, ForkKind.COPIED),
-        (FORCED, MEMBER._replace(served_ms=6_000), ForkKind.FORCED),
-        (FORCED, AHEAD._replace(written_ms=6_000), ForkKind.FORCED),
-        (AHEAD, FORCED, ForkKind.OMITTED),
-        (MEMBER._replace(last_zxid=make(1, 10)), FORCED, ForkKind.OMITTED),
+        (FORCED, MEMBER._replace(has_leader=True), ForkKind.FORCED),
+        (FORCED, MEMBER._replace(promised_epoch=3, adopted_epoch=3), ForkKind.FORCED),
+        (MOVED._replace(is_moving=True, members_crc=7), MEMBER._replace(members_crc=7), ForkKind.COPIED),
+        (FORCED, AHEAD, ForkKind.FORCED),
+        (FORCED, MEMBER._replace(last_zxid=make(1, 10)), ForkKind.FORCED),
+        (FORCED, MOVED, ForkKind.FORCED),
     ],
 )
 def test_both_sides_agree_on_which_is_the_odd_one(odd: Lineage, other: Lineage, kind: ForkKind) -> None:
@@ -91,9 +96,9 @@ def test_a_later_epoch_without_a_committed_txn_has_diverged(other: Lineage) -> N
         (RESTORED, FROM_BACKUP),
         (MEMBER, AHEAD),
         (MEMBER._replace(is_moving=True), MOVED),
-        (MEMBER._replace(is_moving=True), AHEAD),
+        (MEMBER._replace(members_crc=7), MOVED._replace(is_moving=True, members_crc=8)),
         (MEMBER._replace(last_zxid=make(1, 10)), MOVED),
-        (MEMBER._replace(written_ms=6_000), FORCED),
+        (MEMBER._replace(written_ms=6_000, served_ms=6_000), FORCED),
         (AHEAD._replace(promised_epoch=3), MEMBER._replace(promised_epoch=2, adopted_epoch=2)),
     ],
 )
@@ -101,22 +106,55 @@ def test_what_consensus_and_the_manual_lead_to_is_no_fork(one: Lineage, other: L
     assert forks.find(one, other) is forks.find(other, one) is None
 
 
-def test_a_server_that_seemed_lost_goes_on_when_a_peer_has_served_since() -> None:
-    peers = ForkedPeers()
-    peers.compare(3, AHEAD, FORCED, 0, leads=True)
-    peers.expire(10 * forks.MEMORY_MS)
-    assert peers.must_wait
-    peers.compare(2, AHEAD, AHEAD._replace(served_ms=6_000), 0, leads=False)
-    assert not peers.must_wait and peers.by_id[3].fork == Fork(ForkKind.FORCED)
+@pytest.mark.parametrize(
+    ("forced", "omitted", "has_leader", "omitted_wait"),
+    [
+        (0, 0, True, False),
+        (0, 0, False, False),
+        (0, 1, True, False),
+        (0, 1, False, False),
+        (1, 0, True, True),
+        (1, 0, False, True),
+        (100, 1, True, False),
+        (100, 1, False, True),
+        (1, 1, False, True),
+        (1, 100, False, False),
+    ],
+)
+def test_writes_and_a_leader_choose_the_side_that_waits(forced, omitted, has_leader, omitted_wait) -> None:
+    counts = Writes(omitted, 0, 0), Writes(forced, 0, 0)
+    assert ForkedPeer(Fork(ForkKind.FORCED), FORCED, 0, 0, *counts).makes_us_wait(has_leader=has_leader) is omitted_wait
+    commits = has_leader or not omitted_wait
+    mirrored = ForkedPeer(Fork(ForkKind.FORCED, True), AHEAD, 0, 0, *reversed(counts), commits)
+    assert mirrored.makes_us_wait(has_leader=True) is not omitted_wait
 
 
-def test_a_survivor_gives_way_only_to_a_leader_that_commits() -> None:
+def purged_up_to(zxid: int) -> Disk:
+    disk = Disk()
+    disk.segments = make_chain(zxid)
+    disk.purge(zxid)
+    return disk
+
+
+def test_a_survivor_gives_way_only_to_a_leader_that_commits_and_until_that_is_reset() -> None:
     peers = ForkedPeers()
     for other, waits in ((MEMBER, False), (MEMBER, False), (AHEAD, True)):
-        peers.compare(1, FORCED, other._replace(served_ms=6_000), 0, leads=True)
+        peers.compare(1, FORCED, other._replace(has_leader=True, writes=Writes(1, 0, 0)), 0, leads=True)
+        peers.count(purged_up_to(FORCED.last_zxid), FORCED, FORCED.last_zxid)
         assert peers.must_wait is waits
+    peers.expire(10 * forks.MEMORY_MS)
+    assert peers.must_wait
     peers.compare(1, FORCED, EMPTY, 0, leads=False)
     assert not peers.by_id
+
+
+def test_a_leader_does_not_give_way_to_a_release_that_counts_no_writes() -> None:
+    vote = m.Vote(m.VOTE, 3, m.LEADING, 1, 3, 2, 0, 0, FORCED[:10])
+    peers, own = ForkedPeers(), MEMBER._replace(has_leader=True)
+    peers.has_leader = True
+    peers.compare(3, own, message_codec.decode(message_codec.encode(vote)).lineage, 0, leads=True)
+    peers.count(purged_up_to(own.last_zxid), own, own.last_zxid)
+    assert (peers.by_id[3].ours, peers.by_id[3].theirs, peers.must_wait) == (NO_WRITES, Writes(0, 4, 0), False)
 
 
 def test_the_lineage_comes_back_from_what_was_stored_and_from_the_log() -> None:
@@ -131,10 +169,26 @@ def test_the_lineage_comes_back_from_what_was_stored_and_from_the_log() -> None:
 def test_the_longest_lineage_fits_into_a_vote_and_a_longer_one_is_refused() -> None:
     big, epoch = (1 << 63) - 1, limits.EPOCH_MAX
     starts = (EpochStart(epoch, big, big, True),) * limits.EPOCH_STARTS_MAX
-    vote = m.Vote(m.VOTE, big, 0, big, big, epoch, big, big, Lineage(starts, big, big, epoch, epoch, big))
+    vote = m.Vote(
+        m.VOTE,
+        big,
+        0,
+        big,
+        big,
+        epoch,
+        big,
+        big,
+        Lineage(starts, big, big, epoch, epoch, big, source=("x" * 512,), writes=Writes(big, big, big)),
+    )
     data = message_codec.encode(vote)
     assert len(data) <= limits.PEER_VOTE_BYTES_MAX and message_codec.decode(data) == vote
-    for wrong in (MEMBER._replace(starts=(*starts, FOUNDED)), MEMBER._replace(last_zxid=-1), MEMBER[:3], 7):
+    for wrong in (
+        MEMBER._replace(starts=(*starts, FOUNDED)),
+        MEMBER._replace(last_zxid=-1),
+        MEMBER._replace(writes=(1,)),
+        MEMBER[:3],
+        7,
+    ):
         with pytest.raises(PeerMessageError, match=r"Vote\.lineage"):
             message_codec.decode(message_codec.encode(vote._replace(lineage=wrong)))
 

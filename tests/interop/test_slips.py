@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -13,7 +13,8 @@ import pytest
 from tests.interop.processes import ENVIRONMENT, fork_server
 from tests.waiting import DEADLINE_MS, wait_until
 from tools.harness.servers.process import ServerProcess
-from zkstore.cli import reset, restore
+from zkstore.cli import diff, reset, restore
+from zkstore.cli.main import main as zkstore
 from zkstore.client import connect_blocking
 from zkstore.storage import backup_markers
 from zkstore.storage.inspection.source import open_source
@@ -35,13 +36,13 @@ class Machine:
             fork_server=fork_server(ENVIRONMENT["PYTHONPATH"]),
         )
 
-    def start(self, lines: tuple[int, ...] = ALL, more: str = "") -> Machine:
+    def start(self, lines: tuple[int, ...] = ALL, more: str = "", host: str = "127.0.0.1") -> Machine:
         self.data.mkdir(parents=True, exist_ok=True)
         (self.data / "myid").write_text(f"{self.number}\n")
         # A survivor waits for initLimit before it goes on alone.
         settings = f"tickTime=200 initLimit={5 if len(lines) == 1 else 100} syncLimit=100 maxSessionTimeout=600000"
         settings += f" clientPort={self.port} clientPortAddress=127.0.0.1 admin.enableServer=false {more}"
-        servers = [f"server.{n}=127.0.0.1:{self.peer_ports[n]}:{n}" for n in lines]
+        servers = [f"server.{n}={host}:{self.peer_ports[n]}:{n}" for n in lines]
         self.config.write_text("\n".join([f"dataDir={self.data}", *settings.split(), *servers]))
         self.process.start()
         return self
@@ -75,6 +76,14 @@ class Machine:
         command = self.says("`zkstore reset ([^`]*)`")[1]
         self.process.stop()
         assert reset.main(shlex.split(command)) == 0
+        self.start()
+
+    def compare_and_reset(self) -> None:
+        """Give up this server's one write, which is the operator's own decision."""
+        command = self.says(r"alone holds 1 write from \d{4}-.*`zkstore diff (/[^`]* 127[^`]*)`")[1]
+        assert diff.main(shlex.split(command)) == 1 and "zkstore reset" not in self.log
+        self.process.stop()
+        assert reset.main([str(self.data)]) == 0
         self.start()
 
     def has_set_aside(self, path: bytes) -> bool:
@@ -117,14 +126,14 @@ def stop(machines: list[Machine]) -> None:
         machine.process.stop()
 
 
-def comes_back_and_is_cured(odd: Machine, healthy: list[Machine], cause: str) -> None:
+def comes_back_and_is_cured(odd: Machine, healthy: list[Machine], cause: str, cure: Callable[[], None]) -> None:
     healthy[0].create("/acknowledged")
     healthy[1].says("serves clients")
     elections = [machine.log.count("was elected") for machine in healthy]
     odd.start().says(cause)
     healthy[0].says("has forked from that of server 3")
     assert "serves clients" not in odd.log
-    odd.follow_advice()
+    cure()
     assert [machine.names() for machine in (odd, *healthy)] == [{"before", "acknowledged"}] * 3
     assert [machine.log.count("was elected") for machine in healthy] == elections
     assert not any("zkstore reset" in machine.log for machine in healthy)
@@ -148,7 +157,7 @@ def test_a_member_that_has_written_standalone_is_refused(three) -> None:
     odd.start(lines=()).create("/fork")
     odd.process.stop()
     healthy[0].start(), healthy[1].start()
-    comes_back_and_is_cured(odd, healthy, "has gone on standalone")
+    comes_back_and_is_cured(odd, healthy, "has gone on standalone", odd.compare_and_reset)
     assert odd.has_set_aside(b"/fork")
 
 
@@ -158,7 +167,7 @@ def test_a_member_that_has_begun_an_ensemble_of_its_own_stops_serving_among_the_
     shutil.rmtree(odd.data)
     odd.start(lines=(3,), more="standaloneEnabled=false").create("/fork")
     odd.process.stop()
-    odd.start().follow_advice()
+    odd.start().compare_and_reset()
     assert odd.names() == healthy[0].names() == {"before"} and odd.has_set_aside(b"/fork")
 
 
@@ -167,7 +176,7 @@ def test_a_restored_member_is_refused(three, tmp_path: Path) -> None:
     odd.process.stop()
     assert restore.main([str(odd.data), str(tmp_path / "restored")]) == 0
     odd.take_disk(tmp_path / "restored")
-    comes_back_and_is_cured(odd, healthy, "this server was restored")
+    comes_back_and_is_cured(odd, healthy, "this server was restored", odd.follow_advice)
 
 
 def test_a_disk_of_a_copy_loses_even_against_an_original_that_has_been_down_since(three, elsewhere) -> None:
@@ -185,7 +194,59 @@ def test_a_disk_of_a_copy_loses_even_against_an_original_that_has_been_down_sinc
     assert healthy[1].start().names() == {"before"}
 
 
-def test_lost_servers_find_the_survivor_and_keep_what_only_they_have(three) -> None:
+def test_other_spellings_of_the_same_hosts_are_no_fork(stopped) -> None:
+    one, two, third = stopped
+    more = "reconfigEnabled=true skipACL=yes"
+    one.start(more=more), two.start(more=more).create("/before")
+    third.start(more=more, host="localhost").says("has a vote from now on")
+    one.process.stop()
+    [port] = free_ports(1)
+    line = f"server.4=127.0.0.1:{port}:4:observer;{port + 1}"
+    assert zkstore(["shell", "--server", f"127.0.0.1:{third.port}", "reconfig", "-add", line]) == 0
+    third.create("/last")
+    two.process.kill()
+    assert one.start(more=more).names() == {"before", "last"}
+    assert "forked" not in one.log + third.log
+
+
+@pytest.mark.parametrize("has_sessions", [False, True])
+def test_a_stale_pair_with_a_leader_gives_way_to_the_only_writes(three, has_sessions: bool) -> None:
+    survivor, *stale = three
+    stop(three)
+    survivor.start(lines=(1,)).create("/alone")
+    survivor.process.stop()
+    for _ in range(2):  # Their epoch overtakes the survivor's.
+        stale[0].start(), stale[1].start().says("serves clients")
+        stop(stale)
+    stale[0].start(), stale[1].start().says("serves clients")
+    assert not has_sessions or stale[0].names() == {"before"}
+    survivor.start()
+    for machine in stale:
+        if has_sessions:
+            machine.follow_advice()
+    wait_until(lambda: zkstore(["status", "--ok-to-stop", "1", f"127.0.0.1:{survivor.port}"]) == 0)
+    assert [machine.names() for machine in three] == [{"before", "alone"}] * 3
+    assert not any("zkstore reset" in machine.log for machine in three)
+
+
+@pytest.mark.parametrize("lines", [(), ALL], ids=["standalone", "ensemble"])
+def test_each_restore_of_one_backup_begins_above_all_earlier_zxids(stopped, tmp_path: Path, lines) -> None:
+    machines, backup, seen = stopped if lines else stopped[:1], str(tmp_path / "backup.zkb"), []
+    machines[0].start(lines=()).create("/before")
+    assert zkstore(["backup", str(machines[0].data), backup]) == 0
+    for _ in range(2):
+        for machine in machines:
+            machine.process.kill()
+            shutil.rmtree(machine.data, ignore_errors=True)
+        for machine in machines:
+            assert restore.main([backup, str(machine.data)]) == 0
+            machine.start(lines=lines)
+        with machines[-1].client() as client:
+            seen.append(client.set("/before", b"later").mzxid)
+    assert seen[0] >> 32 < seen[1] >> 32
+
+
+def test_lost_servers_find_the_survivor_and_keep_what_only_they_have(three, capsys) -> None:
     *lost, survivor = three
     survivor.process.stop()
     lost[0].create("/only-there")
@@ -194,10 +255,12 @@ def test_lost_servers_find_the_survivor_and_keep_what_only_they_have(three) -> N
     survivor.start(lines=(3,)).create("/alone")
     assert ", leader," in survivor.log
     for machine in lost:
-        machine.start().says("this server was left behind")
+        machine.start().says("server 3 alone holds 1 write")
+    assert zkstore(["status", f"127.0.0.1:{lost[0].port}"]) == 1
+    assert re.search("server 1 alone holds 1 write from .*`zkstore diff ", capsys.readouterr().out)
     for machine in lost:
         assert "serves clients" not in machine.log
-        machine.follow_advice()
+        machine.compare_and_reset()
         assert machine.names() == {"before", "alone"} and machine.has_set_aside(b"/only-there")
 
 
@@ -231,6 +294,7 @@ def test_a_killed_server_keeps_its_last_commit_from_a_majority_that_was_set_back
     old[0].start(), old[1].start().create("/other")
     for _ in range(2):
         newest.start().says("has forked from that of servers 1 and 2")
+        assert "zkstore reset" not in newest.log
         newest.process.kill()
     stop(old)
     assert [reset.main([str(machine.data)]) for machine in old] == [0, 0]

@@ -34,7 +34,19 @@ forwards = st.builds(
 )
 starts = st.lists(st.builds(m.EpochStart, epochs, zxids, longs, st.booleans()), max_size=3).map(tuple)
 lineages = st.none() | st.builds(
-    m.Lineage, starts, zxids, zxids, epochs, epochs, counts, st.booleans(), st.booleans(), longs, longs
+    m.Lineage,
+    starts,
+    zxids,
+    zxids,
+    epochs,
+    epochs,
+    counts,
+    st.booleans(),
+    st.booleans(),
+    longs,
+    longs,
+    members_crc=crcs,
+    writes=st.none() | st.builds(m.Writes, counts, counts, longs),
 )
 anything = st.one_of(
     st.builds(
@@ -65,7 +77,9 @@ anything = st.one_of(
     st.builds(m.EpochAck, st.just(m.EPOCH_ACK), epochs, st.just(-1) | epochs, zxids, crcs),
     st.builds(m.Truncate, st.just(m.TRUNCATE), zxids),
     st.builds(m.Position, st.just(m.POSITION), zxids, crcs),
-    st.builds(m.SnapshotBegin, st.just(m.SNAPSHOT_BEGIN), zxids, crcs, st.integers(0, (1 << 64) - 1)),
+    st.builds(
+        m.SnapshotBegin, st.just(m.SNAPSHOT_BEGIN), zxids, crcs, st.integers(0, (1 << 64) - 1), st.none() | counts
+    ),
     st.builds(m.SnapshotRows, st.just(m.SNAPSHOT_ROWS), st.lists(st.tuples(blobs, blobs), max_size=3).map(tuple)),
     st.builds(m.SnapshotEnd, st.just(m.SNAPSHOT_END), sessions),
     st.builds(m.Propose, st.just(m.PROPOSE), blobs, zxids, claims),

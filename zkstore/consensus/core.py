@@ -77,14 +77,14 @@ class Core:
         abilities: The protocol versions of the other servers by id, set by the owner.
         epoch_starts: The lineage of the log, including the disk queue.
         forked: The servers whose history has forked from this one.
-        highest_promise: The highest epoch for which this server has stepped down. Its next one has to be higher.
+        highest_promise: The next epoch that this server leads has to be above this one, which others may have used.
         failed_leader: The last leader that stalled or fell silent, perhaps this server. Others are preferred to it.
         last_stall: Why this server has lost its role, and when that stall began. None once it has a role again.
         grace_until_ms: Until then no peer times out, because this process has not read its sockets since a pause.
     """
 
     __slots__ = (
-        "_disk", "_ends", "_incoming_starts", "_last_write_ms", "_queued_ms", "_untimed_segment", "_written_ms",
+        "_disk", "_ends", "_incoming_starts", "_last_write_ms", "_queued_ms",
         "abilities", "adopted_epoch", "backlog_bytes", "committed_zxid", "config", "config_changes",
         "disk_requested_ms", "durable", "effects", "end", "enrolment", "ensemble_id", "epoch_starts",
         "established_peers", "failed_leader", "first_choice", "forked", "given_up_zxid", "gone", "grace_until_ms",
@@ -127,13 +127,11 @@ class Core:
         self._ends: deque[int] = deque()
         self.epoch_starts = state.epoch_starts
         self.forked = ForkedPeers()
-        self.highest_promise = 0
+        self.highest_promise = state.skipped_epoch
         self.failed_leader: int | None = None
         self.last_stall: tuple[StallKind, int] | None = None
         self.grace_until_ms = now_ms - settings.sync_ms
         self._incoming_starts: lineage.EpochStarts = ()
-        self._untimed_segment = state.last_segment  # Its time is decoded only when a lineage needs it.
-        self._written_ms = 0
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -241,7 +239,6 @@ class Core:
         """Append a segment to the log. The caller has checked that it follows the current end."""
         self.end = (segment.last_zxid, segment.crc)
         self._ends.append(segment.last_zxid)
-        self._untimed_segment = segment
         if counter_of(segment.first_zxid) == 1:
             self.epoch_starts = lineage.with_segment(self.epoch_starts, segment)
         self._enqueue(new_tuple(Append, (segment,)), self.end, len(segment.data))
@@ -303,6 +300,7 @@ class Core:
                     # The reconfiguration was in the discarded log. The snapshot shows whether it was committed.
                     self.pending = None
                     self.config_changes += 1
+                self.forked.on_log_replaced()
                 self.effects.append(Replaced(point[0]))
         elif isinstance(asked, Promise):
             self.promised_epoch = asked.epoch
@@ -341,6 +339,7 @@ class Core:
 
     def _drop(self, zxid: int) -> None:
         self.effects.append(Dropped(zxid))
+        self.forked.on_log_replaced()
         self.epoch_starts = lineage.up_to(self.epoch_starts, zxid)
         if self.pending and self.pending[0] > zxid:
             self.pending = None
@@ -389,9 +388,8 @@ class Core:
     @property
     def lineage(self) -> Lineage:
         """The outline of this history. It leaves out the txns that a failure of the disk could still take back."""
-        if self._untimed_segment is not None:
-            self._written_ms, self._untimed_segment = lineage.time_ms_of(self._untimed_segment), None
         last_zxid = max(self.durable[0], self.committed_zxid)
+        is_moving = local_config.is_moving(self.local_members, self.config)
         return Lineage(
             lineage.up_to(self.epoch_starts, last_zxid),
             last_zxid,
@@ -400,9 +398,10 @@ class Core:
             self.adopted_epoch,
             self.config.version,
             is_outsider=self.ensemble_id is None and last_zxid > 0,
-            is_moving=local_config.is_moving(self.local_members, self.config),
-            written_ms=self._written_ms,
+            is_moving=is_moving,
             served_ms=self.forked.served_ms,
+            has_leader=self.forked.has_leader,
+            members_crc=self.local_members_crc if is_moving else self.config.members_crc,
         )
 
     def takes_lineages(self, server_id: int) -> bool:
@@ -412,13 +411,19 @@ class Core:
 
     def lineage_for(self, server_id: int) -> Lineage | None:
         """Return the lineage for a message on a link, or None if that server's release does not know the field."""
-        return self.lineage if self.takes_lineages(server_id) else None
+        return self.forked.addressed(self.lineage, server_id) if self.takes_lineages(server_id) else None
 
     def is_forked_from(self, server_id: int, other: Lineage | None, *, leads: bool = False) -> bool:
         """Take the lineage in a server's message, and return whether the message has to be refused."""
         if other is not None:
             self.forked.compare(server_id, self.lineage, other, self.now_ms, leads=leads)
+            self.count_own_writes()
         return server_id in self.forked.by_id
+
+    def count_own_writes(self) -> None:
+        """Go on counting the writes that forked peers lack."""
+        if self.forked.by_id:
+            self.forked.count(self.history, self.lineage, self.end[0])
 
     # --- the configuration ------------------------------------------------------------------------
 

@@ -1,12 +1,11 @@
 """Forks: histories that went on outside their ensemble. A server ignores the votes and the epoch of such a peer.
 
 Zab trusts the highest epoch, which is safe only among logs of one history. So every Vote, Join and NewEpoch carries its
-sender's `lineage`, and `find` compares it with the receiver's. Both sides come to the same result. A fork that has
-another ensemble id, as after a standalone run, does not even pass the handshake.
+sender's `lineage`, and `find` compares it with the receiver's. The two then tell each other how many clients' writes
+each holds alone.
 
-After a forced change of members, it depends on the omitted servers which side is the fork. If they have gone on, they
-were never lost, and the forced history is. Otherwise they must not start a second history: they follow the survivors,
-or wait if that would cost them a txn. Only this choice compares clocks, and no data depends on it.
+A side serves only with a quorum. After a forced change of members, both can have one, and `ForkedPeer.makes_us_wait`
+chooses. No clock has a say, lines that merely differ make no fork, and no server drops a txn because of one.
 """
 
 from __future__ import annotations
@@ -15,46 +14,51 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from zkstore.consensus import lineage
+from zkstore.consensus.log_reader import SegmentChain
+from zkstore.consensus.own_writes import WriteCounter
 from zkstore.model.zxid import epoch_of
-from zkstore.protocol.messages import EpochStart, Lineage
+from zkstore.protocol.messages import EpochStart, Lineage, Writes
 
 MEMORY_MS: Final = 10_000
-"""How long a fork is remembered after its last message. A looking server repeats its vote far more often."""
+"""How long a fork is remembered after its last message. Both sides repeat theirs far more often."""
+
+REPEAT_MS_MAX: Final = 1_000
+
+NO_WRITES: Final = Writes(0, 0, 0)
 
 
 class ForkKind(IntEnum):
-    """What has happened to the odd server."""
+    """How the fork came about."""
 
-    RESTORED = 0  # Its data was restored, imported or written standalone, and the ensemble did not begin with it.
-    COPIED = 1  # Its data has gone on in an ensemble at other addresses.
-    FORCED = 2  # It has forced new members, but the omitted servers have gone on.
-    OMITTED = 3  # Others have forced new members, and lack some of its txns.
-    DIVERGED = 4  # One of the two lacks what the other has committed. The logs do not tell which is the odd one.
+    RESTORED = 0  # One side's data was restored, imported or written standalone; the ensemble did not begin with it.
+    FORCED = 1  # One side has forced new members, and the omitted servers cannot simply follow it.
+    DIVERGED = 2  # One side has gone on without what the other has committed. The logs do not tell why.
+    FOREIGN = 3  # The ensemble ids differ, so the two meet only in handshakes.
+    COPIED = 4  # One side's ensemble has moved away as a whole, and its disk was put back among the original's.
 
 
 class Fork(NamedTuple):
-    """Why two servers cannot work together. `is_here` means that this server is known to be the odd one."""
+    """Why two servers cannot work together. `is_here` means that this side was restored, copied or forced."""
 
     kind: ForkKind
     is_here: bool = False
 
 
 def find(own: Lineage, other: Lineage) -> Fork | None:
-    """Return the fork between two logs, or None if they may be of one history."""
+    """Return the fork between two logs, or None if they may be of one history. Both sides get the same result."""
     if own.is_outsider or other.is_outsider:
         is_foreign = _is_foreign(own, other) if own.is_outsider else _is_foreign(other, own)
         return Fork(ForkKind.RESTORED, own.is_outsider) if is_foreign else None
+    ours, theirs = forced_start(own, other), forced_start(other, own)
+    if start := max(filter(None, (ours, theirs)), default=None):
+        forced, omitted = (own, other) if start is ours else (other, own)
+        has_more = omitted.last_zxid > start.prev_zxid or lineage.has_commits_of(forced, omitted) is False
+        has_gone_on = omitted.has_leader or omitted.promised_epoch > forced.promised_epoch
+        return Fork(ForkKind.FORCED, forced is own) if has_more or has_gone_on else None
     newer, older = (own, other) if own.config_version > other.config_version else (other, own)
-    if newer.is_moving and not older.is_moving and newer.config_version > older.config_version > 0:
+    is_pointed_back = newer.is_moving and not older.is_moving and newer.members_crc == older.members_crc != 0
+    if is_pointed_back and newer.config_version > older.config_version > 0:
         return Fork(ForkKind.COPIED, newer is own)
-    for forced, omitted in ((newer, older), (older, newer)):
-        start = forced_start(forced, omitted)
-        if start is not None:
-            has_more = omitted.last_zxid > start.prev_zxid
-            if omitted.served_ms > start.time_ms or (has_more and omitted.written_ms > start.time_ms):
-                return Fork(ForkKind.FORCED, forced is own)
-            if has_more:
-                return Fork(ForkKind.OMITTED, omitted is own)
     if lineage.has_skipped_commits_of(own, other) or lineage.has_skipped_commits_of(other, own):
         return Fork(ForkKind.DIVERGED)
     return None
@@ -70,10 +74,13 @@ def _is_foreign(outsider: Lineage, member: Lineage) -> bool:
 
 def forced_start(log: Lineage, other: Lineage) -> EpochStart | None:
     """Return the first epoch in which `log` has forced new members, and which `other` does not have."""
-    if not other.config_version:
-        return None
-    later = (start for start in log.starts if start.sets_members and start.epoch > epoch_of(other.config_version))
-    return next((start for start in later if start not in other.starts), None)
+    for start in log.starts if other.config_version else ():
+        if start.sets_members and start not in other.starts:
+            zxid = lineage.first_zxid(start)
+            is_lacking = lineage.has_commits_of(other, log._replace(committed_zxid=zxid)) is False
+            if start.epoch > epoch_of(other.config_version) or (is_lacking and zxid <= log.committed_zxid):
+                return start
+    return None
 
 
 class ForkedPeer(NamedTuple):
@@ -81,57 +88,104 @@ class ForkedPeer(NamedTuple):
 
     Attributes:
         lineage: The last one that it has sent, or None if the fork showed only when it tried to change this log.
+        shared_zxid: Up to here, the two logs are known to be the same.
+        ours, theirs: The writes after that in this log and in the other, or None until they are counted.
         is_committing: Whether it was seen to lead and commit, so that a quorum lives on its side.
     """
 
     fork: Fork
     lineage: Lineage | None
     heard_ms: int
+    shared_zxid: int = 0
+    ours: Writes | None = None
+    theirs: Writes | None = None
     is_committing: bool = False
 
-    @property
-    def makes_us_wait(self) -> bool:
-        """Whether this server must not serve even with a quorum, because then two trees would take writes."""
-        return self.fork.is_here and (self.is_committing or self.fork.kind is ForkKind.OMITTED)
+    def makes_us_wait(self, *, has_leader: bool) -> bool:
+        """Return whether this server must not serve even with a quorum, because then two trees would take writes.
+
+        1. If only the forced side has writes, it goes on.
+        2. Otherwise the omitted servers go on if they have a leader. A commit proves that to the forced side.
+        3. Without a leader, they elect one unless the forced side has writes, and at least as many as they.
+        """
+        ours, theirs, other = self.ours, self.theirs, self.lineage
+        if self.fork.kind is not ForkKind.FORCED or other is None or other.is_waiting:
+            return False
+        if ours is None or theirs is None:
+            return not self.fork.is_here and not has_leader
+        if self.fork.is_here:
+            return self.is_committing and not (theirs == NO_WRITES != ours)
+        if has_leader:
+            return ours == NO_WRITES != theirs and other.has_leader is not None
+        return theirs != NO_WRITES and theirs.found + theirs.unread >= ours.found + ours.unread
 
 
 class ForkedPeers:
     """The forks that one server knows of.
 
     Attributes:
-        by_id: The other servers. One that makes this server wait stays until it shows another history.
-        served_ms: The last wall-clock time at which this server, or a peer of the same history, had a leader.
+        by_id: The other servers. One that makes this server wait stays until it shows another history. Otherwise this
+            server could take a write after it was told to reset itself.
+        has_leader: This server has a leader, or has only just lost it.
+        follows: It is in sync with another server, which decides for both: this log may lack the newest writes.
         is_outnumbered: This server is a sole voter, and a quorum of its `server.N` lines belongs to other ensembles.
+        source, served_ms: For this server's `Lineage`.
     """
 
     def __init__(self) -> None:
         self.by_id: dict[int, ForkedPeer] = {}
+        self.has_leader = self.follows = self.is_outnumbered = False
+        self.source: tuple[str, ...] = ()
         self.served_ms = 0
-        self.is_outnumbered = False
+        self._counters: dict[int, WriteCounter] = {}  # by shared zxid
 
     @property
     def must_wait(self) -> bool:
         """Whether this server has to stay out of elections."""
-        return self.is_outnumbered or any(peer.makes_us_wait for peer in self.by_id.values())
+        return self.is_outnumbered or any(map(self.waits_for, self.by_id.values()))
 
-    def compare(self, server_id: int, own: Lineage, other: Lineage, now_ms: int, *, leads: bool) -> None:
-        """Record what a peer's lineage shows. `leads` means that the peer claims to be the leader."""
-        fork, known = find(own, other), self.by_id.get(server_id)
-        if fork is not None:
-            before = known.lineage if known is not None else None
-            has_advanced = leads and before is not None and other.committed_zxid > before.committed_zxid
-            is_committing = has_advanced or (known is not None and known.is_committing)
-            self.by_id[server_id] = ForkedPeer(fork, other, now_ms, is_committing)
-        elif known is None or known.lineage is not None or not other.last_zxid:
-            self.by_id.pop(server_id, None)
-            if own.config_version and other.served_ms > self.served_ms and forced_start(other, own) is None:
-                self.served_ms = other.served_ms
-                self._reconsider(own._replace(served_ms=other.served_ms))
+    def waits_for(self, peer: ForkedPeer) -> bool:
+        """Return whether this server gives way to that one."""
+        return not self.follows and peer.makes_us_wait(has_leader=self.has_leader)
 
-    def _reconsider(self, own: Lineage) -> None:
+    def compare(
+        self, server_id: int, own: Lineage, other: Lineage, now_ms: int, *, leads: bool, is_foreign: bool = False
+    ) -> None:
+        """Record what a peer's lineage shows, and call `count` next. `leads` means that it claims to be the leader."""
+        fork, known = Fork(ForkKind.FOREIGN) if is_foreign else find(own, other), self.by_id.get(server_id)
+        if fork is None:
+            if known is None or known.lineage is not None or not other.last_zxid:
+                self.by_id.pop(server_id, None)
+            return
+        shared_zxid, theirs, is_committing = lineage.shared_zxid(own, other), other.writes, False
+        if other.has_leader is None:  # Release 0.5.0 does not count, so each of its txns may be a write.
+            theirs = Writes(0, lineage.txns_after(other, shared_zxid), 0)
+            other = other._replace(is_waiting=not leads and not fork.is_here)
+        if known is not None and known.lineage is not None and known.shared_zxid == shared_zxid:
+            has_advanced = leads and other.committed_zxid > known.lineage.committed_zxid
+            theirs = theirs or known.theirs
+            is_committing = (has_advanced or known.is_committing) and not other.is_waiting
+        self.by_id[server_id] = ForkedPeer(fork, other, now_ms, shared_zxid, None, theirs, is_committing)
+
+    def count(self, log: SegmentChain, own: Lineage, end_zxid: int) -> None:
+        """Go on counting the writes that each forked peer lacks."""
+        zxids = {peer.shared_zxid for peer in self.by_id.values() if peer.lineage is not None}
+        self._counters = {zxid: self._counters.get(zxid) or WriteCounter(zxid) for zxid in zxids}
+        writes = {zxid: counter.advance(log, own, end_zxid) for zxid, counter in self._counters.items()}
         for server_id, peer in self.by_id.items():
-            if peer.lineage is not None:
-                self.by_id[server_id] = peer._replace(fork=find(own, peer.lineage) or peer.fork)
+            self.by_id[server_id] = peer._replace(ours=writes[peer.shared_zxid] if peer.lineage else None)
+
+    def on_log_replaced(self) -> None:
+        """Start the counts again, because the log was truncated, or has made way for a snapshot."""
+        self._counters.clear()
+
+    def addressed(self, own: Lineage, server_id: int) -> Lineage:
+        """Add to this server's lineage what only a forked peer needs."""
+        peer = self.by_id.get(server_id)
+        if peer is None:
+            return own
+        has_given_way = any(each.ours and each.theirs and self.waits_for(each) for each in self.by_id.values())
+        return own._replace(is_waiting=has_given_way, source=self.source, writes=peer.ours)
 
     def add_diverged(self, server_id: int, now_ms: int) -> None:
         """Record a leader that would discard committed txns, although no lineage has shown a fork."""
@@ -140,5 +194,5 @@ class ForkedPeers:
     def expire(self, now_ms: int) -> None:
         """Forget the peers that have been silent. They may have been cured."""
         for server_id, peer in list(self.by_id.items()):
-            if now_ms - peer.heard_ms >= MEMORY_MS and not peer.makes_us_wait:
+            if now_ms - peer.heard_ms >= MEMORY_MS and not (peer.theirs and self.waits_for(peer)):
                 del self.by_id[server_id]

@@ -3,7 +3,7 @@
 I1 to I10 are the properties of Zab's published models: leadership, prefix consistency, integrity, agreement, total
 order, local and global primary order, and primary integrity. The other invariants cover disks, sessions,
 reconfigurations and restarts. R2, R3, R6, R14 and R17 are rules that each server follows to uphold them. Names appear
-in logs, so they keep their numbers, and there are no rules between these five. F1 to F3 are about `forks`.
+in logs, so they keep their numbers, and there are no rules between these five. F1 to F4 are about `forks`.
 
 They assume that a disk keeps what it has synced. One that was wiped, or set aside as damaged, starts anew: until it is
 enrolled again, it counts for no new quorum, and still counts for those that it was part of. A restore, or a forced
@@ -48,6 +48,7 @@ INVARIANTS: Final = {
     "F1": "no server takes another one for a fork, unless an operator has made one",
     "F2": "a healthy quorum keeps its leader when a fork appears, and elects its next ones without the fork",
     "F3": "once the sides of a fork have met, the odd one stops serving, keeps its commits, and knows why it waits",
+    "F4": "no advice takes an acknowledged write out of service; after forced members, the side with all writes wins",
     "R2": "an epoch is promised on disk before its NewEpoch or EpochAck is sent, with the exception of I11",
     "R3": "a candidate whose log has an epoch's transactions has adopted that epoch",
     "R6": "a candidate's vote claims no more than its disk has, or had before it was wiped",

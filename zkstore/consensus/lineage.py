@@ -7,7 +7,6 @@ other. Each entry is a fact by itself: a missing one can leave the answer open, 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import TypeAlias
 
 from zkstore import limits
@@ -39,13 +38,6 @@ def with_segment(starts: EpochStarts, segment: Segment) -> EpochStarts:
     except (ConfigError, DamageError, FormatTooNewError):
         return starts  # The state machine reports such a segment.
     return _newest([*starts, EpochStart(epoch, segment.prev_zxid, txn.time_ms, sets_members)])
-
-
-def time_ms_of(segment: Segment) -> int:
-    """Return the time of the segment's last txn, or 0 if it cannot be read."""
-    with suppress(DamageError, FormatTooNewError):
-        return segments.txns(segment)[-1].time_ms
-    return 0
 
 
 def up_to(starts: Iterable[EpochStart], zxid: int) -> EpochStarts:
@@ -85,6 +77,29 @@ def has_commits_of(log: Lineage, other: Lineage) -> bool | None:
     shares_epoch = epoch in ours and ours[epoch] in theirs
     knows_end = epoch in (epoch_of(log.last_zxid), *(epoch_of(each.prev_zxid) for each in log.starts if each.epoch))
     return True if shares_epoch and knows_end else None
+
+
+def shared_zxid(one: Lineage, other: Lineage) -> int:
+    """Return the last zxid up to which two logs are known to be the same, or 0."""
+    for restored, member in ((one, other), (other, one)):
+        # Restored data has no lineage. Until it adopts an epoch, it has acknowledged nothing of its own either.
+        is_unused = restored.is_outsider and not restored.starts and restored.adopted_epoch < restored.promised_epoch
+        if is_unused and has_commits_of(member, restored) is not False:
+            return restored.last_zxid
+    ends, other_ends = _ends(one), _ends(other)
+    epochs = {start.epoch for start in {*one.starts} & {*other.starts}} & ends.keys() & other_ends.keys()
+    return max((min(ends[epoch], other_ends[epoch]) for epoch in epochs), default=0)
+
+
+def txns_after(log: Lineage, zxid: int) -> int:
+    """Return how many txns follow `zxid`. An epoch whose start is not known may hide others, and adds one for them."""
+    known = {start.epoch for start in log.starts} | {epoch_of(zxid)}
+    return sum(zxids.txns_between(zxid, end) + (epoch not in known) for epoch, end in _ends(log).items() if end > zxid)
+
+
+def _ends(log: Lineage) -> dict[int, int]:
+    """Return the last zxid of each epoch for which the lineage shows it."""
+    return {epoch_of(zxid): zxid for zxid in (*(start.prev_zxid for start in log.starts), log.last_zxid) if zxid}
 
 
 def has_skipped_commits_of(log: Lineage, other: Lineage) -> bool:

@@ -21,7 +21,7 @@ from zkstore.consensus import lineage, local_config
 from zkstore.consensus.core import Core
 from zkstore.consensus.effects import DiskEffect, Effect, Gossip, Look, RowSlices
 from zkstore.consensus.election import FastLeaderElection
-from zkstore.consensus.forks import ForkedPeer
+from zkstore.consensus.forks import REPEAT_MS_MAX, ForkedPeer, ForkedPeers, ForkKind
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.leading.learner_handler import Claims
 from zkstore.consensus.learning.learner import Learner
@@ -40,6 +40,7 @@ from zkstore.protocol.messages import (
     OBSERVING,
     REFUSAL,
     Join,
+    Lineage,
     LinkMessage,
     Refusal,
     Vote,
@@ -48,6 +49,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import VersionSupport
 
 _RETRY_MS: Final = 50
+_HANDSHAKE_STARTS_MAX: Final = 24
 
 
 class LearnerStatus(NamedTuple):
@@ -88,10 +90,33 @@ class Peer:
     """
 
     __slots__ = (
-        "_abstention", "_announced_ms", "_config_changes", "_core", "_election", "_failures", "_first_choice", "_gone",
-        "_has_left_epoch_0", "_is_disk_ok", "_is_electing", "_is_established", "_is_retired", "_is_started",
-        "_last_leader", "_leader", "_leaderless_since_ms", "_learner", "_new_leader", "_next_link", "_replied_ms",
-        "_retry_at_ms", "_started_ms", "_waiting", "possible_peers", "settings", "time_ms",
+        "_abstention",
+        "_announced_ms",
+        "_config_changes",
+        "_core",
+        "_election",
+        "_failures",
+        "_first_choice",
+        "_gone",
+        "_has_left_epoch_0",
+        "_is_disk_ok",
+        "_is_electing",
+        "_is_established",
+        "_is_retired",
+        "_is_started",
+        "_last_leader",
+        "_leader",
+        "_leaderless_since_ms",
+        "_learner",
+        "_new_leader",
+        "_next_link",
+        "_retry_at_ms",
+        "_started_ms",
+        "_told",
+        "_waiting",
+        "possible_peers",
+        "settings",
+        "time_ms",
     )  # fmt: skip
 
     def __init__(
@@ -121,7 +146,7 @@ class Peer:
         self._started_ms = now_ms
         self._announced_ms: dict[int, int] = {}  # when each member that is not in sync last got the leader's vote
         self._abstention = Abstention(settings)
-        self._replied_ms: dict[int, int] = {}  # when each forked server last got a reply
+        self._told: dict[int, tuple[int, object]] = {}  # when each forked server last got a vote, and in which state
 
     # --- state ------------------------------------------------------------------------------------
 
@@ -265,6 +290,11 @@ class Peer:
     def forked_peers(self) -> Mapping[int, ForkedPeer]:
         """The servers whose history has forked from this one, by id."""
         return self._core.forked.by_id
+
+    @property
+    def forks(self) -> ForkedPeers:
+        """All that this server knows of forks. The owner sets its `source`."""
+        return self._core.forked
 
     @property
     def config(self) -> Membership:
@@ -451,7 +481,7 @@ class Peer:
             core.forked.served_ms = self.time_ms
         else:
             self._force_local_members()
-        core.forked.expire(core.now_ms)
+        self._tend_forks()
         core.report_committed()  # The disk may have become late.
         if self._leader is not None:
             self._leader.tick()
@@ -485,6 +515,17 @@ class Peer:
         core, named = self._core, self._core.local_members
         is_alone = core.voters == {core.server_id}
         core.forked.is_outnumbered = is_alone and named is not None and named.has_quorum(server_ids)
+
+    def lineage_for_foreign(self, server_id: int) -> Lineage:
+        """Return the lineage for the handshake with a member of another ensemble."""
+        own = self._core.forked.addressed(self._core.lineage, server_id)
+        return own._replace(starts=own.starts[-_HANDSHAKE_STARTS_MAX:])
+
+    def on_foreign_lineage(self, server_id: int, other: Lineage) -> None:
+        """Take the lineage from such a handshake. It decides nothing, but shows what each side holds alone."""
+        core, own = self._core, self.lineage_for_foreign(server_id)
+        core.forked.compare(server_id, own, other, core.now_ms, leads=False, is_foreign=True)
+        core.count_own_writes()
 
     def on_vote(self, vote: Vote) -> None:
         """Process a vote from another server."""
@@ -719,17 +760,36 @@ class Peer:
         """Return whether a vote comes from a fork or is cast for one. Its sender gets the means to see that too."""
         core, sender = self._core, vote.sender
         is_forked = core.is_forked_from(sender, vote.lineage, leads=leads)
-        is_due = sender not in self._replied_ms or core.now_ms - self._replied_ms[sender] >= self.settings.tick_ms // 2
         is_rival = leads and self._is_established and self._leader is not None
-        if (is_forked or is_rival) and is_due and vote.lineage is not None:
-            self._replied_ms[sender] = core.now_ms
-            if self._is_looking and not self._is_electing:
-                self._election.abstain(sender)
-            else:
-                self._election.repeat_vote([sender])
-            if self._leader is not None:
-                self._leader.outlive(vote.lineage, is_rival=is_rival)
+        if (is_forked or is_rival) and vote.lineage is not None and self._tell(sender) and self._leader is not None:
+            self._leader.outlive(sender, vote.lineage)
         return is_forked or (vote.adopted_epoch >= 0 and vote.leader in core.forked.by_id)
+
+    def _tell(self, server_id: int) -> bool:
+        """Send a forked server a vote for its lineage, if there is news or a repeat is due. Return whether it was."""
+        core, peer = self._core, self._core.forked.by_id.get(server_id)
+        state = core.forked.must_wait, peer and (peer.theirs is None, peer.lineage and peer.lineage.writes is None)
+        told_ms, told_state = self._told.get(server_id, (0, None))
+        if state == told_state and core.now_ms - told_ms < min(self.settings.ping_ms, REPEAT_MS_MAX):
+            return False
+        self._told[server_id] = core.now_ms, state
+        if self._is_looking and not self._is_electing:
+            self._election.abstain(server_id)
+        else:
+            self._election.repeat_vote([server_id])
+        return True
+
+    def _tend_forks(self) -> None:
+        """Keep both sides' counts up to date. A server that waits, or has forced members, sends no other votes."""
+        core, forked = self._core, self._core.forked
+        is_long = core.now_ms - self._leaderless_since_ms >= self.settings.init_ms
+        if not self._is_established and (is_long or forked.must_wait):
+            forked.has_leader = False
+        forked.expire(core.now_ms)
+        core.count_own_writes()
+        for server_id, peer in forked.by_id.items():
+            if peer.lineage and peer.fork.kind is not ForkKind.FOREIGN and self._tell(server_id) and self._leader:
+                self._leader.outlive(server_id, peer.lineage)
 
     def _announce_leadership(self, leader: Leader) -> None:
         """Repeat the vote to the members that are not in sync. One that lags, or has forced members, never asks."""
@@ -763,14 +823,14 @@ class Peer:
             if self._election.gossip:
                 self._flush_gossip()
         else:
-            self._change_role(must_wait=bool(must_wait))
+            self._change_role()
 
-    def _change_role(self, *, must_wait: bool) -> None:
+    def _change_role(self) -> None:
         core = self._core
         while not core.is_stopped and self._is_started:
             if core.leaving is not None:
                 self._end_role(core.leaving)
-            elif must_wait:
+            elif core.forked.must_wait:
                 break
             elif self._is_looking and self._abstention.lasts(core.now_ms):
                 if self._abstention.should_announce(core.now_ms):
@@ -796,7 +856,8 @@ class Peer:
         if not self._is_established and not core.is_stopped:
             role = self._leader or self._learner
             if role is not None and role.is_established:
-                self._is_established = True
+                self._is_established = core.forked.has_leader = True
+                core.forked.follows = self._leader is None
                 self._failures, core.last_stall, self._last_leader = 0, None, self.leader_id
                 if core.failed_leader == self.leader_id:
                     core.failed_leader = None
@@ -813,18 +874,16 @@ class Peer:
     def _force_local_members(self) -> None:
         """Force the locally configured members if they omit voters without which no quorum is possible.
 
-        This happens at once if all addresses have changed. Otherwise the omitted voters must have been unreachable for
-        `init_ms`.
+        The omitted voters must have been unreachable for `init_ms`. A leader among them calls well within that time.
         """
         core, wanted = self._core, self._core.local_members
         if self.is_catching_up:
             return  # Old txns may name members that are gone, but the leader that sends them is reachable.
         if wanted is None or not core.config.version or core.has_quorum(set(wanted.by_id)):
             return
-        if not local_config.all_addresses_differ(wanted, core.config):
-            is_early = core.now_ms - self._leaderless_since_ms < self.settings.init_ms
-            if is_early or core.established_peers & (core.voters - wanted.by_id.keys()):
-                return
+        is_early = core.now_ms - self._leaderless_since_ms < self.settings.init_ms
+        if is_early or core.established_peers & (core.voters - wanted.by_id.keys()):
+            return
         core.force_members(wanted)
         core.forked.by_id.clear()  # This server may be one of the survivors that it has waited for.
         self._config_changes = core.config_changes
@@ -837,7 +896,9 @@ class Peer:
         core, gossip = self._core, self._election.gossip
         if gossip:
             own = core.lineage if self.settings.ability.takes_lineages else None
-            core.effects += [Gossip(to, vote._replace(lineage=own)) for to, vote in gossip]
+            core.effects += [
+                Gossip(to, vote._replace(lineage=own and core.forked.addressed(own, to))) for to, vote in gossip
+            ]
             gossip.clear()
 
     def _elect(self) -> None:
@@ -916,12 +977,15 @@ class Peer:
             # Retry at once after the first failure. Back off after repeated ones, such as refusals by a leader.
             self._failures = 0 if self._is_established else self._failures + 1
             pause_ms = _RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
-            self._retry_at_ms = core.now_ms + min(pause_ms, self.settings.tick_ms)
+            # Empty servers would elect one of themselves again and again, while the only one with data pauses.
+            is_needed = core.given_up_zxid >= 0 and not core.config.version
+            self._retry_at_ms = core.now_ms + min(pause_ms, _RETRY_MS if is_needed else self.settings.tick_ms)
         if has_failed:
             self._abstention.begin(core.now_ms)
             self._failures, core.failed_leader = 0, core.server_id
         self._leader = self._learner = None
-        self._is_established = self._is_electing = False
+        self._is_established = self._is_electing = core.forked.follows = False
+        core.count_own_writes()
 
 
 use_compiled(__name__)

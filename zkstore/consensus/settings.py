@@ -8,7 +8,6 @@ from zkstore import limits
 from zkstore.consensus.election import ElectionSettings
 from zkstore.consensus.membership import Membership
 from zkstore.protocol.messages import FRESH, EpochStart
-from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import DEFAULT_SUPPORT, VersionSupport
 
 INIT_LIMIT_TICKS: Final = 10
@@ -118,7 +117,7 @@ class DurableState(NamedTuple):
         ensemble_id: The ensemble's id, or None if the server has not joined one.
         enrolment: FRESH, LOST or ENROLLED from `protocol.messages`.
         epoch_starts: The result of `lineage.recover`.
-        last_segment: The newest segment, if the log has any.
+        skipped_epoch: If the data was just restored, the epochs up to here may have been used elsewhere.
     """
 
     promised_epoch: int = 0
@@ -129,4 +128,4 @@ class DurableState(NamedTuple):
     ensemble_id: bytes | None = None
     enrolment: int = FRESH
     epoch_starts: tuple[EpochStart, ...] = ()
-    last_segment: Segment | None = None
+    skipped_epoch: int = 0

@@ -22,6 +22,9 @@ ROOT: Final = b"/"
 CONFIG: Final = b"/zookeeper/config"
 """The znode that holds the ensemble's membership."""
 
+LAST_BACKUP: Final = b"/zookeeper/backup"
+"""Holds the time of the ensemble's newest backup, in ms since 1970."""
+
 PROTECTED: Final = frozenset({ROOT, b"/zookeeper", b"/zookeeper/quota", CONFIG})
 """Znodes that every tree has and that cannot be deleted."""
 

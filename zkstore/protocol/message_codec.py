@@ -29,6 +29,7 @@ from zkstore.protocol.messages import (
     Forwards,
     Lineage,
     Message,
+    Writes,
 )
 
 _LONG_MIN: Final = -(1 << 63)
@@ -166,7 +167,17 @@ _SESSIONS: Final = _rows(_LONG, _INT, _BYTES)
 _IDENTITIES: Final = _rows(_is_text, _is_text)
 _PORT: Final = _integer(0, _PORT_MAX)
 _STARTS: Final = _rows(_EPOCH, _ZXID, _LONG, _is_flag)
-_LINEAGES: Final = _rows(_STARTS, _ZXID, _ZXID, _EPOCH, _EPOCH, _COUNT, _is_flag, _is_flag, _LONG, _LONG)
+_WRITES: Final = _rows(_COUNT, _COUNT, _LONG)
+_LINEAGE_6: Final = _STARTS, _ZXID, _ZXID, _EPOCH, _EPOCH, _COUNT, _is_flag, _is_flag, _LONG, _LONG
+_LINEAGES_6: Final = _rows(*_LINEAGE_6)
+_LINEAGES: Final = _rows(
+    *_LINEAGE_6,
+    lambda value: value is None or _is_flag(value),
+    _CRC,
+    _is_flag,
+    _list(_is_text),
+    lambda value: value is None or _WRITES((value,)),
+)
 
 _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.VOTE: (messages.Vote, (_SERVER, _STATE, _COUNT, _SERVER, _EPOCH_OR_NONE, _ZXID, _COUNT)),
@@ -213,6 +224,17 @@ def encode(message: Message) -> bytes:
 
 
 @compiled
+def unpack(data: bytes) -> Any:
+    """Unpack what another server has sent, with tuples for arrays. Raises PeerMessageError."""
+    try:
+        return msgpack.unpackb(data, use_list=False)
+    except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
+        raise PeerMessageError(
+            f"{len(data)} bytes are not a valid message ({type(error).__name__}: {error})"
+        ) from error
+
+
+@compiled
 def decode(data: bytes) -> Message:
     """Decode a message, and validate the type and bounds of every field.
 
@@ -220,12 +242,7 @@ def decode(data: bytes) -> Message:
     """
     if len(data) > limits.PEER_MESSAGE_BYTES_MAX:
         raise PeerMessageError(f"a message has {len(data)} bytes; the limit is {limits.PEER_MESSAGE_BYTES_MAX}")
-    try:
-        fields = msgpack.unpackb(data, use_list=False)
-    except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
-        raise PeerMessageError(
-            f"{len(data)} bytes are not a valid message ({type(error).__name__}: {error})"
-        ) from error
+    fields = unpack(data)
     if type(fields) is not tuple or not fields or type(fields[0]) is not int or fields[0] not in _RECORDS:
         raise PeerMessageError(f"a message of {len(data)} bytes has an unknown kind")
     record, checks = _RECORDS[fields[0]]
@@ -245,12 +262,13 @@ def decode(data: bytes) -> Message:
     return message
 
 
-def _lineage(record: type, fields: Any) -> Lineage:
+def decode_lineage(record: type, fields: Any) -> Lineage:
     """Validate a lineage. A later release may append fields, which are ignored."""
     known = fields[: len(Lineage._fields)] if type(fields) is tuple else ()
-    if not _LINEAGES((known,)) or len(known[0]) > limits.EPOCH_STARTS_MAX:
+    if not (_LINEAGES((known,)) or _LINEAGES_6((known,))) or len(known[0]) > limits.EPOCH_STARTS_MAX:
         raise PeerMessageError(f"{record.__name__}.lineage is {fields!r:.60}")
-    return Lineage(tuple(map(EpochStart._make, known[0])), *known[1:])
+    lineage = Lineage(tuple(map(EpochStart._make, known[0])), *known[1:])
+    return lineage if lineage.writes is None else lineage._replace(writes=Writes._make(lineage.writes))
 
 
 def _size(record: type, value: Any) -> Any:
@@ -260,9 +278,9 @@ def _size(record: type, value: Any) -> Any:
 
 
 _OPTIONAL: Final[dict[int, Callable[[type, Any], Any]]] = {
-    messages.VOTE: _lineage,
-    messages.JOIN: _lineage,
-    messages.NEW_EPOCH: _lineage,
+    messages.VOTE: decode_lineage,
+    messages.JOIN: decode_lineage,
+    messages.NEW_EPOCH: decode_lineage,
     messages.SNAPSHOT_BEGIN: _size,
 }
 """The decoders of the optional last fields."""

@@ -71,6 +71,19 @@ class EpochStart(NamedTuple):
     sets_members: bool
 
 
+class Writes(NamedTuple):
+    """The clients' writes in a part of a log.
+
+    Attributes:
+        found, since_ms: How many there are in what was read, and the time of the first.
+        unread: The txns that may be writes too: purged, damaged or not reached yet.
+    """
+
+    found: int
+    unread: int
+    since_ms: int
+
+
 class Lineage(NamedTuple):
     """An outline of the sender's history, for `consensus.forks`. Only servers that advertise `takes_lineages` get it.
 
@@ -79,8 +92,13 @@ class Lineage(NamedTuple):
         config_version: That of its committed members, or 0.
         is_outsider: It has data, but has not joined an ensemble.
         is_moving: All addresses in its `server.N` lines differ from the committed ones.
-        written_ms: The wall-clock time of its last txn, or 0.
-        served_ms: The last wall-clock time at which it knows its history to have had a leader, or 0.
+        written_ms, served_ms: Wall-clock times up to which its history has gone on, or 0. Only 0.5.0 reads them.
+        has_leader: It has a leader, or has only just lost it. None before version 7, which added the rest too.
+        members_crc: That of its lines if it is moving, else that of its committed members.
+        is_waiting: It has given way to the other side of a fork. Only a forked receiver gets this and the rest.
+        source: What `zkstore diff` takes for its tree: its client address while it serves, else its data
+            directory and any separate log directory.
+        writes: Those that the receiver lacks, once they are counted.
     """
 
     starts: tuple[EpochStart, ...]
@@ -93,6 +111,11 @@ class Lineage(NamedTuple):
     is_moving: bool = False
     written_ms: int = 0
     served_ms: int = 0
+    has_leader: bool | None = None
+    members_crc: int = 0
+    is_waiting: bool = False
+    source: tuple[str, ...] = ()
+    writes: Writes | None = None
 
 
 class Vote(NamedTuple):

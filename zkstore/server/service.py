@@ -176,6 +176,7 @@ class Service:
         view = ServerView(
             self._bound, self.member, self._store, self.port, self.host.disk, self.checkpoints, role_metrics
         )
+        self.cluster.bound_config = lambda: self._bound
         view.warnings.forks = lambda: self.cluster.fork_warnings()  # A takeover replaces the function.
         view.own_facts.add_peers = lambda facts: self.cluster.add_facts(facts)
         view.own_facts.refusal, view.own_facts.disk_failure = self.port.refusal_of_all, lambda: self.host.disk.failure

@@ -211,7 +211,9 @@ def test_a_copy_needs_none_of_the_servers_that_it_was_made_of(
     assert ensemble.leader().client().create(b"/a").code == 0
     ensemble.settle()
     copy = start_anew(ensemble, elsewhere(*voters), **data_of)
-    copy.pass_time(5_000)
+    for server_id in voters:  # The handshakes tell new servers who has an ensemble already.
+        copy[server_id].peer.established_peers = {int(name[1:]) for name in data_of} - {server_id}
+    copy.pass_time(copy[voters[0]].settings.init_ms + 5_000)
     assert members_of(copy) == set(voters)
     found = members_in(copy.leader().tree)
     assert found is not None and found.has_same_members(elsewhere(*voters))

@@ -40,7 +40,7 @@ VERSIONS: Final = {
 }
 """The invariants of ensembles that mix releases. `mixed_versions` checks them."""
 
-FORKS: Final = {name: invariants.INVARIANTS[name] for name in ("F1", "F2", "F3")}
+FORKS: Final = {name: invariants.INVARIANTS[name] for name in ("F1", "F2", "F3", "F4")}
 """The invariants about forks. `sim.world.slips` makes forks, and checks the last two."""
 
 PROGRESS: Final = {name: invariants.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}

@@ -267,8 +267,8 @@ class SimulatedDisk:
     def durable_state(self, committed_zxid: int) -> DurableState:
         """Return what a server starts from. Raises DamageError."""
         log, epochs = self.log, (self.promised_epoch, self.adopted_epoch)
-        starts, last = lineage.recover(self.epoch_starts, log), next(iter(log.read(log.end[0] - 1, 0)), None)
-        return DurableState(*epochs, *log.end, committed_zxid, self.ensemble_id, self.enrolment, starts, last)
+        starts = lineage.recover(self.epoch_starts, log)
+        return DurableState(*epochs, *log.end, committed_zxid, self.ensemble_id, self.enrolment, starts)
 
     def ask(self, effect: DiskEffect | SetEnsembleVersion) -> None:
         """Queue an effect after all earlier ones. The completion of a `SetEnsembleVersion` is not reported."""

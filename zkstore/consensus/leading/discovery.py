@@ -25,7 +25,7 @@ PROMISING: Final = 1
 ASKING: Final = 2
 ADOPTING: Final = 3
 
-_EPOCH_GAP_MAX: Final = 1 << 24
+EPOCH_GAP_MAX: Final = 1 << 24
 """Failed elections cannot put a promise this far ahead in years. Believing it could use up the ensemble's epochs."""
 
 
@@ -141,7 +141,7 @@ class Discovery:
             return f"another server also has the id {core.server_id}; give it an id of its own"
         if join.config_version > max(core.config.version, core.pending[1].version if core.pending else 0):
             return f"server {join.server_id} has a newer configuration (version {join.config_version:#x})"
-        gap_max = _EPOCH_GAP_MAX if join.ensemble_id else 0
+        gap_max = EPOCH_GAP_MAX if join.ensemble_id else 0
         if core.config.version and join.promised_epoch > core.last_promise + gap_max:
             return (
                 f"server {join.server_id} has promised epoch {join.promised_epoch}, which is none of this ensemble: its"

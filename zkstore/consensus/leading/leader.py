@@ -18,7 +18,7 @@ from zkstore.consensus import forks
 from zkstore.consensus.core import Core
 from zkstore.consensus.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
 from zkstore.consensus.leading.broadcast import Broadcast
-from zkstore.consensus.leading.discovery import GATHERING, Discovery
+from zkstore.consensus.leading.discovery import EPOCH_GAP_MAX, GATHERING, Discovery
 from zkstore.consensus.leading.handover import DiskMonitor, Handover, follower_latencies_ms
 from zkstore.consensus.leading.heartbeats import Heartbeats
 from zkstore.consensus.leading.learner_handler import PLACED, RELAYED, Claims, LearnerHandler
@@ -254,26 +254,34 @@ class Leader:
         if core.is_forked_from(join.server_id, join.lineage):
             return f"the histories of servers {join.server_id} and {core.server_id} have forked"
         if join.lineage is not None and self._is_behind(join.lineage):
-            self.outlive(join.lineage)
+            self.outlive(join.server_id, join.lineage)
             return f"server {join.server_id} has a later history than server {core.server_id}, which leads"
         return None
 
     def _is_behind(self, other: Lineage) -> bool:
         return self.phase == ACTIVE and (other.adopted_epoch > self.epoch or other.committed_zxid > self.core.end[0])
 
-    def outlive(self, other: Lineage, *, is_rival: bool = False) -> None:
-        """Propose a no-op if the logs do not show yet that this history goes on beside the other.
+    def outlive(self, server_id: int, other: Lineage) -> None:
+        """Show another history that this one goes on, where the logs do not show that yet.
 
-        Once it is committed, no restart or election can take the other for its continuation, and a rival that leads a
-        fork gives way. If this leader is merely deposed, it is never committed.
+        Once a no-op is committed, no restart or election can take the other for this one's continuation, and a side
+        that has forced new members gives way. If this leader is merely deposed, it is never committed.
         """
-        if self.phase != ACTIVE:
+        core, peer = self.core, self.core.forked.by_id.get(server_id)
+        if self.phase != ACTIVE or core.forked.must_wait:
             return
-        own = self.core.lineage
-        start = forks.forced_start(other, own)
-        seems_lost = start is not None and (is_rival or own.written_ms <= start.time_ms)
-        if seems_lost or (self._is_behind(other) and forks.find(own, other) is None):
-            self.core.effects.append(ProposeNoop())
+        if peer is None:
+            if self._is_behind(other):
+                core.effects.append(ProposeNoop())
+        elif peer.fork == forks.Fork(forks.ForkKind.FORCED):
+            if peer.ours and peer.theirs and peer.lineage and not peer.lineage.is_waiting:
+                core.effects.append(ProposeNoop())
+        elif peer.fork.kind is forks.ForkKind.FORCED and peer.theirs == forks.NO_WRITES and not other.has_leader:
+            # Neither the omitted servers nor their clients can go back to a lower epoch or zxid.
+            is_ahead = other.promised_epoch > self.epoch or other.last_zxid > max(core.end[0], self.epoch << 32)
+            if is_ahead and other.promised_epoch <= self.epoch + EPOCH_GAP_MAX:
+                core.highest_promise = max(core.highest_promise, other.promised_epoch)
+                core.leave(f"server {server_id} has gone on to epoch {other.promised_epoch}, without any write")
 
     def _own_adopted(self) -> None:
         """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""

@@ -7,21 +7,25 @@ side claims a server id, which is checked against the membership. From then on, 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from zkstore.common.clock import monotonic_ms
+from zkstore.common.packing import pack
 from zkstore.consensus.membership import PeerAddress
 from zkstore.consensus.wildcard_hosts import is_routable
 from zkstore.dialling.race import Address
-from zkstore.errors import ProtocolError
+from zkstore.errors import PeerMessageError, ProtocolError
 from zkstore.native import compiled, use_compiled
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
-from zkstore.protocol.messages import Join, Message, Query, QueryReply, Vote
+from zkstore.protocol.message_codec import decode_lineage, unpack
+from zkstore.protocol.messages import Join, Lineage, Message, Query, QueryReply, Vote
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
 _CLONE_SILENCE_MS: Final = 6_000  # A refused server dials again well within this time.
+_LINEAGE: Final = "lineage"
 _RUN_ID: Final = "run_id"
 _FLAGS: Final = VersionSupport._fields[1:]  # They are sent by name if they are true.
 
@@ -43,6 +47,7 @@ class PeerAdmission:
         on_ability: called after each of them was recorded.
         ensemble_version: the ensemble's protocol version, which every server must support.
         foreign_ids: the members that belong to another ensemble, with its id.
+        lineage_for, on_lineage: give and take the lineage in a Hello between such members, which get no votes.
         run_id: random bytes that tell this process from a clone with the same server id.
         dialled_runs: the `run_id` that answers at each member's address. The owner removes those that have ended.
         clones: by server id, the `run_id` of the last process that was refused as a clone, and when.
@@ -68,6 +73,8 @@ class PeerAdmission:
         self.on_ability: Callable[[], None] = lambda: None
         self.ensemble_version = FIRST
         self.foreign_ids: dict[int, bytes] = {}
+        self.lineage_for: Callable[[int], Lineage | None] = lambda server_id: None
+        self.on_lineage: Callable[[int, Lineage], None] = lambda server_id, lineage: None
         self.run_id = b""
         self.dialled_runs: dict[int, object] = {}
         self.clones: dict[int, tuple[object, int]] = {}
@@ -87,7 +94,8 @@ class PeerAdmission:
     def hello(self, purpose: str, to: int) -> Hello:
         """Return the Hello for a dialled server."""
         version, addresses = self.ability.versions.least, self.addresses[:ADDRESSES_MAX]
-        return Hello(version, purpose, self.server_id, to, self.ensemble_id, addresses, self._with_ability({}))
+        fields = {_LINEAGE: pack(lineage)} if to in self.foreign_ids and (lineage := self.lineage_for(to)) else {}
+        return Hello(version, purpose, self.server_id, to, self.ensemble_id, addresses, self._with_ability(fields))
 
     def hello_reply(self, refusal: str, fields: Mapping[str, Any] | None = None) -> HelloReply:
         """Return the reply to a Hello, with the reason if it is refused. `fields` is None if the caller sent none."""
@@ -139,6 +147,9 @@ class PeerAdmission:
         self._update_elders(hello.sender, hello.ensemble_id)
         if hello.receiver != self.server_id:
             return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"
+        if sender in self.foreign_ids and isinstance(packed := (hello.fields or {}).get(_LINEAGE), bytes):
+            with suppress(PeerMessageError):  # The caller is refused in any case.
+                self.on_lineage(sender, decode_lineage(Hello, unpack(packed)))
         return self._refusal(hello)
 
     def check(self, reply: HelloReply, wanted: int, *, is_proved: bool = True) -> None:

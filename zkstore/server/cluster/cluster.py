@@ -74,6 +74,7 @@ class Cluster:
     Attributes:
         peers: the current peers.
         queries: asks the other members for reports, or None if this server is no member of a zkstore ensemble.
+        bound_config: returns the configuration with the client ports as they are now. The owner sets it.
         fork_warnings: returns a line for each fork between this server and its peers.
         add_facts: adds what is known about the peers to the facts of this server's health.
         takeover: this server's part in a future or past takeover, or None.
@@ -108,6 +109,7 @@ class Cluster:
         self._on_takeover = on_takeover
         self._answer: Answer | None = None
         self.queries: PeerQueries | None = None
+        self.bound_config: Callable[[], Config] = lambda: config
         self.fork_warnings: Callable[[], list[str]] = list
         self.add_facts: Callable[[Facts], Facts] = lambda facts: facts
         self.takeover = self._make_participant(token, is_super)
@@ -176,6 +178,7 @@ class Cluster:
             on_client_move=self._on_client_move,
             record=lambda task: self._host.record(task),
             certificates=self._certificates,
+            server_config=lambda: self.bound_config(),
         )
         self.fork_warnings, self.add_facts = peers.fork_warnings, peers.add_facts
         self.queries = peers.links.queries

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, final
 
@@ -15,6 +16,7 @@ from zkstore.consensus.effects import Append, CloseLink, Dial, Follow, Gossip, L
 from zkstore.consensus.membership import Member
 from zkstore.consensus.peer import Peer
 from zkstore.errors import DamageError, StorageError
+from zkstore.model import zxid as zxids
 from zkstore.native import compiled, use_compiled
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
@@ -26,6 +28,7 @@ from zkstore.server.access import peer_access
 from zkstore.server.cluster import fork_advice
 from zkstore.server.cluster.dynamic_config import DynamicConfigFiles
 from zkstore.server.cluster.peer_addresses import PeerAddresses
+from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.health.facts import Facts
 from zkstore.server.health.judgement import ELECTIONS_WINDOW_MS
@@ -56,10 +59,37 @@ class EnsemblePeers:
     """
 
     __slots__ = (
-        "_addresses", "_attempts", "_config", "_directory", "_dispatch", "_files", "_has_served", "_is_paused",
-        "_is_resigning", "_last_failure", "_leader_link", "_lost_roles", "_member", "_nursery", "_peer", "_record",
-        "_replica", "_snapshots", "_standalone_epoch", "_stored_starts", "_warn_at_ms", "handlers", "links",
-        "on_dialled", "on_link_broken", "on_message", "on_vote", "role_metrics", "serving", "sources",
+        "_addresses",
+        "_attempts",
+        "_config",
+        "_directory",
+        "_dispatch",
+        "_files",
+        "_has_served",
+        "_is_paused",
+        "_is_resigning",
+        "_last_failure",
+        "_leader_link",
+        "_lost_roles",
+        "_member",
+        "_nursery",
+        "_peer",
+        "_record",
+        "_replica",
+        "_server_config",
+        "_snapshots",
+        "_standalone_epoch",
+        "_stored_starts",
+        "_warn_at_ms",
+        "handlers",
+        "links",
+        "on_dialled",
+        "on_link_broken",
+        "on_message",
+        "on_vote",
+        "role_metrics",
+        "serving",
+        "sources",
     )  # fmt: skip
 
     learns_only_commits: Final = False
@@ -75,6 +105,7 @@ class EnsemblePeers:
         dispatch: Callable[[Callable[[], None]], None],
         on_client_move: Callable[[Member, Member], None],
         record: Callable[[MetadataTask], None],
+        server_config: Callable[[], Config],
         certificates: Certificates | None = None,
     ) -> None:
         """`dispatch` runs a member event that does not come from `sources`, and `record` stores metadata.
@@ -140,7 +171,10 @@ class EnsemblePeers:
         self._record = record
         member.were_old = store.log.old_servers
         self.links.admission.on_ability = self._note_old_servers
+        self.links.admission.lineage_for = self._peer.lineage_for_foreign
+        self.links.admission.on_lineage = self._peer.on_foreign_lineage
         self._directory = store.directory
+        self._server_config = server_config
         self._stored_starts = store.log.epoch_starts
         self._standalone_epoch = store.log.epochs.current if lone_start.has_run_alone(store.log) else None
 
@@ -156,11 +190,13 @@ class EnsemblePeers:
         if not facts.has_leader:
             ended = self._last_failure or "".join(lost[-1:])
             why = self._why_no_leader() + (ended and f". The last attempt ended: {ended}")
-            facts = facts._replace(why_no_leader=why, forks=self.fork_warnings())
+            facts = facts._replace(why_no_leader=why)
         return facts._replace(
             unreachable={
                 one: links.problem_with(one) for one in others if one in links.missing or not links.reaches(one)
             },
+            forks=self.fork_warnings(),
+            fork_counts=fork_advice.counts(self._peer, links.foreign_ids),
             forked_ids=sorted({*self._peer.forked_peers, *links.foreign_ids}),
             duplicate_ids=links.admission.duplicate_ids,
             elections=len(lost),
@@ -187,6 +223,8 @@ class EnsemblePeers:
     def tick(self) -> None:
         self._addresses.refresh()
         self._peer.set_foreign_peers(self.links.foreign_ids.keys())
+        if self._peer.forked_peers:
+            self._peer.forks.source = fork_advice.diff_source(self._peer, self._server_config(), self._directory)
         self._store_lineage()
         if self._warn_at_ms is not None and self._replica.now_ms >= self._warn_at_ms:
             self._warn_at_ms = None
@@ -300,7 +338,16 @@ class EnsemblePeers:
         self._warn_at_ms = None
         self._has_served = True
         self.role_metrics.on_serving(self._replica.now_ms, leads=leads, votes=votes)
+        self._note_skipped_zxids()
         self.serving.set()
+
+    def _note_skipped_zxids(self) -> None:
+        """Extend the zxids that a restore has given up to the ensemble's first epoch, which its leader has chosen."""
+        replica, (after_zxid, before_zxid) = self._replica, self._replica.settings.given_up_zxids
+        epochs = [start.epoch for start in self._peer.committed_starts if start.prev_zxid == after_zxid]
+        if before_zxid and (epochs or self._peer.logged_zxid == after_zxid or replica.tree.zxid == after_zxid):
+            first_zxid = zxids.make(min(epochs, default=self._peer.epoch), 0)
+            replica.settings = replace(replica.settings, given_up_zxids=(after_zxid, first_zxid))
 
     def _on_looking(self, effect: Look) -> None:
         failpoints.hit("election.look")

@@ -1,70 +1,146 @@
-"""Tells an operator about a fork: what has happened, and what cures it.
+"""Tells an operator about a fork: what has happened, what each side holds alone, and what cures it.
 
-Both sides of a fork log a warning. Only a server that is known to be the odd one, or that a quorum leaves out, prints
-the command for its own data.
+Both sides log a warning. A server names its `zkstore reset` command only if that can cost no write: it cannot serve,
+and a side that has a leader holds all its writes. In any other case the operator gets the means to choose.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
 from shlex import quote
 from typing import Final
 
-from zkstore.consensus.forks import Fork, ForkKind
+from zkstore.consensus.forks import MEMORY_MS, NO_WRITES, Fork, ForkedPeer, ForkKind
+from zkstore.consensus.membership import WILDCARDS
 from zkstore.consensus.peer import Peer
-from zkstore.protocol.messages import LOOKING
+from zkstore.protocol.messages import LOOKING, Writes
+from zkstore.server.config.config import Config
 from zkstore.server.health.judgement import servers_text
 from zkstore.storage.directory import DataDirectory
 
 _CAUSES: Final = {
-    ForkKind.RESTORED: "was restored, imported or written standalone, and the ensemble did not begin with it",
-    ForkKind.COPIED: "is a copy that has gone on in an ensemble at other addresses",
-    ForkKind.FORCED: "has gone on after a forced change of members, but the omitted servers have gone on too",
-    ForkKind.OMITTED: "was left behind by a forced change of members, with txns that the remaining servers lack",
+    ForkKind.RESTORED: "The data of {} was restored, imported or written standalone, and the ensemble did not begin"
+    " with it",
+    ForkKind.COPIED: "The data of {} is a copy that has gone on in an ensemble at other addresses",
+    ForkKind.FORCED: "The data of {} has gone on after a forced change of members",
+    ForkKind.DIVERGED: "One side lacks txns that the other has committed, as after a copy or an old disk has gone on",
+    ForkKind.FOREIGN: "Their ensembles differ, as after a standalone start, or with wrong server.N lines or dataDir",
 }
-_STANDALONE: Final = "has gone on standalone, after a start without the server.N lines"
-_MANUAL: Final = "`zkstore manual recovery`"
+_STANDALONE: Final = "The data of {} has gone on standalone, after a start without the server.N lines"
+_MANUAL: Final = '"Choose a side" in `zkstore manual recovery`'
+_SOURCE_BYTES_MAX: Final = 512
+_TIME_MS_MAX: Final = 1 << 47  # A datetime ends with the year 9999.
 
 
 def warnings(peer: Peer, foreign_ids: Mapping[int, bytes], directory: DataDirectory, *, ran_alone: bool) -> list[str]:
     """Return a line for each fork. `foreign_ids` has the ids of the other ensembles that members belong to."""
-    sides: dict[Fork | bytes, set[int]] = defaultdict(set)
-    for server_id, forked in peer.forked_peers.items():
-        sides[forked.fork].add(server_id)
-    for server_id, ensemble_id in foreign_ids.items():
-        sides[ensemble_id].add(server_id)
-    return [". ".join(_sentences(peer, side, ids, directory, ran_alone)) for side, ids in sides.items()]
+    return [". ".join(_sentences(peer, side, directory, ran_alone)) for side in _sides(peer, foreign_ids)]
 
 
-def _sentences(
-    peer: Peer, side: Fork | bytes, ids: set[int], directory: DataDirectory, ran_alone: bool
-) -> Iterator[str]:
-    others, is_looking = servers_text(ids), peer.role == LOOKING
-    is_left_out = is_looking and (peer.local_members or peer.config).has_quorum(ids)
-    cause = _CAUSES.get(side.kind) if isinstance(side, Fork) else None
-    is_odd = isinstance(side, Fork) and side.is_here and is_looking
+def counts(peer: Peer, foreign_ids: Mapping[int, bytes]) -> list[str]:
+    """Return only the sentences about each side's writes. They name no host and no file."""
+    return [text for side in _sides(peer, foreign_ids) for text in _count(peer, side)]
+
+
+def diff_source(peer: Peer, config: Config, directory: DataDirectory) -> tuple[str, ...]:
+    """Return how `zkstore diff` finds this server's tree, or nothing if that is too long for a handshake."""
+    host, port = config.client_host, config.client_port
+    if port is None:
+        host, port = config.secure_client_host, config.secure_client_port
+    if host in WILDCARDS and (line := peer.own_line) is not None:
+        host = line.addresses[0].host
+    source: tuple[str, ...] = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}",)
+    if peer.role == LOOKING or not port or host in WILDCARDS:
+        source = tuple(map(str, dict.fromkeys((directory.root, directory.log_root))))
+    text = "".join(source)
+    return source if text.isprintable() and len(text.encode()) <= _SOURCE_BYTES_MAX else ()
+
+
+def _sides(peer: Peer, foreign_ids: Mapping[int, bytes]) -> list[dict[int, ForkedPeer]]:
+    unheard = dict.fromkeys(foreign_ids, ForkedPeer(Fork(ForkKind.FOREIGN), None, peer.now_ms))
+    sides: dict[tuple[Fork, bytes | None], dict[int, ForkedPeer]] = defaultdict(dict)
+    for server_id, forked in sorted({**unheard, **peer.forked_peers}.items()):
+        sides[forked.fork, foreign_ids.get(server_id)][server_id] = forked
+    return list(sides.values())
+
+
+def _best_id(peer: Peer, side: dict[int, ForkedPeer]) -> int:
+    """Return the server that stands for a side."""
+    return max(side, key=lambda each: (_serves(peer, side[each]), side[each].theirs or ()))
+
+
+def _count(peer: Peer, side: dict[int, ForkedPeer]) -> Iterator[str]:
+    other = side[_best_id(peer, side)]
+    if other.lineage is not None:
+        since = f"After zxid {other.shared_zxid:#x}" if other.shared_zxid else "With no txn known to be shared"
+        theirs = f"{servers_text(side)} alone {'holds' if len(side) == 1 else 'hold'} {_text(other.theirs)}"
+        yield f"{since}, this server alone holds {_text(other.ours)}, and {theirs}"
+
+
+def _sentences(peer: Peer, side: dict[int, ForkedPeer], directory: DataDirectory, ran_alone: bool) -> Iterator[str]:
+    other_id = _best_id(peer, side)
+    other, others, is_looking = side[other_id], servers_text(side), peer.role == LOOKING
     yield f"the history of this server has forked from that of {others}, so they refuse each other"
-    if isinstance(side, Fork) and cause is not None:
-        yield f"The data of {'this server' if side.is_here else others} {cause}"
+    if ran_alone and is_looking and not other.fork.is_here:
+        yield _STANDALONE.format("this server")
     else:
-        is_odd = is_left_out
-        if ran_alone and is_looking:
-            yield f"The data of this server {_STANDALONE}"
-        elif isinstance(side, Fork):
-            yield "One side lacks txns that the other has committed, as after a copy or an old disk has taken writes"
-        else:
-            yield "Their ensembles differ, as after a standalone start, or with wrong server.N lines or dataDir"
-    if is_odd:
+        yield _CAUSES[other.fork.kind].format("this server" if other.fork.is_here else others)
+    yield from _count(peer, side)
+    is_prefix = other.fork == Fork(ForkKind.FORCED) and peer.logged_zxid == other.shared_zxid
+    if is_prefix and is_looking:
+        yield "This server has no txn of its own, and follows the side that goes on"
+        return
+    if is_looking and other.ours == NO_WRITES and _serves(peer, other) and _is_left_out(peer, side):
         yield (
-            f"To take over the history of {others}, stop this server, run `{_reset_command(directory)}`, and start it"
-            " again. That leaves an empty data directory, and keeps the old data aside"
+            f"To take over the history of {others}, stop this server while it still waits, run"
+            f" `{_reset_command(directory)}`, and start it again with all server.N lines."
+            " That leaves an empty data directory, and keeps the old data aside"
         )
-        yield f"If this server has the history that you want, see {_MANUAL} instead"
-    elif is_looking:
-        yield f"Leave this server's data as it is until you have read the other side's log, and {_MANUAL}"
-    else:
-        yield f"This server goes on; see the other side's log, and {_MANUAL}"
+        return
+    if not is_looking and other.theirs == NO_WRITES:
+        yield "This server goes on; the other side's log names the cure"
+        return
+    yield "This server waits with its data" if is_looking else "This server goes on"
+    if other.lineage is not None:
+        yield from _diff({peer.settings.server_id: peer.forks.source, other_id: other.lineage.source})
+    yield f"Change no data before you have read {_MANUAL}"
+
+
+def _diff(sources: dict[int, tuple[str, ...]]) -> Iterator[str]:
+    first, second = sorted(sources.values(), key=lambda source: (-len(source), source))
+    if len(second) == 1 and first != second:  # Only A can have a log directory. The manual covers the rest.
+        words = [first[0], second[0], *(["--log-directory", first[1]] if first[1:] else [])]
+        directories = [server_id for server_id, source in sources.items() if source[0].startswith("/")]
+        where = f" on a machine that has the data of {servers_text(directories)}" if directories else ""
+        yield f"To compare the two, run `zkstore diff {' '.join(map(quote, words))}`{where}"
+
+
+def _serves(peer: Peer, other: ForkedPeer) -> bool:
+    lineage, is_heard = other.lineage, peer.now_ms - other.heard_ms < MEMORY_MS
+    return is_heard and lineage is not None and bool(lineage.has_leader) and not lineage.is_waiting
+
+
+def _is_left_out(peer: Peer, side: dict[int, ForkedPeer]) -> bool:
+    """Return whether this server will take no write, however long the operator takes to read the advice."""
+    if any(other.fork.kind is ForkKind.FORCED for other in side.values()):
+        return any(other.theirs and peer.forks.waits_for(other) for other in side.values())
+    return (peer.local_members or peer.config).has_quorum(set(side))
+
+
+def _text(writes: Writes | None) -> str:
+    if writes is None:
+        return "writes that are not counted yet"
+    if not writes.found:
+        return f"{_amount(writes.unread, 'txn')} that may be writes" if writes.unread else "no write"
+    since = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=min(max(writes.since_ms, 0), _TIME_MS_MAX))
+    text = f"{_amount(writes.found, 'write')} from {since:%Y-%m-%d %H:%M:%S} UTC on"
+    return f"{text} (and {_amount(writes.unread, 'txn')} not read)" if writes.unread else text
+
+
+def _amount(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def _reset_command(directory: DataDirectory) -> str:

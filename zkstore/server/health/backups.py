@@ -18,6 +18,7 @@ import trio
 from zkstore.common.alarm import Alarm, Sleep
 from zkstore.model.acl import READ, Acl
 from zkstore.model.forget_requests import SUPER_ACL
+from zkstore.model.paths import LAST_BACKUP
 from zkstore.model.record import data_of
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import CreateRequest, SetAclRequest, SetDataRequest
@@ -27,9 +28,6 @@ from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
 from zkstore.storage import backup_markers
 from zkstore.storage.backup_markers import SyncMarker
-
-ZNODE: Final = b"/zookeeper/backup"
-"""Holds the time of the ensemble's newest backup, in ms since 1970."""
 
 _ACL: Final = (*SUPER_ACL, Acl(READ, "world", "anyone"))
 """Only super can set this ACL, so nobody else can forge the time. Tools that copy the whole tree can read the znode."""
@@ -143,22 +141,22 @@ class BackupTracker:
         self._attempt_ms = replica.now_ms
         self._retry_ms = min(max(2 * self._retry_ms, _RETRY_MS_MIN), _RETRY_MS_MAX)  # A refused write is a txn too.
         data = b"%d" % own_ms
-        if ZNODE not in replica.tree.records:
-            request = CreateRequest(ZNODE, data, _ACL, CreateMode.PERSISTENT)
+        if LAST_BACKUP not in replica.tree.records:
+            request = CreateRequest(LAST_BACKUP, data, _ACL, CreateMode.PERSISTENT)
             server_writes.write(replica, Opcode.CREATE, request.encode())
             return
-        if replica.tree.acl(ZNODE) != _ACL:
-            server_writes.write(replica, Opcode.SET_ACL, SetAclRequest(ZNODE, _ACL, -1).encode())
-        server_writes.write(replica, Opcode.SET_DATA, SetDataRequest(ZNODE, data, -1).encode())
+        if replica.tree.acl(LAST_BACKUP) != _ACL:
+            server_writes.write(replica, Opcode.SET_ACL, SetAclRequest(LAST_BACKUP, _ACL, -1).encode())
+        server_writes.write(replica, Opcode.SET_DATA, SetDataRequest(LAST_BACKUP, data, -1).encode())
 
     def _own_ms(self) -> int:
         return self._unless_in_future(self._file_ms or 0)
 
     def _shared_ms(self) -> int:
         tree = self._replica.tree
-        if ZNODE in tree.records and tree.acl(ZNODE) == _ACL:
+        if LAST_BACKUP in tree.records and tree.acl(LAST_BACKUP) == _ACL:
             with suppress(ValueError):  # written by hand
-                return self._unless_in_future(int(data_of(tree.records[ZNODE]) or b""))
+                return self._unless_in_future(int(data_of(tree.records[LAST_BACKUP]) or b""))
         return 0
 
     def _unless_in_future(self, time_ms: int) -> int:

@@ -78,6 +78,7 @@ class Facts(NamedTuple):
         refused_addresses: the targets of `zkstore refuse`.
         why_no_leader, forks, expired: sentences about its search for a leader, about forks, and about certificates.
         unreachable: the members that it cannot dial, or with which it has no connection, and why.
+        fork_counts: the part of `forks` that says which writes each side holds alone.
         forked_ids, duplicate_ids: the members whose history has forked from its own, and the ids that two servers use.
         elections, election_reason: how often it has lost its role lately, and the last reason.
     """
@@ -111,6 +112,7 @@ class Facts(NamedTuple):
     refused_addresses: Sequence[str] = ()
     why_no_leader: str = ""
     forks: Sequence[str] = ()
+    fork_counts: Sequence[str] = ()
     expired: Sequence[str] = ()
     is_quorum_tls_expired: bool = False
     unreachable: Mapping[int, str] = {}

@@ -20,6 +20,7 @@ _ASK_THERE: Final = "Run `zkstore status` on its machine, and read its log"
 _CHECK_LINK: Final = "Check the network between the servers: its speed, its losses, and that large packets pass (MTU)"
 _REPLACE_DISK: Final = "Check that disk, or replace the server: `zkstore manual ensemble`"
 _RENEW: Final = "Replace the certificate's file; no restart is needed. See `zkstore manual recovery`"
+_FORK_CURE: Final = f"{_ASK_THERE}. See Forks in `zkstore manual recovery`"
 _ONE_ID: Final = "Stop the server that is not at the address of that server.N line, or correct its myid"
 _MORE_MEMORY: Final = "Delete znodes, or raise the memory limit (zkstore.memoryBytesMax, or the container's)"
 _CURES_BY_FAILURE: Final = (
@@ -196,9 +197,8 @@ class _Judge:
 
     def _of_absent(self, server_id: int) -> _Finding | None:
         """Judge a member by what the others know."""
-        if any(server_id in each.forked_ids for each in self._facts.values()):
-            cause = "its history has forked from that of the others here, or it belongs to another ensemble"
-            return FaultKind.FORK, cause, f"{_ASK_THERE}. See `zkstore manual recovery`"
+        if witnesses := [each for each in self._facts.values() if server_id in each.forked_ids]:
+            return FaultKind.FORK, _fork_cause(max(witnesses, key=lambda each: each.has_leader)), _FORK_CURE
         failures = {
             key: each.unreachable[server_id] for key, each in self._facts.items() if server_id in each.unreachable
         }
@@ -245,9 +245,8 @@ class _Judge:
     def _of_search(self, facts: Facts) -> _Finding:
         """Say why a server has no leader."""
         if facts.forked_ids:
-            cause = "; ".join(facts.forks) or f"its history has forked from that of {servers_text(facts.forked_ids)}"
-            cure = f"Run that command only on the machine of server {facts.server_id}"
-            return FaultKind.FORK, _named(cause, facts), cure if "zkstore reset" in cause else _ASK_THERE
+            cause, cure = _fork_cause(facts), f"Run that command only on the machine of server {facts.server_id}"
+            return FaultKind.FORK, cause, cure if "zkstore reset" in cause else _FORK_CURE
         if facts.is_catching_up:
             return _catching_up(facts.catch_up)
         voteless = {each.server_id for each in self._facts.values() if not each.is_enrolled} & self._voters
@@ -377,6 +376,14 @@ def _cure_of_link(failure: str) -> str:
 
 def _because(cause: str, why: str) -> str:
     return f"{cause}: {why}" if why else cause
+
+
+def _fork_cause(facts: Facts) -> str:
+    """Describe the forks that a server knows of. From another machine, only their counts are known."""
+    public = [f"the history of this server has forked from that of {servers_text(facts.forked_ids)}"]
+    if facts.fork_counts:
+        public += [*facts.fork_counts, "On the machine of a server that waits, `zkstore diff DIR HOST:PORT` lists them"]
+    return _named("; ".join(facts.forks) or ". ".join(public), facts)
 
 
 def _named(text: str, facts: Facts) -> str:

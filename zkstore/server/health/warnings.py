@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
@@ -123,6 +124,8 @@ class Warnings:
         recent = Counter(kind for (kind, _), at_ms in logged.items() if now_ms - at_ms < _BURST_MS)
         for warning in self.current((SUPER,)):
             key = warning.kind, shorten(warning.path or "") if warning.path or warning.znodes else warning.message
+            if warning.kind is WarningKind.FORK:  # The count of a side that serves keeps growing.
+                key = warning.kind, re.sub(r"[\d,]+ (write|txn)s?", "", warning.message)
             if key not in logged and recent[warning.kind] < _BURST_LINES_MAX:
                 logged[key] = now_ms
                 recent[warning.kind] += 1

@@ -9,6 +9,7 @@ import shutil
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 import trio
@@ -33,7 +34,7 @@ from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.member import lone_start
 from zkstore.server.runtime import network_interfaces, start_memory
 from zkstore.storage import directory as directory_
-from zkstore.storage import quarantine
+from zkstore.storage import quarantine, restored_epochs
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
@@ -56,9 +57,11 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
     log = store.log
     ensemble = config.ensemble
     if ensemble is None:
+        skipped_epoch = restored_epochs.skip_alone(log)
+        replica.settings = replace(replica.settings, given_up_zxids=log.discarded_zxids)
         member = standalone.standalone_member(
             replica,
-            promised_epoch=log.epochs.accepted,
+            promised_epoch=max(log.epochs.accepted, skipped_epoch),
             adopted_epoch=log.epochs.current,
             ensemble_id=log.ensemble_id,
             version=directory_.ensemble_version(store.directory),
@@ -120,7 +123,7 @@ def _peer_state(
         ensemble_id=log.ensemble_id,
         enrolment=log.enrolment,
         epoch_starts=() if ensemble.is_apaches else _epoch_starts(store),
-        last_segment=log.last(),
+        skipped_epoch=restored_epochs.to_skip(log),
     )
     return settings, state
 

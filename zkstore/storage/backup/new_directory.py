@@ -26,6 +26,7 @@ from zkstore.storage.directory import IMPORT_TEMP_NAME
 from zkstore.storage.durable_files import make_directory, sync_directory, to_storage_error
 from zkstore.storage.inspection.tree_usage import progress_text
 from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.restored_epochs import promise_after
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
 
@@ -39,9 +40,6 @@ to start. Once the tree is there, the data is complete.
 
 _LIMIT_PREFIX: Final = LIMITS + b"/"
 _BATCH_ZNODES: Final = 20_000
-
-_EPOCHS_AHEAD: Final = 1_000
-"""How many epochs a restore skips. It is more than the number of elections that can have happened since the backup."""
 
 
 class NewDirectory(NamedTuple):
@@ -118,7 +116,9 @@ def create_data_directory(
 def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -> Epochs:
     """Return the epochs with which a server continues after `zxid`. Raises StorageError if no epoch is left."""
     current = max(epochs.current, epoch_of(zxid))
-    accepted = max(epochs.accepted, current) + (_EPOCHS_AHEAD if gives_up_later else 0)
+    accepted = max(epochs.accepted, current)
+    if gives_up_later:
+        accepted = promise_after(accepted)
     if accepted >= limits.EPOCH_MAX:
         raise StorageError(
             f"no server could start on this tree, as of zxid {zxid:#x} and epoch {max(epochs.accepted, current):#x},"

@@ -1,0 +1,57 @@
+"""Which txns count as clients' writes, and what is said of those that cannot be read."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.consensus.harness import Disk, make_chain
+from zkstore.consensus import lineage, own_writes
+from zkstore.consensus.own_writes import WriteCounter
+from zkstore.model import txns as t
+from zkstore.model.paths import LAST_BACKUP
+from zkstore.model.zxid import make
+from zkstore.protocol.messages import Lineage, Writes
+
+
+@pytest.mark.parametrize(
+    ("txn", "counts"),
+    [
+        (t.CreateSessionTxn(t.CREATE_SESSION, 7, 0, 0, 4_000, b""), False),
+        (t.CloseSessionTxn(t.CLOSE_SESSION, 7, 0, 0, (b"/lock",)), False),
+        (t.ErrorTxn(t.ERROR, 7, 0, 0, -101), False),
+        (t.DeleteTxn(t.DELETE, 0, 0, 0, b"/container"), False),
+        (t.ReconfigTxn(t.RECONFIG, 0, 0, 0, b""), False),
+        (t.SetDataTxn(t.SET_DATA, 7, 0, 0, LAST_BACKUP, b"", 1), False),
+        (t.ReconfigTxn(t.RECONFIG, 7, 0, 0, b""), True),
+        (t.DeleteTxn(t.DELETE, 7, 0, 0, b"/a"), True),
+        (t.SetAclTxn(t.SET_ACL, 7, 0, 0, b"/a", (), 1), True),
+        (t.CreateTxn(t.CREATE, 7, 0, 0, b"/lock", b"", None, 7), True),
+        (t.MultiTxn(t.MULTI, 7, 0, 0, (t.DeleteTxn(t.DELETE, 7, 0, 0, b"/a"),)), True),
+    ],
+)
+def test_what_servers_do_by_themselves_is_no_write(txn: t.Txn, counts: bool) -> None:
+    assert own_writes.is_write(txn) is counts
+
+
+@pytest.fixture
+def log() -> tuple[Disk, Lineage]:
+    disk, end = Disk(), make(3, 2)
+    disk.segments = make_chain(make(1, 1), make(1, 2), make(3, 1), end)
+    return disk, Lineage(lineage.recover((), disk), end, end, 3, 3, 0)
+
+
+def test_a_long_log_is_counted_in_slices(log, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_writes, "_SLICE_BYTES", 0)
+    monkeypatch.setattr(own_writes, "is_write", lambda txn: True)
+    counter = WriteCounter(make(1, 1))
+    assert [counter.advance(*log, make(3, 2))[:2] for _ in range(4)] == [(1, 2), (2, 1), (3, 0), (3, 0)]
+
+
+def test_no_write_is_claimed_only_if_every_txn_was_read(log, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_writes, "is_write", lambda txn: False)
+    assert WriteCounter(make(1, 1)).advance(*log, make(3, 2)) == Writes(0, 0, 0)
+    assert WriteCounter(make(1, 1)).advance(*log, make(3, 3)) is None, "one is on its way to the disk"
+    log[0].purge(make(1, 2))
+    assert WriteCounter(make(1, 1)).advance(*log, make(3, 2)) == Writes(0, 1, 0)
+    monkeypatch.setattr(Disk, "read", lambda *arguments: [])  # as if it were damaged
+    assert WriteCounter(make(1, 1)).advance(*log, make(3, 2)) == Writes(0, 3, 0)

@@ -1,0 +1,57 @@
+"""Counts the clients' writes that one side of a fork holds alone. It reads the log, so nothing is stored for it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from zkstore.consensus import lineage
+from zkstore.consensus.log_reader import SegmentChain
+from zkstore.errors import DamageError, FormatTooNewError
+from zkstore.model.paths import LAST_BACKUP
+from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, DELETE, ERROR, RECONFIG, Txn
+from zkstore.protocol import segment as segments
+from zkstore.protocol.messages import Lineage, Writes
+
+_SLICE_BYTES: Final = 256 << 10  # Decoding it holds up clients for a few milliseconds.
+
+
+def is_write(txn: Txn) -> bool:
+    """Return whether a client may have changed the tree with this txn. An idle ensemble makes the others too."""
+    if txn.kind in (CREATE_SESSION, CLOSE_SESSION, ERROR) or (txn.kind in (DELETE, RECONFIG) and not txn.session_id):
+        return False
+    return getattr(txn, "path", None) != LAST_BACKUP
+
+
+class WriteCounter:
+    """Counts the writes after a zxid, a slice at a time. It is void once the log is truncated or replaced."""
+
+    def __init__(self, after_zxid: int) -> None:
+        self._after_zxid = self._zxid = after_zxid
+        self._txns = self._writes = self._since_ms = 0
+
+    def advance(self, log: SegmentChain, own: Lineage, end_zxid: int) -> Writes | None:
+        """Read on, and return the result so far, or None while it is open whether there is any write.
+
+        `end_zxid` includes the txns that are on their way to the disk, because they may yet be acknowledged.
+        """
+        self._zxid, stored_zxid = max(self._zxid, log.start[0]), min(own.last_zxid, log.end[0])
+        if self._zxid < stored_zxid and log.prefetch(self._zxid, _SLICE_BYTES):
+            self._read(log, stored_zxid)
+        if self._zxid < end_zxid and not self._writes:
+            return None
+        return Writes(self._writes, max(0, lineage.txns_after(own, self._after_zxid) - self._txns), self._since_ms)
+
+    def _read(self, log: SegmentChain, stored_zxid: int) -> None:
+        after_zxid, self._zxid = self._zxid, stored_zxid  # A damaged part stays unread.
+        with suppress(DamageError, FormatTooNewError):
+            for segment in log.read(after_zxid, _SLICE_BYTES):
+                if segment.last_zxid > stored_zxid:
+                    break
+                txns = segments.txns(segment)[max(0, after_zxid + 1 - segment.first_zxid) :]
+                times_ms = [txn.time_ms for txn in txns if is_write(txn)]
+                if times_ms and not self._writes:
+                    self._since_ms = times_ms[0]
+                self._txns += len(txns)
+                self._writes += len(times_ms)
+                self._zxid = segment.last_zxid
