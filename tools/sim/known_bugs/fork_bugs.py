@@ -6,7 +6,7 @@ from functools import partial
 
 from tools.harness.plans import slips
 from tools.sim.known_bugs.mutant import Patches, mutant
-from zkstore.consensus import forks
+from zkstore.consensus import forks, own_writes
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.discovery import Discovery
 from zkstore.consensus.leading.leader import Leader
@@ -78,4 +78,40 @@ def lost_servers_go_on(patches: Patches) -> None:
     patches.set(forks, "forced_start", lambda log, other: None)
 
 
-FORK_MUTANTS = (lone_member_wins, copy_replaces_original, restored_member_unseats, lost_servers_go_on)
+@mutant(
+    "idle servers beat the survivor that has all the writes",
+    origin="zkstore 0.5.0",
+    violates={"F4"},
+    seeds_max=20,
+    is_bare=False,
+    bias=partial(slips.erring_operator, kind=slips.SPLIT),
+)
+def stale_pair_wins(patches: Patches) -> None:
+    """Two lost servers came back before the survivor, and elected a leader. Nobody asked which side had taken writes,
+    so the survivor was told to reset itself.
+    """
+    patches.set(own_writes, "is_write", lambda txn: False)
+
+
+@mutant(
+    "other spellings of the hosts are taken for a copy",
+    origin="zkstore 0.5.0",
+    violates={"F1"},
+    seeds_max=20,
+    is_bare=False,
+    bias=partial(slips.erring_operator, kind=slips.MISSED_RECONFIG),
+)
+def spelling_is_a_fork(patches: Patches) -> None:
+    """One server had names where the others had addresses. It refused a member that had missed a reconfig."""
+    find = forks.find
+    patches.set(forks, "find", lambda own, other: find(own._replace(members_crc=1), other._replace(members_crc=1)))
+
+
+FORK_MUTANTS = (
+    lone_member_wins,
+    copy_replaces_original,
+    restored_member_unseats,
+    lost_servers_go_on,
+    stale_pair_wins,
+    spelling_is_a_fork,
+)

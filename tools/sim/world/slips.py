@@ -6,34 +6,50 @@ reports to no checker and has no clients. Whatever it does to the healthy server
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
+from itertools import product
+from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
+from tools.harness.clients.reconfig import spec
 from tools.harness.plans import faults as fx
 from tools.harness.plans import slips
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault
 from tools.sim.world import fault_injection
 from tools.sim.world.disk import CheckpointImage, SimulatedDisk
-from tools.sim.world.member_host import HostContext
+from tools.sim.world.host import SimulatedHost
+from tools.sim.world.member_host import HostContext, MemberHost
 from tools.sim.world.node import Node
 from tools.sim.world.with_clients import ServingWorld, StepLimits
 from tools.sim.world.world import World
 from zkstore.consensus.effects import Follow, Lead, Look
 from zkstore.consensus.lineage import EpochStarts
 from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.membership import Membership, parse_member
 from zkstore.consensus.settings import PeerSettings
+from zkstore.model.acl import OPEN_ACL
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.frames import GOSSIP
 from zkstore.protocol.messages import FRESH, LOOKING
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CreateRequest, ReconfigRequest
 from zkstore.protocol.segment import Segment
+from zkstore.replica import server_writes
+from zkstore.server.cluster import fork_advice
+from zkstore.storage.directory import DataDirectory
 
 _RESTORE_EPOCHS: Final = 1_000
-_STEP_US: Final = 50_000
+STEP_US: Final = 50_000
+_PREFIX: Final = b"/operator"
+_FORWARDED: Final = "the others reach it through a forwarded port"
+_BY_NAME: Final = "it has names of its own for all hosts"
+_DIRECTORY: Final = DataDirectory(Path("/data"), Path("/data"))
 
 
 class DiskCopy(NamedTuple):
@@ -88,6 +104,12 @@ class OddWorld(ServingWorld):
         context = super().context_of(node, step)
         return replace(context, history=RunHistory(report_us=0)) if self.is_odd(node) else context
 
+    def write_at(self, node: Node) -> None:
+        """Create a znode of a new name at this server. It is acknowledged once any tree has it; see `written`."""
+        self.counts["operator's writes"] += 1
+        path = b"%s%d-%d." % (_PREFIX, self.case.seed, self.counts["operator's writes"])
+        _request(node, Opcode.CREATE, CreateRequest(path, b"", OPEN_ACL, 0).encode())
+
 
 class Elsewhere(OddWorld):
     """Another network, in which copies of some disks go on. A single one runs standalone."""
@@ -109,19 +131,97 @@ class Elsewhere(OddWorld):
         """Write, and elect a few times, so that the copy's epoch may be below, at or above the original's."""
         for _ in range(random.randint(1, 4)):
             for _ in range(10):
-                self._run_for(_STEP_US)
+                self._run_for(STEP_US)
                 for node in self.nodes.values():
                     node.do(lambda host: host.write(random.choice((1, 30)), 20))
+            if random.random() < 0.3:
+                self.write_at(random.choice(list(self.nodes.values())))
+                self._run_for(STEP_US)
             fault_injection.inject(self, fx.Crash(0, LEADER, 10, 1000, False))
 
 
-class SlipWorld(OddWorld):
-    """Carries out a case's `Slip`, checks the forks that follow, and cures them as the servers advise."""
+class OperatorWorld(OddWorld):
+    """The operator's machines: their clocks disagree, and their `server.N` lines name the same places differently."""
 
     def __init__(self, case: Case, *, with_trace: bool = False) -> None:
         super().__init__(case, with_trace=with_trace)
-        self._random = Random(f"slips {case.seed}")
+        self.random = random = Random(f"slips {case.seed}")
         self._blocked: list[tuple[int, int]] = []
+        self._spellings = {one: random.choice(("", "", _FORWARDED, _BY_NAME)) for one in self.nodes}
+        for node in self.nodes.values():
+            node.clock.jump(random.choice((0, 5_000, -5_000, 86_400_000, -86_400_000)))
+        self.commit_noops()
+
+    def commit_noops(self) -> None:
+        """Let the leaders commit soon. A simulated disk knows of a commit only through the next segment."""
+        for delay_ms, node in product((200, 350, 950), self.nodes.values()):
+            self.scheduler.call_in(delay_ms * 1000, _propose_noop, node)
+
+    def lines_of(self, node: Node, server_ids: Iterable[int]) -> Membership:
+        """Return these servers' lines as that machine has them."""
+        own_id, members = node.server_id, []
+        for one in sorted(server_ids):
+            text = spec(one, is_voter=True, site=f".from-{own_id}" if self._spellings[own_id] == _BY_NAME else "")
+            if one == own_id and self._spellings[one] == _FORWARDED:
+                text = text.replace(":2888:", ":12888:")
+            members.append(parse_member(one, text, "an operator's line"))
+        return replace(self.config, members=tuple(members))
+
+    def restart(self, node: Node, server_ids: Iterable[int]) -> None:
+        """Restart a server with the lines of these servers."""
+        node.crash(0)
+        node.wanted = self.lines_of(node, server_ids)
+        node.boot()
+
+    def block(self, pairs: list[tuple[int, int]]) -> None:
+        """Cut these routes until `connect`."""
+        self._blocked = pairs
+        for pair in pairs:
+            self.network.block(*pair)
+
+    def connect(self) -> None:
+        """Undo `block`."""
+        while self._blocked:
+            self.network.unblock(*self._blocked.pop())
+
+    def tell_who_is_reached(self) -> None:
+        """Tell each peer what its peer port would. It dials only the servers for which it has an address."""
+        for node in self.nodes.values():
+            if node.host is not None:
+                peer, routes = node.host.peer, self.network.routes
+                dialled = [self.nodes[one] for one in peer.addresses if one != node.server_id]
+                reached = [one for one in dialled if one.is_up and not routes[node.server_id, one.server_id].blocked]
+                peer.possible_peers = {one.server_id for one in reached}
+                peer.established_peers = {one.server_id for one in reached if one.disk.adopted_epoch}
+
+    def is_told_to_reset(self, node: Node) -> bool:
+        """Return whether the server's own warnings advise `zkstore reset` now."""
+        lines = fork_advice.warnings(node.host.peer, {}, _DIRECTORY, ran_alone=False) if node.host else []
+        return any("`zkstore reset " in line for line in lines)
+
+    def check_reset(self, node: Node, writes: set[bytes]) -> None:
+        """Check that a server which does not wait has all the writes that a reset of this one sets aside."""
+        others = [one for one in self.nodes.values() if one is not node and one.host]
+        held = set().union(*(written(one) for one in others if one.host and not one.host.peer.forks.must_wait))
+        self.check("F4", writes <= held, node.server_id, 0, f"was told to set aside {sorted(writes - held)}")
+
+    def check(self, invariant: str, holds: bool, server_id: int, zxid: int, text: str) -> None:
+        """Count a check, and report its failure."""
+        self.observer.counts[invariant] += 1
+        if not holds:
+            self.observer.violate(invariant, server_id, zxid, text)
+
+
+class SlipWorld(OperatorWorld):
+    """Carries out a case's `Slip`, and checks the forks that follow.
+
+    It resets the odd servers in the end: on their advice, or else by its own choice of the healthy side.
+    """
+
+    def __init__(self, case: Case, *, with_trace: bool = False) -> None:
+        super().__init__(case, with_trace=with_trace)
+        self._txn_chance = self.random.choice((0, 0.05, 0.5))
+        self._foreign: Node | None = None
         self._keeps_leader = False
         self._survivor: Node | None = None
         self._commits: dict[int, LogPosition] = {}  # what each odd server knew to be committed when it came back
@@ -132,20 +232,19 @@ class SlipWorld(OddWorld):
         (ServingWorld if self.case.clients else World).run(self)
 
     def _step(self) -> None:
-        """Tell each peer what its peer port would: whom it reaches. And keep the healthy history going."""
+        """Read the servers' advice, and keep the healthy history going, unless it is to be idle."""
+        self.tell_who_is_reached()
         for node in self.nodes.values():
-            if node.host is not None:
-                reached = [one for one in self.nodes.values() if one is not node and self._reaches(node, one)]
-                node.host.peer.possible_peers = {one.server_id for one in reached}
-                node.host.peer.established_peers = {one.server_id for one in reached if one.disk.adopted_epoch}
+            if self._foreign is not None and node is not self._foreign:
+                _shake_hands(node, self._foreign)
+            if self.is_told_to_reset(node):
+                self.check("F4", self.is_odd(node), node.server_id, 0, "a healthy server is told to reset itself")
+                self.check_reset(node, written(node))
         if not self.is_calm:
             leader = self.find(LEADER)
-            if leader is not None and self._random.random() < 0.5:
-                leader.do(lambda host: host.write(1, 20))
-            self.scheduler.call_in(_STEP_US, self._step)
-
-    def _reaches(self, node: Node, other: Node) -> bool:
-        return other.is_up and not self.network.routes[node.server_id, other.server_id].blocked
+            if leader is not None and self.random.random() < self._txn_chance:
+                _propose_noop(leader)
+            self.scheduler.call_in(STEP_US, self._step)
 
     def find(self, server: int) -> Node | None:
         if server != LEADER:
@@ -170,12 +269,28 @@ class SlipWorld(OddWorld):
         self.later(slips.AWAY_MS + slips.BACK_MS, self._cure)
         if fault.kind == slips.LOST_RETURN:
             self._lose_all_but(node)
+        elif fault.kind == slips.MISSED_RECONFIG:
+            self._miss_reconfig(node)
         elif fault.kind in (slips.WRONG_LINES, slips.CUT_OFF_LINES):
             self._start_with_wrong_lines(node, is_cut_off=fault.kind == slips.CUT_OFF_LINES)
         else:
             copy = self._wrong_disk(node, fault.kind)
+            if any(later.at_ms > fault.at_ms for later in self.case.faults):
+                self.commit_noops()  # An original with neither a leader nor a commit takes a copy for its future.
             self.later(slips.AWAY_MS - 1_000, partial(self._swap_disk, node, copy, fault.kind))
             self.later(slips.AWAY_MS, partial(self._come_back, node))
+
+    def _miss_reconfig(self, absent: Node) -> None:
+        def reconfigure() -> None:
+            line = f"server.{absent.server_id}={spec(absent.server_id, is_voter=True).replace(':2181', ':2182')}"
+            if leader := self.find(LEADER):
+                _request(leader, Opcode.RECONFIG, ReconfigRequest(line, None, None, -1).encode())
+
+        for node in self.nodes.values():
+            self._correct_lines(node)
+        absent.crash(0)
+        self.later(slips.AWAY_MS // 2, reconfigure)
+        self.later(slips.AWAY_MS, absent.boot)
 
     def _wrong_disk(self, node: Node, kind: str) -> DiskCopy:
         is_whole = kind in (slips.COPY, slips.CLONE)
@@ -190,20 +305,20 @@ class SlipWorld(OddWorld):
         elsewhere = Elsewhere(self, copies, takes_new_id=kind == slips.LONE_START)
         if kind == slips.COPY:
             fault_injection.inject(elsewhere, fx.Move(1, 0))
-        elsewhere.go_on(self._random)
+        elsewhere.go_on(self.random)
         return DiskCopy.of(elsewhere.nodes[node.server_id].disk)
 
     def _swap_disk(self, node: Node, copy: DiskCopy, kind: str) -> None:
         node.wipe()
         copy.put_on(node.disk)
-        node.wanted = self.config
+        node.wanted = self.lines_of(node, self.nodes)
         if kind != slips.OLD_DISK:
             self._make_odd(node)
 
     def _start_with_wrong_lines(self, node: Node, *, is_cut_off: bool) -> None:
         node.crash(0)
         others = [one for one in self.nodes if one != node.server_id]
-        self._give_lines(node, self._random.sample(others, 0 if is_cut_off else self._random.randrange(2)))
+        self._give_lines(node, self.random.sample(others, 0 if is_cut_off else self.random.randrange(2)))
         if is_cut_off:
             self._make_odd(node)
             self._cut_off(node)
@@ -215,23 +330,21 @@ class SlipWorld(OddWorld):
     def _lose_all_but(self, survivor: Node) -> None:
         self._survivor = survivor
         for node in self.nodes.values():
-            node.crash(self._random.choice((0, 1000)), is_power=True)
+            node.crash(self.random.choice((0, 1000)), is_power=True)
             if node is not survivor:
                 self._make_odd(node)
-                self.later(slips.AWAY_MS + self._random.choice((0, 0, 500)), partial(self._come_back, node))
+                self.later(slips.AWAY_MS + self.random.choice((0, 0, 500)), partial(self._come_back, node))
         self._give_lines(survivor, [])
         assert survivor.wanted is not None
         self.observer.forced(survivor.wanted)
         survivor.boot()
+        self.later(slips.AWAY_MS - 200, partial(self.write_at, survivor))
 
     def _give_lines(self, node: Node, others: list[int]) -> None:
-        members = tuple(one for one in self.config.members if one.server_id in (node.server_id, *others))
-        node.wanted = replace(self.config, members=members)
+        node.wanted = self.lines_of(node, (node.server_id, *others))
 
     def _correct_lines(self, node: Node) -> None:
-        node.crash(0)
-        node.wanted = self.config
-        node.boot()
+        self.restart(node, self.nodes)
 
     def _make_odd(self, node: Node) -> None:
         self.observer.forked(node.server_id)
@@ -239,27 +352,22 @@ class SlipWorld(OddWorld):
         self.client_network.block(node.server_id)
 
     def _cut_off(self, node: Node) -> None:
-        self._blocked = [pair for pair in self.network.routes if node.server_id in pair]
-        for pair in self._blocked:
-            self.network.block(*pair)
-
-    def _connect(self) -> None:
-        while self._blocked:
-            self.network.unblock(*self._blocked.pop())
+        self.block([pair for pair in self.network.routes if node.server_id in pair])
 
     def _come_back(self, node: Node) -> None:
-        self._connect()
+        self.connect()
         healthy = [one for one in self.nodes.values() if one is not node and not self.is_odd(one)]
         if _admission(healthy[0]).refusal_of(_admission(node).hello(GOSSIP, healthy[0].server_id)):
             self._cut_off(node)
-        if node.host is not None and self._random.random() < 0.5:
+            self._foreign = node
+        if node.host is not None and self.random.random() < 0.5:
             self._correct_lines(node)
         node.boot()
         if node.host is not None:
             self._commits[node.server_id] = node.host.applied
         now_ms = self.scheduler.now_us // 1000
         is_quiet = not any(now_ms - 1_000 < fault.at_ms <= now_ms for fault in self.case.faults)
-        self._keeps_leader = is_quiet and all(_serves(one) for one in healthy)
+        self._keeps_leader = is_quiet and all(serves(one) for one in healthy)
 
     # --- the checks and the cure ------------------------------------------------------------------
 
@@ -271,16 +379,11 @@ class SlipWorld(OddWorld):
         elif isinstance(effect, Lead) and self._survivor is not None:
             self.observer.violate("F3", node.server_id, 0, "a lost server leads beside the survivor")
 
-    def _check(self, invariant: str, holds: bool, server_id: int, zxid: int, text: str) -> None:
-        self.observer.counts[invariant] += 1
-        if not holds:
-            self.observer.violate(invariant, server_id, zxid, text)
-
     def _cure(self) -> None:
-        self._keeps_leader = False
+        self._keeps_leader, self._foreign = False, None
         for node in self.nodes.values():
             if not self.is_odd(node):
-                self._check("F2", _serves(node), node.server_id, 0, "a healthy server does not serve")
+                self.check("F2", serves(node), node.server_id, 0, "a healthy server does not serve")
         for node in filter(self.is_odd, self.nodes.values()):
             self._check_odd(node)
             node.crash(0)
@@ -289,7 +392,7 @@ class SlipWorld(OddWorld):
             self.observer.watch(node.server_id, node.disk)
             self.client_network.unblock(node.server_id)
             self._correct_lines(node)
-        self._connect()
+        self.connect()
         if self._survivor is not None:
             self._correct_lines(self._survivor)
 
@@ -297,16 +400,45 @@ class SlipWorld(OddWorld):
         """Check that an odd server waits with all its commits, unless they are part of the healthy history."""
         assert node.host is not None, "nothing stops an odd server"
         peer, commit = node.host.peer, self._commits[node.server_id]
-        if _serves(node):
+        if serves(node):
             has_joined = commit in self.observer.committed and node.host.applied in self.observer.committed
-            self._check("F3", has_joined, node.server_id, commit[0], "serves a fork, or has dropped a commit")
+            self.check("F3", has_joined, node.server_id, commit[0], "serves a fork, or has dropped a commit")
         else:
-            knows = bool(peer.forked_peers or self._blocked)
-            self._check("F3", knows, node.server_id, 0, "waits, and does not know why")
-            self._check("I14", node.disk.log.holds(*commit), node.server_id, commit[0], "has dropped a commit")
+            knows = bool(peer.forked_peers)
+            self.check("F3", knows, node.server_id, 0, "waits, and does not know why")
+            self.check("I14", node.disk.log.holds(*commit), node.server_id, commit[0], "has dropped a commit")
 
 
-def _serves(node: Node) -> bool:
+def written(node: Node) -> set[bytes]:
+    """Return the znodes of `write_at` that a running server has applied."""
+    records = node.host.replica.tree.records if isinstance(node.host, MemberHost) else ()
+    return {path for path in records if path.startswith(_PREFIX)}
+
+
+def _request(node: Node, opcode: int, body: bytes) -> None:
+    def submit(host: SimulatedHost) -> bool:
+        assert isinstance(host, MemberHost), "these servers have trees"
+        server_writes.write(host.replica, opcode, body)
+        return True
+
+    node.do(submit)
+
+
+def _propose_noop(node: Node) -> None:
+    node.do(lambda host: host.write(1, 20))
+
+
+def _shake_hands(one: Node, other: Node) -> None:
+    """Exchange what the handshakes between two ensembles carry."""
+    for caller, called in ((one, other), (other, one)):
+        if caller.host and called.host:
+            called.host.peer.on_foreign_lineage(
+                caller.server_id, caller.host.peer.lineage_for_foreign(called.server_id)
+            )
+
+
+def serves(node: Node) -> bool:
+    """Return whether a server leads, or is in sync with a leader."""
     return node.host is not None and node.host.peer.role != LOOKING
 
 

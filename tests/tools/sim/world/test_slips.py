@@ -17,5 +17,10 @@ def test_the_healthy_servers_go_on_and_the_odd_one_is_cured(kind: str, seeds: in
     cases = [slips.erring_operator(planning.make(seed), Random(f"{kind} {seed}"), kind) for seed in range(seeds)]
     outcomes = list(map(simulation.run, cases))
     assert [outcome.violations for outcome in outcomes] == [()] * seeds
-    assert any(outcome.faults[f"slip: {kind}"] and outcome.checks["F2"] for outcome in outcomes)
-    assert any(outcome.checks["F3"] for outcome in outcomes) == (kind not in (slips.OLD_DISK, slips.WRONG_LINES))
+    assert any(
+        outcome.faults[f"slip: {kind}"] and outcome.checks["F4" if kind == slips.SPLIT else "F2"]
+        for outcome in outcomes
+    )
+    assert any(outcome.checks["F3"] for outcome in outcomes) == (
+        kind not in (slips.OLD_DISK, slips.WRONG_LINES, slips.MISSED_RECONFIG)
+    )
