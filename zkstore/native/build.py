@@ -30,9 +30,12 @@ _FLAGS: Final = (
     "-DCYTHON_VECTORCALL_TPNEW=0",  # From Python 3.14 on, it would skip the `__init__` that is added there.
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
 )  # fmt: skip
-_GCC_FLAGS: Final = (  # These leave out work that costs gcc time and gains the server nothing.
-    "-ftrack-macro-expansion=0", "--param=ggc-min-heapsize=262144", "-fira-region=one", "-fira-algorithm=priority",
-    "-fno-forward-propagate", "-fno-cprop-registers", "-fno-shrink-wrap", "-fno-tree-copy-prop", "-fno-dce",
+_GCC_FLAGS: Final = (
+    # These leave out work that costs gcc time and gains the server nothing.
+    "-ftrack-macro-expansion=0", "--param=ggc-min-heapsize=262144",
+    "-fira-region=one", "-fno-tree-copy-prop", "-fno-dce",
+    # These are the cheap parts of -O2. They move the code for errors out of the way.
+    "-freorder-blocks-algorithm=stc", "-freorder-blocks-and-partition", "-falign-functions=16",
 )  # fmt: skip
 _PROGRESS_INTERVAL_S: Final = 1.0
 

@@ -16,6 +16,7 @@ enum { STAT_BYTES = 68, COUNTS_BYTES = 32, SOCKETS_AT_ONCE = 32, HEAD_BYTES_MAX 
 #define AT PyBytes_AS_STRING
 #define NEW(size) PyBytes_FromStringAndSize(NULL, size)
 #define SHARED static __attribute__((unused))
+#define INLINE static inline __attribute__((always_inline))
 #define RETRIED(call) ({ i64 result; while ((result = (call)) < 0 && errno == EINTR) {} result; })
 #define REQUIRE(condition, failure) if (__builtin_expect(!(condition), 0)) return refuse(#condition), failure
 
@@ -26,25 +27,25 @@ SHARED __attribute__((cold)) void refuse(const char *condition) {
     Py_XDECREF(module);
 }
 
-static inline i64 size_of(PyObject *data) { return data == Py_None ? 0 : PyBytes_GET_SIZE(data); }
-static inline int fits_int32(i64 value) { return value == (int32_t)value; }
-static inline int has_field(PyObject *data, i64 at, i64 size) { return at >= 0 && at <= size_of(data) - size; }
+INLINE i64 size_of(PyObject *data) { return data == Py_None ? 0 : PyBytes_GET_SIZE(data); }
+INLINE int fits_int32(i64 value) { return value == (int32_t)value; }
+INLINE int has_field(PyObject *data, i64 at, i64 size) { return at >= 0 && at <= size_of(data) - size; }
 
-static inline int32_t get32(const char *at) { uint32_t big; memcpy(&big, at, 4); return (int32_t)be32toh(big); }
-static inline char *put(char *at, const void *from, i64 size) { return (char *)memcpy(at, from, size) + size; }
-static inline char *put32(char *at, i64 value) { uint32_t big = htobe32((uint32_t)value); return put(at, &big, 4); }
-static inline char *put64(char *at, i64 value) { uint64_t big = htobe64((uint64_t)value); return put(at, &big, 8); }
-static inline char *put_data(char *at, PyObject *data) {
+INLINE int32_t get32(const char *at) { uint32_t big; memcpy(&big, at, 4); return (int32_t)be32toh(big); }
+INLINE char *put(char *at, const void *from, i64 size) { return (char *)memcpy(at, from, size) + size; }
+INLINE char *put32(char *at, i64 value) { uint32_t big = htobe32((uint32_t)value); return put(at, &big, 4); }
+INLINE char *put64(char *at, i64 value) { uint64_t big = htobe64((uint64_t)value); return put(at, &big, 8); }
+INLINE char *put_data(char *at, PyObject *data) {
     return data == Py_None ? put32(at, -1) : put(put32(at, size_of(data)), AT(data), size_of(data));
 }
 
-static inline i64 int32_at(PyObject *data, i64 at) {
+INLINE i64 int32_at(PyObject *data, i64 at) {
     if (at < 0) at += size_of(data);
     REQUIRE(has_field(data, at, 4), -1);
     return get32(AT(data) + at);
 }
 
-static inline i64 int64_at(PyObject *data, i64 at) {
+INLINE i64 int64_at(PyObject *data, i64 at) {
     uint64_t big;
     if (at < 0) at += size_of(data);
     REQUIRE(has_field(data, at, 8), -1);
@@ -74,7 +75,7 @@ SHARED PyObject *parent_of(PyObject *path) {
     return Py_XNewRef(last);
 }
 
-static inline int has_at(PyObject *data, PyObject *part, i64 at) {
+INLINE int has_at(PyObject *data, PyObject *part, i64 at) {
     REQUIRE(data != Py_None && part != Py_None, -1);
     return has_field(data, at, size_of(part)) && !memcmp(AT(data) + at, AT(part), size_of(part));
 }
@@ -173,7 +174,7 @@ SHARED PyObject *with_children(PyObject *record, i64 end, i64 changes, i64 diffe
     return made;
 }
 
-static inline int is_array(PyObject *value) { return PyTuple_Check(value) || PyList_Check(value); }
+INLINE int is_array(PyObject *value) { return PyTuple_Check(value) || PyList_Check(value); }
 
 /* Return an upper bound for a value's size in msgpack, or -1 if `put_packed` does not know one of its types. */
 SHARED i64 packed_bound(PyObject *value, int depth) {
@@ -191,16 +192,16 @@ SHARED i64 packed_bound(PyObject *value, int depth) {
 }
 
 /* Write the tag `first + order`, and a number in 2 ** order bytes. This needs room for HEAD_BYTES_MAX. */
-static inline char *put_head(char *at, int first, int order, i64 number) {
+INLINE char *put_head(char *at, int first, int order, i64 number) {
     *at = (char)(first + order);
     put64(at + 1, (i64)((uint64_t)number << (64 - (8 << order))));
     return at + 1 + (1 << order);
 }
-static inline char *put8(char *at, i64 value) { *at = (char)value; return at + 1; }
-static inline int order_of(uint64_t number) { return number >> 32 ? 3 : number >> 16 ? 2 : number >> 8 ? 1 : 0; }
+INLINE char *put8(char *at, i64 value) { *at = (char)value; return at + 1; }
+INLINE int order_of(uint64_t number) { return number >> 32 ? 3 : number >> 16 ? 2 : number >> 8 ? 1 : 0; }
 
 /* Return NULL for an integer that is no signed word. */
-static inline char *put_integer(char *at, PyObject *value) {
+INLINE char *put_integer(char *at, PyObject *value) {
     int overflow;
     i64 number = PyLong_AsLongAndOverflow(value, &overflow);
     if (overflow) return NULL;
@@ -332,7 +333,7 @@ SHARED PyObject *new_tuple(PyObject *kind, PyObject *fields) {
     return made;
 }
 
-static inline PyObject *item_at(PyObject *fields, i64 index) {
+INLINE PyObject *item_at(PyObject *fields, i64 index) {
     if (PyTuple_Check(fields) && 0 <= index && index < PyTuple_GET_SIZE(fields))
         return Py_NewRef(PyTuple_GET_ITEM(fields, index));
     return PySequence_GetItem(fields, index);
