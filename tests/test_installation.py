@@ -23,6 +23,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.storage.inspection.directories import make
 from tests.waiting import DEADLINE_S
 from zkstore import installation, native
 from zkstore.cli.main import main
@@ -166,6 +167,30 @@ def test_a_server_at_a_terminal_warns_if_it_could_have_the_extension(
         service._log_extension()
     [record] = caplog.records
     assert (record.levelname, "apt install gcc" in record.message) == (level, state == "not_built")
+
+
+WITHOUT_OPTIONAL_MODULES = """
+import sys
+for name in ("bz2", "lzma", "sqlite3"):
+    sys.modules.pop(name, None)
+    sys.modules[f"_{name}"] = None
+from zkstore.cli.main import main
+print([main(command.split()) for command in sys.argv[1:]])
+"""
+
+
+@pytest.mark.thorough
+def test_a_python_without_optional_modules_loses_only_what_needs_them(tmp_path: Path) -> None:
+    make(tmp_path / "data")
+    for kind in ("gztar", "bztar", "xztar"):
+        shutil.make_archive(str(tmp_path / "a"), kind, tmp_path, "data")
+    working = ["backup data a.zkb", "verify a.zkb", "verify data", "restore a.zkb new", "inspect a.tar.gz"]
+    lost = {"bz2": "inspect a.tar.bz2", "lzma": "verify a.tar.xz", "sqlite3": "export data a.db --format sqlite"}
+    command = [sys.executable, "-c", WITHOUT_OPTIONAL_MODULES, *working, *lost.values()]
+    variables = os.environ | {"PYTHONPATH": str(ROOT)}
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert done.stdout.splitlines()[-1] == str([0] * len(working) + [1] * len(lost)), done.stderr
+    assert re.findall(r"this needs the module (\w+), .* apt install lib\1-dev", done.stderr) == list(lost)
 
 
 def test_other_errors_are_not_blamed_on_lmdb() -> None:

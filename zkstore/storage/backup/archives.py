@@ -5,14 +5,12 @@ Archives come from other people. So only ordinary files are written, never links
 
 from __future__ import annotations
 
-import bz2
-import gzip
-import lzma
 import os
+import sys
 import tarfile
 import zipfile
 import zlib
-from collections.abc import Callable
+from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
@@ -28,17 +26,17 @@ _DEPTH_MAX: Final = 64
 _PIECE_BYTES: Final = 1 << 16
 _TAR: Final = "a tar archive"
 _ZIP: Final = "a zip archive"
-_STREAMS: Final[dict[str, Callable[[Path, str], Any]]] = {
-    _TAR: open,
-    "a gzip archive": gzip.open,
-    "a bzip2 archive": bz2.open,
-    "an xz archive": lzma.open,
-}
+# The modules that open them. Each is imported on use, because a Python may be built without bz2 or lzma.
+_STREAMS: Final = {_TAR: "io", "a gzip archive": "gzip", "a bzip2 archive": "bz2", "an xz archive": "lzma"}
 # zipfile raises RuntimeError for a password or an unknown compression, and bz2 raises OSError for bad data.
-_ERRORS: Final = (
-    tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, RuntimeError, ValueError, OSError,
-)  # fmt: skip
+_ERRORS: Final = (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OSError)
+_OPTIONAL_ERRORS: Final = {"lzma": "LZMAError", "compression.zstd": "ZstdError"}
 _ADVICE: Final = "If you trust it, unpack it yourself and name the folder"
+
+
+def _errors() -> tuple[type[Exception], ...]:
+    """Return what the modules that are imported by now raise for a damaged archive."""
+    return *_ERRORS, *(getattr(sys.modules.get(module), name, OSError) for module, name in _OPTIONAL_ERRORS.items())
 
 
 def head_of(file: Path) -> bytes:
@@ -84,9 +82,9 @@ class Unpacker:
             if kind == _ZIP:
                 self._unzip(archive, folder)
             else:
-                with _STREAMS[kind](archive, "rb") as content:
+                with import_module(_STREAMS[kind]).open(archive, "rb") as content:
                     self._unpack_stream(archive, content, folder)
-        except _ERRORS as error:
+        except _errors() as error:
             if isinstance(error, OSError) and error.errno is not None:
                 raise DirectoryUnusableError(
                     f"cannot be unpacked into {folder.parents[1]}: {error.strerror}",

@@ -7,10 +7,9 @@ that one step touches.
 from __future__ import annotations
 
 import errno
-import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkstore.errors import DamageError
 from zkstore.model.tree import SessionRecord
@@ -19,6 +18,9 @@ from zkstore.storage.inspection.protocols import SegmentLog, TreeImage
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.tree_image import ImageMark, TreeCounts
+
+if TYPE_CHECKING:
+    from sqlite3 import Connection
 
 STEP_BYTES: Final = 16 << 20
 """The bytes of log in one step. Its txns need about ten times as much memory."""
@@ -40,16 +42,19 @@ def roll_forward(image: TreeImage, log: SegmentLog | None, zxid: int, step_bytes
     Raises DamageError and MovedOnError for the image, and OSError if there is no space for the temporary file.
     """
     digests: dict[int, int] = {}
-    with closing(_RolledImage(image)) as rolled:
-        try:
-            while True:
-                step = Overlay(rolled, log, zxid, step_bytes, digests)
-                if step.is_done:
-                    return ReplayResult(step.zxid, step.digest, step.damage)
-                rolled.take(step)
-        except sqlite3.Error as error:  # Even a query may write, when SQLite spills its cache.
-            message = f"there is no room for temporary files there ({error}); name a directory that has some"
-            raise OSError(errno.ENOSPC, message, "TMPDIR") from error
+    step = Overlay(image, log, zxid, step_bytes, digests)
+    if not step.is_done:
+        import sqlite3  # Only a long log needs it, and a Python may lack it.
+
+        with closing(_RolledImage(image, sqlite3.connect(""))) as rolled:  # A temporary file without a name.
+            try:
+                while not step.is_done:
+                    rolled.take(step)
+                    step = Overlay(rolled, log, zxid, step_bytes, digests)
+            except sqlite3.Error as error:  # Even a query may write, when SQLite spills its cache.
+                message = f"there is no room for temporary files there ({error}); name a directory that has some"
+                raise OSError(errno.ENOSPC, message, "TMPDIR") from error
+    return ReplayResult(step.zxid, step.digest, step.damage)
 
 
 class _RolledImage:
@@ -57,11 +62,11 @@ class _RolledImage:
 
     counts: TreeCounts | None = None
 
-    def __init__(self, image: TreeImage) -> None:
+    def __init__(self, image: TreeImage, changed: Connection) -> None:
         self._image = image
         self.mark, self.name = image.mark, image.name
         self._sessions = image.sessions()
-        self._changed = sqlite3.connect("")  # A temporary file without a name.
+        self._changed = changed
         self._changed.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
         self._changed.execute("PRAGMA journal_mode = OFF")
         self._changed.execute("CREATE TABLE changed (path BLOB PRIMARY KEY, record BLOB) WITHOUT ROWID")
