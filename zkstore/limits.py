@@ -209,6 +209,9 @@ EPOCH_STARTS_MAX: Final = 256
 PEER_VOTE_BYTES_MAX: Final = 8 << 10
 """The largest election message: a vote with a full lineage."""
 
+PEER_LEASE_BYTES_MAX: Final = 256 << 10
+"""The largest message about sessions, which shares the votes' connection. Longer lists are sent in parts."""
+
 PEER_QUERY_BYTES_MAX: Final = (1 << 10) - 32
 """The largest body of a query to another server. Release 0.4.0 takes 1 KiB for the whole message."""
 

@@ -230,6 +230,8 @@ class World:
         self.queue: deque[tuple[int, int | None, Message | str]] = deque()
         self.ends: dict[tuple[int, int], tuple[int, int]] = {}
         self.cut_off: set[frozenset[int]] = set()
+        self.muted: set[tuple[int, int]] = set()
+        self._delayed: list[tuple[int, int | None, Message | str]] = []
         self.history: dict[int, int] = {}
         self.log: list[tuple[int, int, Message]] = []
         self.held: list[type] = []
@@ -266,7 +268,9 @@ class World:
             node = self.nodes[to]
             if not node.is_up:
                 continue
-            if link is None:
+            if isinstance(message, fx.Notify):  # Here `to` names the sender.
+                node.call("on_lease_message", message.to, message_codec.decode(message_codec.encode(message.message)))
+            elif link is None:
                 assert isinstance(message, Vote)
                 node.call("on_vote", message)
             elif message == "on_link_broken":
@@ -299,7 +303,21 @@ class World:
             if other != server_id:
                 self.cut(server_id, other)
 
+    def mute(self, server_id: int, *others: int) -> None:
+        """Cut a server off from these others, or from all, so that no link breaks. Links deliver after `heal`."""
+        self.muted |= {pair for other in others or self.nodes for pair in ((server_id, other), (other, server_id))}
+
+    def _reaches(self, sender: int, receiver: int) -> bool:
+        is_cut = frozenset({sender, receiver}) in self.cut_off or (sender, receiver) in self.muted
+        return receiver in self.nodes and not is_cut
+
+    def _put(self, sender: int, far: tuple[int, int], message: Message | str) -> None:
+        (self._delayed if (sender, far[0]) in self.muted else self.queue).append((*far, message))
+
     def heal(self) -> None:
+        self.muted.clear()
+        self.queue += self._delayed
+        self._delayed.clear()
         self.cut_off.clear()
 
     def break_link(self, end: tuple[int, int]) -> None:
@@ -327,8 +345,11 @@ class World:
         me = node.server_id
         match effect:
             case fx.Gossip():
-                if effect.to in self.nodes and frozenset({me, effect.to}) not in self.cut_off:
+                if self._reaches(me, effect.to):
                     self.queue.append((effect.to, None, effect.vote))
+            case fx.Notify():
+                if self._reaches(me, effect.to):
+                    self.queue.append((effect.to, None, effect._replace(to=me)))
             case fx.Dial():
                 self.dial(me, effect.link, effect.server_id)
             case fx.Send():
@@ -337,7 +358,7 @@ class World:
                 node.story.append(effect)
                 far = self.ends.pop((me, effect.link), None)
                 if far is not None:
-                    self.queue.append((*far, "on_link_broken"))
+                    self._put(me, far, "on_link_broken")
             case fx.SendSnapshot():
                 self.send_snapshot(node, effect.link)
             case _ if isinstance(effect, DISK):
@@ -347,7 +368,7 @@ class World:
 
     def dial(self, me: int, link: int, server_id: int) -> None:
         assert link < 0
-        if frozenset({me, server_id}) in self.cut_off or not self.nodes[server_id].is_up:
+        if not self._reaches(me, server_id) or not self.nodes[server_id].is_up:
             self.queue.append((me, link, "on_link_broken"))
             return
         self._links += 1
@@ -359,7 +380,7 @@ class World:
     def send(self, me: int, link: int, message: LinkMessage) -> None:
         far = self.ends.get((me, link))
         if far is not None and type(message) not in self.held:
-            self.queue.append((*far, message))
+            self._put(me, far, message)
 
     def send_snapshot(self, node: Node, link: int) -> None:
         point = node.disk.end_at_or_before(node.applied)

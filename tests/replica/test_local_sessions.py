@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.client import Client
-from tests.replica.ensemble import Ensemble, Host
+from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble, Host
 from tests.replica.world import World
 from zkstore.errors import BadArgumentsError, EphemeralOnLocalSessionError, NoNodeError, PeerMessageError
 from zkstore.protocol.messages import FORWARD_LOCAL, Forward
@@ -272,7 +272,8 @@ def test_a_client_that_leaves_in_the_middle_of_its_upgrade_finds_its_session_and
     ensemble.check()
 
 
-def test_an_upgrade_that_expires_before_it_is_applied_leaves_nothing_behind(ensemble: Ensemble) -> None:
+def test_an_upgrade_that_expires_before_it_is_applied_leaves_nothing_behind() -> None:
+    ensemble = Ensemble(1, 2, 3, abilities=AS_ZOOKEEPER, local_sessions=True, local_sessions_upgrading=True)
     host = ensemble.leader()
     client = host.client(timeout_ms=TIMEOUT_MS)
     client.send.create(b"/e", flags=EPHEMERAL)
@@ -315,7 +316,7 @@ def test_writes_go_on_under_another_leader(ensemble: Ensemble) -> None:
     assert client.create(b"/a").code == 0
     ensemble.crash(ensemble.leader().server_id)
     ensemble.pass_time(TIMEOUT_MS // 2)
-    assert client.is_ended
+    assert client.set_data(b"/a", b"x").code == 0
     again = back(host, client)
     assert again.connect_response().session_id == client.session_id
     assert again.set_data(b"/a", b"y").code == 0

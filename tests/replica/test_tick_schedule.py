@@ -55,6 +55,7 @@ def container_is_reaped(world: Scheduled) -> Outcome:
 
 
 def silent_leader_is_given_up(world: Scheduled) -> Outcome:
+    world.run(4_300)
     follower = world.ensemble.followers()[0]
     role = follower.replica.role
     del world.schedules[world.leader]

@@ -188,8 +188,12 @@ class Core:
 
     @property
     def is_disk_hung(self) -> bool:
-        """Whether the disk has finished nothing for `sync_ms`. Installing a snapshot may rightly take longer."""
-        return self.disk_wait_ms >= self.settings.sync_ms and not self.is_replacing_log
+        """Whether the disk has finished nothing for `sync_ms`.
+
+        An epoch takes two syncs where a txn takes one, so it gets twice as long. A snapshot has no limit.
+        """
+        syncs = 2 if self._disk and type(self._disk[0][0]) is not Append else 1
+        return self.disk_wait_ms >= syncs * self.settings.sync_ms and not self.is_replacing_log
 
     @property
     def is_backlog_full(self) -> bool:
@@ -505,6 +509,14 @@ class Core:
         """Return the highest protocol version that both this server and the given one speak."""
         own_versions, ability = self.settings.ability.versions, self.abilities.get(server_id)
         return own_versions.least if ability is None else own_versions.common(ability.versions) or own_versions.least
+
+    @property
+    def keeps_connections(self) -> bool:
+        """Whether connections outlive an election: no member is known to have a release or a setting against that."""
+        members, abilities = self.config.by_id, self.abilities
+        if len(members) < 2 or not self.settings.ability.keeps_connections:
+            return False
+        return all(abilities[each].keeps_connections for each in members if each in abilities)
 
     def force_members(self, members: Membership) -> None:
         """Replace the committed configuration without consensus, because too many of its voters are gone."""

@@ -10,7 +10,7 @@ the disk.
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeAlias
 
-from zkstore.protocol.messages import LinkMessage, Vote
+from zkstore.protocol.messages import LeaseMessage, LinkMessage, Vote
 from zkstore.protocol.segment import Segment
 
 # --- the network ----------------------------------------------------------------------------------
@@ -24,6 +24,13 @@ class Gossip(NamedTuple):
 
     to: int
     vote: Vote
+
+
+class Notify(NamedTuple):
+    """Send a message about sessions by gossip. It is dropped if the server cannot be reached now."""
+
+    to: int
+    message: LeaseMessage
 
 
 class Dial(NamedTuple):
@@ -195,7 +202,7 @@ class Follow(NamedTuple):
 
 
 class Look(NamedTuple):
-    """This server neither leads nor follows: stop serving clients and abort outstanding work. `reason` is logged."""
+    """This server neither leads nor follows: stop serving clients. `reason` is logged."""
 
     reason: str
 
@@ -213,7 +220,8 @@ class SetEnsembleVersion(NamedTuple):
 class Relay(NamedTuple):
     """A message for the `replica` layer from its counterpart on server `server_id`.
 
-    A leader gets Forward, Forwards, Revalidate, SyncRequest and Pong. A learner gets Revalidated and Synced.
+    A leader gets Forward, Forwards, Revalidate, SyncRequest and Pong. A learner gets Revalidated and Synced. Both get
+    Touch and Touched.
     """
 
     link: int
@@ -248,6 +256,7 @@ class Stop(NamedTuple):
 
 Effect: TypeAlias = (
     Gossip
+    | Notify
     | Dial
     | Send
     | CloseLink

@@ -30,6 +30,7 @@ from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Member, Membership, PeerAddress
 from zkstore.consensus.progress import Abstention, CatchUp, Stall, StallKind
 from zkstore.consensus.settings import SLOW_DISK_MS, DurableState, PeerSettings
+from zkstore.consensus.suspicion import Suspicion
 from zkstore.model.zxid import epoch_of
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
@@ -112,6 +113,7 @@ class Peer:
         "_next_link",
         "_retry_at_ms",
         "_started_ms",
+        "_suspicion",
         "_told",
         "_waiting",
         "possible_peers",
@@ -146,6 +148,7 @@ class Peer:
         self._started_ms = now_ms
         self._announced_ms: dict[int, int] = {}  # when each member that is not in sync last got the leader's vote
         self._abstention = Abstention(settings)
+        self._suspicion = Suspicion(self._core, self._election)
         self._told: dict[int, tuple[int, object]] = {}  # when each forked server last got a vote, and in which state
 
     # --- state ------------------------------------------------------------------------------------
@@ -302,6 +305,30 @@ class Peer:
         return self._core.config
 
     @property
+    def voters(self) -> frozenset[int]:
+        """The voters of the committed configuration and of a pending one."""
+        return self._core.voters
+
+    def has_quorum(self, server_ids: set[int]) -> bool:
+        """Return whether these servers are a quorum of both those configurations."""
+        return self._core.has_quorum(server_ids)
+
+    @property
+    def keeps_connections(self) -> bool:
+        """Whether the members let their clients' connections outlive an election."""
+        return self._core.keeps_connections
+
+    @property
+    def leaderless_ms(self) -> int:
+        """How long this server has not heard from a leader, or as the leader from a quorum, as of the last tick."""
+        return self.now_ms - self._suspicion.led_ms
+
+    @property
+    def is_lagging(self) -> bool:
+        """Whether this server has lost its role because it has fallen behind."""
+        return self._core.last_stall is not None and self._core.last_stall[0] is StallKind.LAG
+
+    @property
     def pending_config(self) -> Membership | None:
         """The configuration that is logged but not known to be committed, if any."""
         return self._core.pending[1] if self._core.pending else None
@@ -418,6 +445,7 @@ class Peer:
         dues.append(self._retry_at_ms if retries and not self._is_out else None)
         dues.append(self._leader.next_due_ms if self._leader is not None else None)
         dues.append(self._learner.next_due_ms if self._learner is not None else None)
+        dues.append(self._suspicion.due_ms(self._learner))
         return min((due for due in dues if due is not None), default=None)
 
     def learners(self) -> list[LearnerStatus]:
@@ -470,7 +498,8 @@ class Peer:
         """Return whether `tick` has only heartbeats to send up to that time, unless an event comes."""
         core, role = self._core, self._leader or self._learner
         is_settled = self._is_established and core.is_disk_idle and core.committed_zxid >= core.end[0]
-        return is_settled and not self._waiting and role is not None and role.is_idle_until(until_ms)
+        is_led = self.settings.is_standalone or self.leaderless_ms < self.settings.suspicion_ms
+        return is_settled and is_led and not self._waiting and role is not None and role.is_idle_until(until_ms)
 
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
@@ -490,6 +519,7 @@ class Peer:
             self._learner.tick()
         elif self._is_electing:
             self._election.tick(core.now_ms, self._awaited_voters())
+        self._suspicion.check(self._leader or self._learner, self._new_leader)
         for link, (since_ms, _) in list(self._waiting.items()):
             if core.now_ms - since_ms >= self.settings.init_ms or self._is_out:
                 del self._waiting[link]
@@ -502,6 +532,7 @@ class Peer:
         Peers get their moment of grace only now and then, so that a machine that is always busy still times them out.
         """
         core = self._core
+        self._suspicion.on_resumed(paused_ms)
         core.disk_requested_ms = min(core.now_ms, core.disk_requested_ms + paused_ms)
         if core.now_ms - core.grace_until_ms >= self.settings.sync_ms // 2:
             core.grace_until_ms = core.now_ms + self.settings.ping_ms
@@ -544,9 +575,12 @@ class Peer:
         if is_established and vote.adopted_epoch > self.epoch and core.is_voter(vote.sender):
             self._new_leader = vote
             self._abstention.end()
-        if self._is_looking and not self._is_electing:
+        self._suspicion.on_vote(vote)
+        self._suspicion.check(self._leader or self._learner, self._new_leader)
+        is_in_doubt = self._is_established and self._suspicion.suspects(self._learner)
+        if is_in_doubt or (self._is_looking and not self._is_electing):
             self._advance()
-            return  # Between two roles the server does not reply, because its last vote is out of date.
+            return  # The server does not reply, because its last vote is out of date.
         wrong = self._election.receive_vote(vote, core.now_ms)
         if wrong is not None:
             core.log(wrong)

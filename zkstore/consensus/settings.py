@@ -26,6 +26,7 @@ SLOW_DISK_MS: Final = 200
 STALLED_DISK_MS: Final = 600
 """How long a disk that stands still may hold up clients before its server gives up its role."""
 
+_SUSPICION_MS_MIN: Final = 500  # Any machine stands still for less now and then, however short its tick is.
 _RETRANSMISSION_MS: Final = 1_000  # The lowest limit that Linux accepts for the pause between two of them.
 
 
@@ -38,7 +39,7 @@ class PeerSettings(NamedTuple):
         fresh_ensemble_id: 16 random bytes. They become the ensemble's id if this server is its first leader.
         leaves_ensemble: Whether a standalone server has a member's data. It takes the fresh id before its first write.
         tick_ms: The unit of the two limits.
-        init_limit: The ticks that discovery may take.
+        init_limit: The ticks that each step of discovery may take.
         sync_limit: The ticks after which a server that is silent, or makes no progress, counts as gone.
         window_bytes: The most unacknowledged bytes sent to one learner. It covers a fast network's bandwidth-delay
             product. A slower learner is served from the log.
@@ -74,7 +75,7 @@ class PeerSettings(NamedTuple):
 
     @property
     def init_ms(self) -> int:
-        """How long discovery may take."""
+        """How long each step of discovery may take."""
         return self.init_limit * self.tick_ms
 
     @property
@@ -84,8 +85,13 @@ class PeerSettings(NamedTuple):
 
     @property
     def sync_ms(self) -> int:
-        """The longest outage that changes nothing."""
+        """How long a server may be silent, or make no progress."""
         return self.sync_limit * self.tick_ms
+
+    @property
+    def suspicion_ms(self) -> int:
+        """How long a quorum waits for a silent leader, if connections outlive an election (see `suspicion`)."""
+        return max(self.tick_ms, _SUSPICION_MS_MIN)
 
     @property
     def dial_ms_max(self) -> int:

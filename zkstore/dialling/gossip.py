@@ -45,7 +45,7 @@ class Transport(Protocol[Connection_contra]):
     def is_congested(self, connection: Connection_contra) -> bool:
         """Return whether earlier messages still wait to be sent. Call `send_pending` once they are."""
 
-    def send(self, connection: Connection_contra, message: Vote | Query | QueryReply) -> None:
+    def send(self, connection: Connection_contra, message: Message) -> None:
         """Queue a message."""
 
     def give_up(self, connection: Connection_contra, reason: str) -> None:

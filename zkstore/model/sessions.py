@@ -163,8 +163,10 @@ class SessionTracker:
             del self._buckets[session.bucket_ms][session_id]
 
     @compiled
-    def expired(self, now_ms: int, at_most: int, grace_ms: Callable[[int], int] | None = None) -> list[int]:
-        """Remove up to `at_most` expired sessions, and return their ids. `grace_ms` gives a session that much longer.
+    def expired(self, now_ms: int, at_most: int, wait_ms: Callable[[int], int] | None = None) -> list[int]:
+        """Remove up to `at_most` expired sessions, and return their ids.
+
+        `wait_ms` is asked about each that has timed out. It returns 0 to agree, or else when to ask it again.
 
         Each call examines a bounded number of sessions, so it may return nothing although more are due. Call it again
         in each turn until `next_due_ms` is after `now_ms`.
@@ -177,11 +179,12 @@ class SessionTracker:
             while bucket and checks and len(expired) < at_most:
                 checks -= 1
                 session_id, session = bucket.popitem()
-                if self._deadline_ms(session) + (grace_ms(session_id) if grace_ms else 0) <= clock_ms:
+                left_ms = 1 if self._deadline_ms(session) > clock_ms else wait_ms(session_id) if wait_ms else 0
+                if not left_ms:
                     del self._sessions[session_id]
                     expired.append(session_id)
                 else:
-                    self._put(session_id, session, (clock_ms // self._tick_ms + 1) * self._tick_ms)
+                    self._put(session_id, session, ((clock_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
             if bucket:
                 break
             del self._buckets[heapq.heappop(self._bucket_times)]
@@ -202,6 +205,13 @@ class SessionTracker:
             if len(bucket) > _IDLE_CHECKS_MAX or any(self._deadline_ms(each) <= clock_ms for each in bucket.values()):
                 return False
         return True
+
+    def set_tick(self, tick_ms: int) -> None:
+        """Round deadlines up to multiples of this from now on."""
+        if tick_ms != self._tick_ms:
+            self._tick_ms, self._buckets, self._bucket_times = tick_ms, {}, []
+            for session_id, session in self._sessions.items():
+                self._put(session_id, session)
 
     def postpone(self, by_ms: int) -> None:
         """Extend every deadline by `by_ms`, because the server was stalled for that long and could not receive."""

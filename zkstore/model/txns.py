@@ -117,7 +117,10 @@ class MultiTxn(NamedTuple):
 
 
 class ErrorTxn(NamedTuple):
-    """A write that failed with `code`. It changes nothing, but consumes a zxid, which its reply carries."""
+    """A write that failed with `code`. It changes nothing, but consumes a zxid, which its reply carries.
+
+    With code 0, it is a no-op. A leader proposes one in a session's name when that session is resumed.
+    """
 
     kind: int
     session_id: int

@@ -210,6 +210,10 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.SYNCED: (messages.Synced, (_COUNT, _ZXID)),
     messages.QUERY: (messages.Query, (_COUNT, _BYTES)),
     messages.QUERY_REPLY: (messages.QueryReply, (_COUNT, _is_text, _BYTES)),
+    messages.TOUCH: (messages.Touch, (_COUNT, _COUNT, _rows(_integer(0, _INT_MAX), _list(_LONG)))),
+    messages.TOUCHED: (messages.Touched, (_COUNT, _EPOCH)),
+    messages.EXPIRY_CHECK: (messages.ExpiryCheck, (_COUNT, _list(_LONG))),
+    messages.EXPIRY_REPLY: (messages.ExpiryReply, (_COUNT, _list(_LONG))),
 }
 """For each kind of message, its class and the checks for the fields between `kind` and any optional last one.
 
@@ -271,9 +275,9 @@ def decode_lineage(record: type, fields: Any) -> Lineage:
     return lineage if lineage.writes is None else lineage._replace(writes=Writes._make(lineage.writes))
 
 
-def _size(record: type, value: Any) -> Any:
+def _count(record: Any, value: Any) -> Any:
     if not _COUNT(value):
-        raise PeerMessageError(f"{record.__name__}.size_bytes is {value!r:.60}")
+        raise PeerMessageError(f"{record.__name__}.{record._fields[-1]} is {value!r:.60}")
     return value
 
 
@@ -281,7 +285,8 @@ _OPTIONAL: Final[dict[int, Callable[[type, Any], Any]]] = {
     messages.VOTE: decode_lineage,
     messages.JOIN: decode_lineage,
     messages.NEW_EPOCH: decode_lineage,
-    messages.SNAPSHOT_BEGIN: _size,
+    messages.SNAPSHOT_BEGIN: _count,
+    messages.REVALIDATED: _count,
 }
 """The decoders of the optional last fields."""
 

@@ -3,7 +3,7 @@
 Servers communicate in two ways:
 
     gossip   carries `Vote`, best effort. Votes may be lost, duplicated or reordered, and the newest counts. It also
-             carries `Query` and `QueryReply`, which `consensus` never sees.
+             carries `Query`, `QueryReply` and the messages of `replica.leases`, which `consensus` never sees.
     a link   connects a learner, which dials, to its leader. Messages arrive in order and without gaps until the
              link breaks, and are ignored after that.
 
@@ -24,7 +24,8 @@ A link proceeds as follows. The learner is on the left, and the names from the Z
                                              <-  Propose*, LeaderAck*, Commit*
 
 Ping and Pong may be sent at any time. So may the messages of `replica`, which `consensus` relays without interpreting
-them: Forward, Forwards, Revalidate and SyncRequest to the leader, and Revalidated and Synced back.
+them: Forward, Forwards, Revalidate and SyncRequest to the leader, Revalidated and Synced back, and Touch and Touched
+in both directions.
 """
 
 # `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
@@ -38,6 +39,7 @@ from typing import Final, NamedTuple, TypeAlias
 (FORWARD, REVALIDATE, REVALIDATED, SYNC_REQUEST, SYNCED, FORWARD_LOCAL, ENROL, FORWARDS) = range(20, 28)
 LEADER_ACK: Final = 28
 (QUERY, QUERY_REPLY) = range(29, 31)
+(TOUCH, TOUCHED, EXPIRY_CHECK, EXPIRY_REPLY) = range(31, 35)
 """The message kinds. A number never changes its meaning, so a new message gets a new number."""
 
 VERSION: Final = 7
@@ -365,11 +367,15 @@ class Revalidate(NamedTuple):
 
 
 class Revalidated(NamedTuple):
-    """The reply to Revalidate. `timeout_ms` is 0 if the session is gone or does not belong to this client."""
+    """The reply to Revalidate. `timeout_ms` is 0 if the session is gone or does not belong to this client.
+
+    From version 7 on, `zxid` is that of the session's no-op which marks the move, if the leader has proposed one.
+    """
 
     kind: int
     ticket: int
     timeout_ms: int
+    zxid: int | None = None
 
 
 class SyncRequest(NamedTuple):
@@ -404,6 +410,42 @@ class QueryReply(NamedTuple):
     body: bytes
 
 
+class Touch(NamedTuple):
+    """Tells a voter which sessions were active `age_ms` ago, as rows of a timeout in ms and the ids that have it."""
+
+    kind: int
+    ticket: int
+    age_ms: int
+    sessions: tuple[tuple[int, tuple[int, ...]], ...]
+
+
+class Touched(NamedTuple):
+    """Promises the sessions of a Touch their timeout. From the leader on a link, it speaks for a quorum."""
+
+    kind: int
+    ticket: int
+    promised_epoch: int
+
+
+class ExpiryCheck(NamedTuple):
+    """Asks a voter how long its promises for these sessions still last."""
+
+    kind: int
+    ticket: int
+    session_ids: tuple[int, ...]
+
+
+class ExpiryReply(NamedTuple):
+    """The reply to ExpiryCheck, in the same order. A promise that has ended has a negative time."""
+
+    kind: int
+    ticket: int
+    left_ms: tuple[int, ...]
+
+
+LeaseMessage: TypeAlias = Touch | Touched | ExpiryCheck | ExpiryReply
+"""These came with version 7."""
+
 LinkMessage: TypeAlias = (
     Join
     | NewEpoch
@@ -431,5 +473,7 @@ LinkMessage: TypeAlias = (
     | Revalidated
     | SyncRequest
     | Synced
+    | Touch
+    | Touched
 )
-Message: TypeAlias = Vote | Query | QueryReply | LinkMessage
+Message: TypeAlias = Vote | Query | QueryReply | LeaseMessage | LinkMessage

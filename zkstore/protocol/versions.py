@@ -39,6 +39,7 @@ class VersionSupport(NamedTuple):
         takes_keeper_writes: As the leader, it accepts forwarded writes of ClickHouse Keeper's kinds.
         takes_queries: It understands `messages.Query`.
         takes_lineages: It understands the `lineage` of a Vote, a Join and a NewEpoch.
+        keeps_connections: Its settings let connections outlive an election. That takes version 7.
     """
 
     versions: Versions
@@ -47,6 +48,7 @@ class VersionSupport(NamedTuple):
     takes_keeper_writes: bool = False
     takes_queries: bool = False
     takes_lineages: bool = False
+    keeps_connections: bool = False
 
 
 FIRST: Final = 5
@@ -65,7 +67,12 @@ SUPPORTED: Final = Versions(FIRST, VERSION)
 """The versions that this release speaks."""
 
 DEFAULT_SUPPORT: Final = VersionSupport(
-    SUPPORTED, takes_leader_acks=True, takes_keeper_writes=True, takes_queries=True, takes_lineages=True
+    SUPPORTED,
+    takes_leader_acks=True,
+    takes_keeper_writes=True,
+    takes_queries=True,
+    takes_lineages=True,
+    keeps_connections=True,
 )
 """What a server of this release advertises by default."""
 

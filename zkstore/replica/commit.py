@@ -24,6 +24,7 @@ from zkstore.model.txns import (
     CreateSessionTxn,
     CreateTxn,
     DeleteTxn,
+    ErrorTxn,
     MultiTxn,
     ReconfigTxn,
     SetAclTxn,
@@ -41,6 +42,7 @@ from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.failover.writes import HeldWrites
 from zkstore.replica.fan_out import FanOut
 from zkstore.replica.flow.costs import AVERAGED_WRITES, ITEM_NS, WRITE_NS
 from zkstore.replica.leading.leader import LeaderRole
@@ -66,7 +68,11 @@ _CHILDREN_CHANGED: Final = EventType.NODE_CHILDREN_CHANGED
 @compiled
 @final
 class Committer:
-    """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor."""
+    """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor.
+
+    Attributes:
+        held_writes: during a failover, the writes whose txns may come without a claim.
+    """
 
     __slots__ = (
         "_change_count",
@@ -77,6 +83,7 @@ class Committer:
         "_replica",
         "_tree",
         "_watches",
+        "held_writes",
     )
 
     def __init__(self, replica: ReplicaState) -> None:
@@ -86,6 +93,7 @@ class Committer:
         self._watches: Watches[ClientConnection] = replica.watches
         self._fan_out: FanOut = FanOut(replica)
         self._digests: deque[tuple[int, int]] = deque([(replica.tree.zxid, replica.tree.digest)], maxlen=_DIGESTS_KEPT)
+        self.held_writes: HeldWrites | None = None
         self._change_count: i64 = 0
         self._events_ns: i64 = 0  # The forecast for events like the current txn's, except those for crowds.
 
@@ -146,6 +154,8 @@ class Committer:
         proposal: Proposal
         charged: ClientConnection | None = None
         for proposal in proposals:
+            if self.held_writes is not None:
+                proposal = self._claim(self.held_writes, proposal, zxid)
             writer: ClientConnection | None = (
                 proposal.connection if isinstance(proposal.connection, ClientConnection) else None
             )
@@ -169,6 +179,9 @@ class Committer:
         if publishes_each:
             mirrors.finish_segment()
         replica.turns.charge(charged)
+
+    def _claim(self, held_writes: HeldWrites, unclaimed: Proposal, zxid: int) -> Proposal:
+        return held_writes.claim(unclaimed.txn, zxid, self._end) or unclaimed
 
     @compiled
     def _note_latency(self, proposals: list[Proposal]) -> None:
@@ -224,6 +237,8 @@ class Committer:
                 self._close_session(proposal, txn, zxid)
             elif proposal.connection is not None:
                 self._reply_with_error(proposal, proposal.connection, zxid)
+            elif type(txn) is ErrorTxn and not txn.code and self._replica.leases.is_enabled:
+                self._move_session(txn.session_id, zxid)
             return
         if is_awaited and proposal.outcomes and not proposal.operations:
             body = only_response(proposal.outcomes)
@@ -387,14 +402,25 @@ class Committer:
     def _create_session(self, proposal: Proposal, txn: CreateSessionTxn, zxid: i64) -> None:
         apply.apply(self._tree, zxid, txn)
         self._replica.role.on_session_opened(txn.session_id, txn.timeout_ms, proposal)
-        connection = proposal.connection
+        connection, leases = proposal.connection, self._replica.leases
+        if leases.is_enabled:
+            leases.expiry.promise((txn.session_id,), txn.timeout_ms)
         if isinstance(connection, ClientConnection) and connection.state is _CONNECTING:
+            leases.begin(connection, txn.timeout_ms, proposal.started_ms)
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
         elif not txn.timeout_ms:
             # After a tombstone, a client must not go on as if it still had its ephemerals.
             attached = self._replica.by_session.get(closing_session_id(txn.timeout_ms, txn.password) or 0)
             if attached is not None and attached.state != ConnectionState.CLOSING:
                 self._end(attached, None)
+
+    def _move_session(self, session_id: int, zxid: int) -> None:
+        """Apply the no-op that marks a session's move. Only the connection that has resumed it may go on."""
+        attached = self._replica.by_session.get(session_id)
+        if attached is not None and attached.resumed_zxid < zxid:
+            self._end(attached, "its session has moved to another connection")
+        elif attached is not None and attached.resumed_zxid == zxid:
+            attached.resumed_zxid = 0
 
     @compiled
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: i64) -> None:

@@ -42,6 +42,9 @@ _EVENT_XID_64: Final = Struct(">ii")  # the frame length, and the upper half of 
 _HANDSHAKE: Final = ConnectionState.HANDSHAKE
 _ENDED: Final = ConnectionState.ENDED
 
+NO_LEASE_MS: Final = 1 << 61
+"""The `lease_ms` of a connection that needs no lease."""
+
 _WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
 _SHARED_BYTES: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
 
@@ -103,6 +106,8 @@ class ClientConnection:
         deferred_bytes: the estimated size of the queued reads and syncs, including their replies.
         has_keeper_flags: whether the client has read Keeper's feature flags, and so gets its form of multiRead.
         has_size_limit: whether it has read `/keeper/max_request_size`, and so expects a reply up to that size.
+        lease_ms: until when the server may reply without asking a quorum (`leases.renewal`).
+        resumed_zxid: the txn that marks the move of its session here, until that is applied; otherwise 0.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
         received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
@@ -142,6 +147,7 @@ class ClientConnection:
         "last_zxid",
         "latency_max_ms",
         "latency_total_ms",
+        "lease_ms",
         "long_request",
         "out",
         "out_bytes",
@@ -150,6 +156,7 @@ class ClientConnection:
         "postponed_frames",
         "queued_ms",
         "received",
+        "resumed_zxid",
         "sasl",
         "sent",
         "session_id",
@@ -220,6 +227,8 @@ class ClientConnection:
         self.is_local: bool = False
         self.is_preauthenticated = False
         self.timeout_ms = 0
+        self.lease_ms: i64 = NO_LEASE_MS
+        self.resumed_zxid: i64 = 0
         self.identities: tuple[Identity, ...] = (acls.ip_identity(peer[0]),)
         self.identities_bytes: i64 = 0
         self.withheld: dict[tuple[WatchKind, bytes], tuple[EventType, tuple[Acl, ...]]] = {}
@@ -243,6 +252,11 @@ class ClientConnection:
     def xid_at(self, data: bytes, offset: i64) -> i64:
         """Return the xid of the request whose frame starts at `offset`."""
         return int32_at(data, offset + 4) if self.xid_bytes == 4 else int64_at(data, offset + 4)
+
+    @compiled
+    def cxid_of(self, xid: i64) -> i64:
+        """Return the 32 bits of an xid that a txn and a forwarded request have. Only the reply needs all 64."""
+        return xid if self.xid_bytes == 4 else xid & 0x7FFFFFFF
 
     @compiled
     def opcode_at(self, data: bytes, offset: i64) -> i64:

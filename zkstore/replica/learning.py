@@ -5,24 +5,24 @@ number, its forwarding ticket. The leader broadcasts the txn in a segment as usu
 txn to the ticket. When the txn is applied here, the reply is built by the same code as on the leader. The leader
 expires sessions; a learner only reports which clients are active.
 
-Tickets are numbered per link. When the link breaks, the role and all its connections end, so a ticket is never awaited
-on another link.
+Tickets are numbered per link. When the link breaks, the role ends, so a ticket is never awaited on another link.
+`failover` takes over the writes in flight.
 
 At most `FORWARDED_BYTES_MAX` bytes are in flight to the leader, and the rest is queued here in order. A link that fills
-faster than the leader reads would be closed, and every client connection with it.
+faster than the leader reads would be closed.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, final
 
 from zkstore import limits
 from zkstore.errors import InvariantError, PeerMessageError, RequestError, TruncatedRecordError
 from zkstore.model.acl import Identity
-from zkstore.model.txns import ErrorTxn, Txn
+from zkstore.model.txns import CREATE_SESSION, CreateSessionTxn, ErrorTxn, Txn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import (
@@ -71,7 +71,6 @@ class LearnerRole:
         "_ensemble",
         "_forwarded",
         "_has_long_identities",
-        "_link",
         "_replica",
         "_resuming",
         "_revalidating",
@@ -80,9 +79,9 @@ class LearnerRole:
         "_sent_bytes",
         "_syncs",
         "_ticket",
-        "_touched",
         "_unsent",
         "_unsent_bytes",
+        "link",
     )  # fmt: skip
 
     is_serving = True
@@ -92,7 +91,7 @@ class LearnerRole:
     def __init__(self, replica: ReplicaState, ensemble: OtherServers, link: int) -> None:
         self._replica = replica
         self._ensemble = ensemble
-        self._link = link
+        self.link = link
         self._ticket = self._claimed_ticket = 0
         self._forwarded: dict[int, Proposal] = {}
         self._unsent: list[Forward] = []
@@ -104,7 +103,6 @@ class LearnerRole:
         self._revalidating: dict[int, tuple[ClientConnection, ConnectRequest]] = {}
         self._resuming: dict[tuple[int, bytes | None], ClientConnection] = {}  # The latest, by id and password.
         self._syncs: dict[int, PendingSync] = {}
-        self._touched: dict[int, None] = {}
 
     # --- load -------------------------------------------------------------------------------------
 
@@ -115,7 +113,7 @@ class LearnerRole:
 
     def on_memory_changed(self) -> None:
         """Report the memory state to the leader now, because fast writes can fill memory before the next heartbeat."""
-        self._ensemble.relay(self._link, Pong(PONG, 0, self._replica.tree.zxid, ()))
+        self._ensemble.relay(self.link, Pong(PONG, 0, self._replica.tree.zxid, ()))
 
     # --- requests to the leader -------------------------------------------------------------------
 
@@ -138,7 +136,7 @@ class LearnerRole:
         replica = self._replica
         self._ticket = ticket = self._ticket + 1
         proposal = Proposal(UNKNOWN_TXN, connection, xid, opcode, replica.now_ms, len(body))
-        is_whole = len(body) <= REQUEST_HEAD_BYTES or replica.audit is not None
+        is_whole = len(body) <= REQUEST_HEAD_BYTES or replica.audit is not None or replica.leases.is_active
         proposal.request = body if is_whole else body[:REQUEST_HEAD_BYTES]
         self._forwarded[ticket] = proposal
         replica.window.size_bytes += len(body)
@@ -172,7 +170,7 @@ class LearnerRole:
             ticket, size, message = queue.popleft()
             sent.append((ticket, size))
             self._sent_bytes += size
-            self._ensemble.relay(self._link, message)
+            self._ensemble.relay(self.link, message)
 
     @compiled
     def _has_arrived(self, ticket: int) -> bool:
@@ -204,22 +202,36 @@ class LearnerRole:
     def _upgrade_for(self, connection: ClientConnection, opcode: int, body: bytes) -> None:
         """Upgrade a local session first if this request creates an ephemeral znode.
 
-        The link keeps the two requests in order. If it breaks between them, this server no longer knows the session,
-        and the next leader decides whether it exists.
+        The link keeps the two requests in order. If it breaks between them and the connection is closed, this server no
+        longer knows the session, and the next leader decides whether it exists.
         """
         replica = self._replica
         if replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body):
-            creation = sessions.pack_create_session(*replica.local_sessions.remove_for_upgrade(connection))
-            self._forward(connection, connection.session_id, 0, Opcode.CREATE_SESSION, creation)
+            self._forward_session(
+                connection, connection.session_id, *replica.local_sessions.remove_for_upgrade(connection)
+            )
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once this server has applied all that the confirmed leader had committed."""
-        self._ticket += 1
         sync = PendingSync(UNKNOWN_ZXID, False, partial(reply_to_sync, self._replica, connection), xid, body)
-        self._syncs[self._ticket] = sync
         self._replica.syncs.waiting.append(sync)
-        self._send_request(SyncRequest(SYNC_REQUEST, self._ticket))
+        self._request_sync(sync)
         return sync
+
+    def sync_first(self, on_done: Callable[[], None]) -> None:
+        """Start a sync of the server's own, ahead of those that wait from an earlier role."""
+        sync = PendingSync(UNKNOWN_ZXID, False, lambda _: on_done(), 0, b"")
+        self._replica.syncs.waiting.appendleft(sync)
+        self._request_sync(sync)
+
+    def _request_sync(self, sync: PendingSync) -> None:
+        self._ticket += 1
+        self._syncs[self._ticket] = sync
+        self._send_request(SyncRequest(SYNC_REQUEST, self._ticket))
+
+    def unfinished(self) -> list[Proposal]:
+        """Return the proposals that await their commit, and then those that await their claim."""
+        return [*(each for _, proposals in self._replica.pending for each in proposals), *self._forwarded.values()]
 
     # --- sessions ---------------------------------------------------------------------------------
 
@@ -229,22 +241,37 @@ class LearnerRole:
 
     @compiled
     def touch(self, session_id: int) -> bool:
-        """Mark the session as active for the next heartbeat. Return True, for the same reason as `has_session`."""
+        """Mark the session as active for the next report. Return True, for the same reason as `has_session`."""
         if not self._replica.local_sessions.tracker.touch(session_id, self._replica.now_ms):
-            self._touched[session_id] = None
+            self._replica.leases.touched[session_id] = None
         return True
 
     def take_touched(self) -> tuple[int, ...]:
-        """Return the sessions that were active since the last call."""
-        touched = tuple(self._touched)
-        self._touched.clear()
+        """Return the sessions that were active since the last call, for a Pong, unless leases report them."""
+        leases = self._replica.leases
+        if leases.is_active:
+            return ()
+        touched = tuple(leases.touched)
+        leases.touched.clear()
         return touched
 
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Ask the leader to create a session, under an id that this server chooses."""
         connection.state = ConnectionState.CONNECTING
-        body = sessions.pack_create_session(timeout_ms, self._replica.make_password())
-        self._forward(connection, sessions.new_session_id(self._replica), 0, Opcode.CREATE_SESSION, body)
+        replica = self._replica
+        self._forward_session(connection, sessions.new_session_id(replica), timeout_ms, replica.make_password())
+
+    def propose_session(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
+        """Ask the leader to create a session that an earlier leader has not."""
+        return self._forward_session(connection, lost.session_id, lost.timeout_ms, lost.password)
+
+    def _forward_session(
+        self, connection: ClientConnection, session_id: int, timeout_ms: int, password: bytes
+    ) -> Proposal:
+        body = sessions.pack_create_session(timeout_ms, password)
+        proposal = self._forward(connection, session_id, 0, Opcode.CREATE_SESSION, body)
+        proposal.txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, 0, timeout_ms, password)  # for `failover`
+        return proposal
 
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Ask the leader to revalidate the session, and to record this server as its owner."""
@@ -265,7 +292,7 @@ class LearnerRole:
 
     def on_session_closed(self, session_id: int) -> None:
         """Stop reporting the session as active."""
-        self._touched.pop(session_id, None)
+        self._replica.leases.touched.pop(session_id, None)
 
     def on_config_applied(self) -> None:
         """Do nothing: only the leader acts on a new configuration."""
@@ -311,7 +338,9 @@ class LearnerRole:
                 return  # The client has disconnected in the meantime.
             if message.timeout_ms > 0:
                 password = request.password or b""
-                sessions.readmit(self._replica, connection, request.session_id, message.timeout_ms, password)
+                sessions.readmit(
+                    self._replica, connection, request.session_id, message.timeout_ms, password, message.zxid or 0
+                )
             else:
                 sessions.refuse(self._replica, connection)
         else:

@@ -28,6 +28,7 @@ from zkstore.consensus.effects import (
     Effect,
     Follow,
     Install,
+    InstallBegin,
     Lead,
     Learned,
     Look,
@@ -50,7 +51,7 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import ReconfigTxn
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol import versions
-from zkstore.protocol.messages import FOLLOWING, LEADING, Ack, LinkMessage, Pong, Vote
+from zkstore.protocol.messages import FOLLOWING, LEADING, Ack, LeaseMessage, LinkMessage, Pong, Touch, Touched, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import target_version
@@ -59,6 +60,7 @@ from zkstore.replica.leading.downgrade import WITHDRAW_DOWNGRADE
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.learning import LearnerRole
+from zkstore.replica.quorum_contact import QuorumContact
 from zkstore.replica.read_only import ReadOnlyRole
 from zkstore.replica.replica import Replica
 
@@ -83,8 +85,9 @@ class StateMachine:
     """
 
     __slots__ = (
-        "_changes", "_end_downgrade_ms", "_handlers", "_installed", "_last_tick_ms", "_leading", "_names_members",
-        "_recorded_version", "_skipped_until_ms", "effects", "is_stopped", "members", "peer", "replica", "were_old",
+        "_changes", "_contact", "_end_downgrade_ms", "_handlers", "_installed", "_last_tick_ms", "_leading",
+        "_names_members", "_recorded_version", "_skipped_until_ms", "effects", "is_stopped", "members", "peer",
+        "replica", "were_old",
     )  # fmt: skip
 
     def __init__(
@@ -110,6 +113,7 @@ class StateMachine:
         self.replica = replica
         self.members = (members_in(replica.tree) if names_members and state.ensemble_id else None) or members
         self.peer = Peer(settings, self.members, state, history, replica.now_ms)
+        self._contact = QuorumContact(self.peer, replica)
         self.effects: list[Effect] = []
         self.is_stopped = False
         self.were_old: frozenset[int] | None = None
@@ -123,6 +127,7 @@ class StateMachine:
         self._recorded_version = SetEnsembleVersion(self.members.ensemble_version, replica.tree.overflowed_zxid)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
             Dropped: self._dropped,
+            InstallBegin: self._install_begin,
             Replaced: self._replaced,
             Lead: self._lead,
             Follow: self._follow,
@@ -144,6 +149,7 @@ class StateMachine:
         replica = self.replica
         self.members = members
         self.peer = Peer(settings, members, state, history, replica.now_ms)
+        self._contact = QuorumContact(self.peer, replica)
         self._names_members = True
         self._changes.clear()
         replica.apply_hook = None
@@ -197,6 +203,7 @@ class StateMachine:
         if not self.is_stopped:
             if self._recorded_version.version > self.members.ensemble_version:
                 self._note_version()  # A late disk may have reached the downgrade.
+            self._contact.tick()
             replica.tick()
             self._end_downgrade()
 
@@ -217,6 +224,11 @@ class StateMachine:
     def on_vote(self, vote: Vote) -> None:
         """Handle a vote from another server."""
         self.peer.on_vote(vote)
+        self._run_effects()
+
+    def on_lease_message(self, server_id: int, message: LeaseMessage) -> None:
+        """Handle a message about sessions that another server has sent by gossip."""
+        self._contact.on_gossip(server_id, message)
         self._run_effects()
 
     def on_dialled(self, link: int, server_id: int) -> None:
@@ -298,6 +310,8 @@ class StateMachine:
     @compiled
     def dispatch(self) -> None:
         """Send pending messages to peers, and refuse writes in read-only mode. Call this after feeding connections."""
+        if self.replica.leases.is_active:
+            self.replica.leases.send(self._contact, self.replica.now_ms)
         self.peer.send_check()
         self._run_effects()
         if type(self.replica.role) is ReadOnlyRole:
@@ -351,11 +365,9 @@ class StateMachine:
         learners = self.peer.learners()
         return {learner.server_id for learner in learners if learner.is_up_to_date and learner.is_enrolled}
 
-    def report_delays_ms(self) -> dict[int, int]:
-        """Return by how much each learner's report of its active sessions is overdue, if it is."""
-        usual_ms = self.peer.settings.ping_ms // 2
-        serving = [learner for learner in self.peer.learners() if learner.is_up_to_date]
-        return {each.server_id: each.ping_wait_ms - usual_ms for each in serving if each.ping_wait_ms > usual_ms}
+    def speaks(self, server_id: int, version: int) -> bool:
+        """Return whether that server and this one both speak a version of the protocol."""
+        return self.peer.version_with(server_id) >= version
 
     def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
@@ -508,6 +520,10 @@ class StateMachine:
             self._changes.pop()
         self._note_version()
 
+    def _install_begin(self, effect: InstallBegin) -> None:
+        self.replica.end_failover("this server needs a snapshot, which fires no watches")
+        self.effects.append(effect)
+
     def _replaced(self, effect: Replaced) -> None:
         assert self._installed is not None, "a snapshot was installed without its tree"
         tree, crc = self._installed
@@ -529,6 +545,7 @@ class StateMachine:
             return
         has_members = self._names_members and not self.peer.settings.is_standalone
         self.members = self.peer.config  # Until a membership is committed, the peer may know a more complete one.
+        self._contact.refresh()
         self.replica.keeper.set_leader(is_able=True)
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
@@ -536,6 +553,7 @@ class StateMachine:
     def _follow(self, effect: Follow) -> None:
         ability = self.peer.abilities.get(effect.leader)  # An Apache leader has announced none.
         self.replica.keeper.set_leader(is_able=ability is not None and ability.takes_keeper_writes)
+        self._contact.refresh()
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)
         if self.replica.is_memory_tight and self.peer.role == FOLLOWING:
@@ -543,14 +561,16 @@ class StateMachine:
 
     def _look(self, effect: Look) -> None:
         self._leading = None
-        self.replica.go_idle(effect.reason, expects_leader=self.peer.expects_leader)
+        self._contact.on_look(effect.reason)
         self.effects.append(effect)
 
     @compiled
     def _relay(self, effect: Relay) -> None:
         role = self.replica.role
         try:
-            if self._leading is not None:
+            if type(effect.message) is Touch or type(effect.message) is Touched:
+                self._contact.on_link(effect.link, effect.server_id, effect.message)
+            elif self._leading is not None:
                 self._leading.on_message(effect.link, effect.server_id, effect.message)
             elif isinstance(role, LearnerRole):
                 role.on_message(effect.message)

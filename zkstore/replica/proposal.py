@@ -43,12 +43,15 @@ class Proposal:
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
         work_ns: its estimated work on the server of its client, which counts there (`flow.window`).
         failure: (error code, body) of the reply, if the request has failed.
-        request: the request's body, for the audit log. Without that, only its head if it may fail, for the slow log.
+        request: the request's body, for the audit log and `failover`. Without those, only its head if it may fail.
+        identities, losses: for `failover`, the client's identities at the time, and how often a leader has lost it.
     """
 
     __slots__ = (
         "connection",
         "failure",
+        "identities",
+        "losses",
         "opcode",
         "operations",
         "outcomes",
@@ -77,6 +80,8 @@ class Proposal:
         self.outcomes = b""
         self.failure: tuple[int, bytes] | None = None
         self.request = b""
+        self.identities: tuple[Identity, ...] = ()
+        self.losses: i64 = 0
 
     def __repr__(self) -> str:
         return f"<proposal for xid {self.xid}, opcode {self.opcode}>"

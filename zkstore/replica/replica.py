@@ -14,7 +14,7 @@ txns). It also calls `tick` periodically, and serves clients through `flow.loop`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from zkstore.consensus.membership import Membership
@@ -24,24 +24,30 @@ from zkstore.model.tree import Tree
 from zkstore.replica.clients import authentication, pending_connections, requests, sessions
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.failover.holding import Failover, HoldingRole
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
-from zkstore.replica.role import NO_PEERS, IdleRole, OtherServers
+from zkstore.replica.role import NO_PEERS, IdleRole, OtherServers, Role, unclaimed
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 
 class Replica(ReplicaState):
-    """One server's replica of the state, and the operations that drive it."""
+    """One server's replica of the state, and the operations that drive it.
+
+    Attributes:
+        failover: set while the clients wait for a leader.
+    """
 
     __slots__ = (
         "_commits",
         "_has_tree",
         "_idle_since_ms",
         "_replies_early",
+        "failover",
     )  # fmt: skip
 
     def __init__(
@@ -61,6 +67,7 @@ class Replica(ReplicaState):
         )
         self._idle_since_ms = now_ms
         self._replies_early = False
+        self.failover: Failover | None = None
 
     def _set_tree(self, tree: Tree, crc: int) -> None:
         super()._set_tree(tree, crc)
@@ -79,7 +86,7 @@ class Replica(ReplicaState):
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
         self._replies_early = members is None
         self.role = leading = LeaderRole(self, epoch, ensemble, reconfiguration)
-        pending_connections.retry_all(self)
+        self._begin_serving()
         return leading
 
     def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> LearnerRole:
@@ -89,17 +96,48 @@ class Replica(ReplicaState):
         self.epoch_zxid = epoch << 32
         self._replies_early = True
         self.role = learning = LearnerRole(self, ensemble, link)
-        pending_connections.retry_all(self)
+        self._begin_serving()
         return learning
 
-    def go_idle(self, reason: str, *, expects_leader: bool = False) -> None:
-        """Become idle, and close all connections that have a session. Pending segments may still be committed later.
+    def _begin_serving(self) -> None:
+        if self.failover is None:
+            pending_connections.retry_all(self, set())
+        else:
+            self.failover.when_settled(self._finish_failover(self.failover, self.role))
 
-        Connecting clients are closed too, unless `expects_leader` is set. A server in read-only mode stays in it.
+    def _finish_failover(self, failover: Failover, role: Role) -> Iterator[None]:
+        if self.failover is failover and self.role is role:
+            self.failover = self._commits.held_writes = None
+            failover.finish()
+            pending_connections.retry_all(self, failover.writes.connections())
+        yield from ()
+
+    def go_idle(self, reason: str, *, expects_leader: bool = False) -> None:
+        """End the role. Pending segments may still be committed later. A server in read-only mode stays in it.
+
+        All connections are closed unless `expects_leader` is set. Then connecting clients wait, and with leases, the
+        connected ones do too, until `end_failover`.
         """
-        if not self.role.is_read_only:
-            pending_connections.expect_leader(self, expects_leader or self.held_for_switch is not None)
+        if self.role.is_read_only:
+            return
+        pending_connections.expect_leader(self, expects_leader or self.held_for_switch is not None)
+        if not (expects_leader and self.leases.is_active):
             self._become_idle(reason)
+        elif self.role.is_serving:
+            self.failover = self.failover or Failover(self)
+            self.failover.take_from_role()
+            self._commits.held_writes = self.failover.writes
+            self._end_role(HoldingRole(self, reason))
+        elif self.failover is None:
+            self._become_idle(reason)
+
+    def end_failover(self, reason: str) -> None:
+        """Close the connections that wait for a leader, if any do, so that their clients try another server."""
+        if self.failover is not None:
+            self.hold_until_ms = self.now_ms
+            self._close_connections(reason)
+            if isinstance(self.role, HoldingRole):
+                self.role = IdleRole(self.role.reason)
 
     def set_switching(self, is_parting: bool) -> None:
         """Set whether this server is about to switch to another ensemble.
@@ -110,23 +148,31 @@ class Replica(ReplicaState):
         pending_connections.set_switching(self, is_parting)
 
     def _become_idle(self, reason: str) -> None:
-        self.role = IdleRole(reason)
+        self._end_role(IdleRole(reason))
+        self._close_connections(reason)
+
+    def _end_role(self, idle: IdleRole) -> None:
+        self.role = idle
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
+        for _, proposals in self.pending:
+            proposals[:] = unclaimed(each.txn for each in proposals)
+        self.outstanding.clear()
+        self.window.size_bytes = 0
+        self.tracker = SessionTracker(self.settings.tick_ms)
+        self.leases.take_newcomers()  # They are pending connections, which the next role tries again.
+        self.leases.expiry.abandon_checks()
+
+    def _close_connections(self, reason: str) -> None:
+        self.failover = self._commits.held_writes = None
+        self.gate.reopen()
         stay = self.pending_connections if pending_connections.should_hold(self) else {}
         ended = [each for each in self.connections if each.state != ConnectionState.HANDSHAKE and each not in stay]
         for connection in ended:
             connection.end(None)
         if ended:
             self.notice(f"{len(ended)} clients' connections closed: {reason}")
-        for _, proposals in self.pending:
-            for proposal in proposals:
-                proposal.connection = None
-                proposal.size = 0
-        self.outstanding.clear()
-        self.window.size_bytes = 0
         self.syncs.waiting.clear()
-        self.tracker = SessionTracker(self.settings.tick_ms)
 
     def set_tree_readable(self, has_tree: bool) -> None:
         """Set whether the tree may be read. The server empties it if the leader's snapshot does not fit beside it."""
@@ -145,6 +191,7 @@ class Replica(ReplicaState):
         has_newcomers = self.pending_connections or self.failed_logins or self.held_for_switch is not None
         return (
             not (has_requests or has_newcomers or self.notices or self.is_memory_tight)
+            and self.leases.is_idle
             and self.local_sessions.tracker.is_idle_until(until_ms)
             and (role.is_idle_until(until_ms) if isinstance(role, LeaderRole) else role.is_serving)
         )
@@ -168,7 +215,10 @@ class Replica(ReplicaState):
 
     def extend_sessions(self, by_ms: int) -> None:
         """Extend all sessions by `by_ms`, because the server was paused that long and could not receive pings."""
-        self.tracker.postpone(by_ms)
+        if self.leases.is_active:
+            self.leases.on_resumed(by_ms)
+        else:
+            self.tracker.postpone(by_ms)
         self.local_sessions.tracker.postpone(by_ms)
 
     # --- clients ----------------------------------------------------------------------------------
@@ -201,6 +251,7 @@ class Replica(ReplicaState):
         tree.acls_held |= self.tree.acls_held  # The load of the old tree's znodes is still on record.
         tree.reserved_acls_held |= self.tree.reserved_acls_held
         self._set_tree(tree, crc)
+        self.leases.expiry.presume_all_active()
 
     def commit_to(self, zxid: int) -> None:
         """Apply all segments up to `zxid`, which a quorum has on disk, and reply to their clients.

@@ -1,12 +1,12 @@
-"""The interface between a replica and its role in the ensemble. There are four roles:
+"""The interface between a replica and its role in the ensemble. There are five roles:
 
     leader      `leading.leader`   proposes writes and expires sessions
     learner     `learning`         forwards writes to the leader, and replies when their txns come back
-    idle        `IdleRole`             has no quorum or is not in sync yet, and serves nobody
+    holding     `failover`         has just lost its leader, and lets its clients wait for the next one
+    idle        `IdleRole`         has no quorum or is not in sync yet, and serves nobody
     read-only   `read_only`        has been idle for a while, and serves only reads, if that is enabled
 
-The request path calls the role without knowing which one it is. A change of role closes all connections, because this
-server cannot know the outcome of their outstanding requests.
+The request path calls the role without knowing which one it is.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterable, Set
 from typing import Final, Protocol
 
 from zkstore.consensus.membership import Membership
-from zkstore.model.txns import ERROR, ErrorTxn, Txn
+from zkstore.model.txns import ERROR, CreateSessionTxn, ErrorTxn, Txn
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import LinkMessage
 from zkstore.protocol.records import ConnectRequest
@@ -37,6 +37,9 @@ class OtherServers(Protocol):
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message on a link."""
 
+    def speaks(self, server_id: int, version: int) -> bool:
+        """Return whether that server and this one both speak a version of the protocol."""
+
     def confirm_leadership(self) -> int:
         """Ask a quorum to confirm this leader, and return a ticket. `LeaderRole.on_confirmed` gets tickets in order.
 
@@ -48,9 +51,6 @@ class OtherServers(Protocol):
 
     def synced_learners(self) -> set[int]:
         """Return the ids of the learners that are in sync with this leader, so that their acks count if they vote."""
-
-    def report_delays_ms(self) -> dict[int, int]:
-        """Return by how much each learner's report of its active sessions is overdue, if it is."""
 
     def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
@@ -78,9 +78,9 @@ class NoPeers:
         """Raise AssertionError: a standalone server has no links."""
         raise AssertionError(f"{message!r} on link {link}, but there is no other server")
 
-    def report_delays_ms(self) -> dict[int, int]:
-        """Return no delays: there are no learners."""
-        return {}
+    def speaks(self, server_id: int, version: int) -> bool:
+        """Return False: there is no other server."""
+        return False
 
     def confirm_leadership(self) -> int:
         """Return 0: no other server could be the leader."""
@@ -155,6 +155,12 @@ class Role(Protocol):
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Create a session. This leads to `clients.sessions.admit`, or closes the connection."""
 
+    def propose_session(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
+        """Submit the creation of a session again, with the same id, timeout and password."""
+
+    def unfinished(self) -> list[Proposal]:
+        """Return the proposals that are not applied yet. Those of one connection are in the order of its requests."""
+
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session. This leads to `clients.sessions.readmit` or `refuse`, or closes the connection."""
 
@@ -209,6 +215,13 @@ class IdleRole:
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         raise self._not_serving_error()
+
+    def propose_session(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
+        raise self._not_serving_error()
+
+    def unfinished(self) -> list[Proposal]:
+        """Return no proposals."""
+        return []
 
     def _not_serving_error(self) -> AssertionError:
         return AssertionError("a server without a leader has no sessions, but received a request")

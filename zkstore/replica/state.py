@@ -30,6 +30,7 @@ from zkstore.replica.flow.limiter import Limiter
 from zkstore.replica.flow.turns import Turns
 from zkstore.replica.flow.window import WriteWindow
 from zkstore.replica.keeper_features import KeeperFeatures
+from zkstore.replica.leases.renewal import Leases
 from zkstore.replica.load.accounting import Load
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import LongRequests
@@ -57,7 +58,6 @@ class ApplyHook(Protocol):
     """A hook that is called before and after each txn is applied.
 
     Attributes:
-        sends_on: says whether a returning client should try another server. The server sets it to rebalance.
         digests: (zxid, digest) pairs by another implementation's algorithm, which replace `ReplicaState.digests`.
     """
 
@@ -99,6 +99,8 @@ class ReplicaState:
         keeper: which of ClickHouse Keeper's features are announced and served.
         syncs: the pending syncs of this server's clients.
         tracker: the live global sessions and their deadlines. Only the leader fills it.
+        leases: keeps this server's sessions alive at a quorum, with or without a leader.
+        sends_on: says whether a returning client should try another server. The server sets it to rebalance.
         local_sessions: the sessions that only this server knows.
         failed_logins: the connections that wait for the reply to a failed login (`clients.authentication`).
         by_session: maps a session id to its connection on this server.
@@ -138,6 +140,7 @@ class ReplicaState:
         "keeper",
         "learned_crc",
         "learned_zxid",
+        "leases",
         "limiter",
         "load",
         "local_sessions",
@@ -195,6 +198,7 @@ class ReplicaState:
         self.memory = ConnectionMemory(self)
         self.reserve_bytes = 0
         self.tracker = SessionTracker(settings.tick_ms)
+        self.leases = Leases(self)
         self.local_sessions = LocalSessions(settings.tick_ms)
         self.by_session: dict[int, ClientConnection] = {}
         self.pending_connections: dict[ClientConnection, ConnectRequest] = {}
@@ -295,6 +299,7 @@ class ReplicaState:
         connection.waiting.clear()
         self.window.free(connection, connection.in_flight_count, connection.in_flight_ns)
         self.gate.drop(connection)
+        self.leases.drop(connection)
         if self.limiter.is_active:
             self.limiter.drop(connection)
         self.pending_connections.pop(connection, None)

@@ -32,6 +32,7 @@ class ConnectionState(IntEnum):
 class Hold(Enum):
     """The reasons for which a connection's next request can wait. The package `flow` describes them."""
 
+    QUORUM = auto()
     OUTPUT = auto()
     LONG_READ = auto()
     PIPELINE = auto()

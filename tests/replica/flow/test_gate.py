@@ -43,6 +43,7 @@ class Scene:
     def _cause(self, reason: Hold) -> bytes:
         frames = self.frames
         return {
+            Hold.QUORUM: lambda: frames._do(HISTORY, b"lose the leader"),
             Hold.OUTPUT: lambda: frames.get_data(b"/lock") + frames.get_data(b"/lock"),
             Hold.LONG_READ: lambda: frames._do(HISTORY, b""),
             Hold.PIPELINE: lambda: frames.set_data(b"/") + frames.get_data(b"/lock"),
@@ -62,12 +63,15 @@ class Scene:
             assert hold is not None, f"it was never held for {reason}"
             if hold is Hold.OUTPUT:
                 self.read()
+            elif hold is Hold.QUORUM:
+                world.replica.gate.reopen()
             elif hold is Hold.RATE:
                 world.replica.limiter.update([])
                 world.enforcer.release()
             elif hold is not Hold.TURN:
                 world.run_disk()
                 if self.history_reads:
+                    world.replica.gate.is_closed = bool(self.history_reads[-1].body)
                     self.history_reads.pop().reply(0, b"")
             world.port.loop.settle()
             if self.connection.hold is not reason and world.replica.turns.is_busy:

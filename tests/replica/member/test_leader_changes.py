@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.replica.ensemble import Ensemble
 from zkstore.protocol.messages import Commit, Ping
+from zkstore.protocol.versions import DEFAULT_SUPPORT
 
 
-def test_a_change_of_leader_ends_all_connections_but_no_session(ensemble: Ensemble) -> None:
+@pytest.mark.parametrize("unwilling", [(1,), (3,), (1, 2, 3)])
+def test_if_a_member_keeps_no_connections_an_election_ends_all_but_no_session(unwilling: tuple[int, ...]) -> None:
+    ensemble = Ensemble(
+        1, 2, 3, abilities={n: DEFAULT_SUPPORT._replace(keeps_connections=n not in unwilling) for n in (1, 2, 3)}
+    )
     clients = [node.client() for node in ensemble.nodes.values()]
     for client in clients:
         client.create(b"/e%x" % client.session_id, flags=1)

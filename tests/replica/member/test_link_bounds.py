@@ -81,6 +81,10 @@ def test_long_session_passwords_wait_at_the_follower_too(ensemble: Ensemble, fol
     anonymous_clients = [follower.raw_client() for _ in range(10)]
     for anonymous in anonymous_clients:
         anonymous.send_connect(session_id=session_id, password=bytes(100_000))
+    follower.call("flush")
+    for _ in range(3):  # A quorum confirms the follower's report first.
+        server_id, _, notice = ensemble.queue.popleft()
+        ensemble[server_id].call("on_lease_message", *notice)
     assert len(sent_sizes(ensemble, follower)) == 3
     for _ in range(4):
         ensemble.settle()

@@ -58,9 +58,10 @@ def test_a_leader_that_sends_an_unsolicited_reply_is_disconnected(ensemble: Ense
     client = follower.client()
     role = follower.replica.role
     assert isinstance(role, LearnerRole)
-    follower.call("on_message", role._link, Synced(SYNCED, 99, 1))
-    assert client.is_ended
+    follower.call("on_message", role.link, Synced(SYNCED, 99, 1))
+    assert not follower.replica.role.is_serving and (follower.server_id, role.link) not in ensemble.ends
     ensemble.pass_time(1_000)
+    assert client.sync().code == 0
     ensemble.check()
 
 
@@ -73,7 +74,7 @@ def test_a_claim_for_an_unknown_request_stops_a_server(ensemble: Ensemble) -> No
     role = follower.replica.role
     assert isinstance(role, LearnerRole)
     claims = ((0, 7, 0, b""),)
-    follower.call("on_message", role._link, Propose(PROPOSE, segment_.data, follower.tree.zxid, claims))
+    follower.call("on_message", role.link, Propose(PROPOSE, segment_.data, follower.tree.zxid, claims))
     (stop,) = follower.stops
     assert stop.invariant == "I19"
 
@@ -90,7 +91,7 @@ def test_a_segment_that_cannot_be_understood_stops_a_server(ensemble: Ensemble) 
         digest=0,
         prev_crc=follower.replica.applied_crc,
     )
-    follower.call("on_message", role._link, Propose(PROPOSE, strange.data, follower.tree.zxid, ()))
+    follower.call("on_message", role.link, Propose(PROPOSE, strange.data, follower.tree.zxid, ()))
     (stop,) = follower.stops
     assert stop.invariant == "I6"
 

@@ -9,7 +9,7 @@ from itertools import product
 import pytest
 
 from tests.replica.client import Client
-from tests.replica.ensemble import Ensemble, Host
+from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble, Host
 from tests.replica.world import World
 from zkstore.errors import NoNodeError
 from zkstore.protocol.opcodes import XID_PING, Opcode
@@ -102,7 +102,8 @@ def test_a_follower_that_is_behind_catches_up_first(ensemble: Ensemble) -> None:
     assert [reply.code for reply in again.replies()] == [0]
 
 
-def test_a_leader_that_may_be_deposed_serves_no_read_to_a_resumed_session(ensemble: Ensemble) -> None:
+def test_without_leases_a_leader_that_may_be_deposed_resumes_a_session_but_serves_it_no_read() -> None:
+    ensemble = Ensemble(1, 2, 3, abilities=AS_ZOOKEEPER)
     client, leader = ensemble.followers()[0].client(), ensemble.leader()
     ensemble.isolate(leader.server_id)
     again = resume(client, leader)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.replica.ensemble import Ensemble
+from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble
 from zkstore.model.txns import ERROR
 from zkstore.protocol import segment
 from zkstore.protocol.messages import FORWARD, Forward, Propose
@@ -25,7 +25,8 @@ def test_a_session_moves_with_its_client(ensemble: Ensemble) -> None:
         assert again.set_data(path, b"x").code == 0
 
 
-def test_a_write_by_the_server_that_a_session_has_left_fails_and_ends_the_connection(ensemble: Ensemble) -> None:
+def test_a_write_by_the_server_that_a_session_has_left_fails_and_ends_the_connection() -> None:
+    ensemble = Ensemble(1, 2, 3, abilities=AS_ZOOKEEPER)
     one, other = ensemble.followers()
     client = one.client()
     again = other.raw_client().connect(session_id=client.session_id, password=client.password)
@@ -206,7 +207,8 @@ def test_a_request_of_a_session_that_has_expired_meanwhile_fails(ensemble: Ensem
     assert client.create(b"/a").code == -112
 
 
-def test_a_new_leader_gives_every_session_its_whole_timeout(ensemble: Ensemble) -> None:
+def test_without_leases_a_new_leader_gives_every_session_its_whole_timeout() -> None:
+    ensemble = Ensemble(1, 2, 3, abilities=AS_ZOOKEEPER)
     client = ensemble.followers()[0].client(timeout_ms=10_000)
     client.disconnect()
     ensemble.pass_time(8_000)

@@ -394,7 +394,7 @@ def carried_out_twice(patches: Patches) -> None:
             self._ticket += 1
             self._forwarded[self._ticket] = Proposal(UNKNOWN_TXN, None, xid, opcode, 0)
             again = Forward(FORWARD, self._ticket, session_id, xid, opcode, body, connection.identities, 0)
-            self._ensemble.relay(self._link, again)
+            self._ensemble.relay(self.link, again)
         return proposal
 
     original = patches.set(LearnerRole, "_forward", forward)

@@ -116,8 +116,6 @@ class ProgramWorld(ServingWorld):
         host, life = super().make_host(node), node.life
         assert isinstance(host, MemberHost), "a world with clients uses MemberHost"
         replica, files = host.replica, SimulatedFiles(node.disk, self._history_store)
-        # The client must also be safe with Apache's leader, which does not wait for a server that is cut off.
-        host.member.report_delays_ms = dict  # type: ignore[method-assign]
 
         def read_gap(feed: MirrorStream) -> None:
             if feed.is_open and feed.gap is not None:

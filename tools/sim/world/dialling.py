@@ -66,10 +66,12 @@ class DiallingNetwork(Network):
             port.abandon_dial(link)
         super().hang_up(server_id, life, link)
 
-    def _send_gossip(self, sender: int, receiver: int, data: bytes) -> None:
-        vote = message_codec.decode(data)
-        assert isinstance(vote, Vote)
-        self.port_of(sender).state.send_vote(receiver, vote)
+    def send_gossip(self, sender: int, receiver: int, data: bytes) -> None:
+        message, port = message_codec.decode(data), self.port_of(sender)
+        if isinstance(message, Vote):
+            port.state.send_vote(receiver, message)
+        elif (connection := port.state.connection_to(receiver)) is not None:
+            port.send(connection, message)
 
     def _put(self, half: HalfLink, data: bytes | None) -> None:
         if self.middleboxes.passes(half.wire):
@@ -223,8 +225,8 @@ class PeerPort:
     def has_power(self) -> bool:
         return self._node.has_power
 
-    def on_gossip(self, life: int, data: bytes) -> None:
-        self._scheduler.call_in(0, self._node.on_gossip, life, data)
+    def on_gossip(self, life: int, sender: int, data: bytes) -> None:
+        self._scheduler.call_in(0, self._node.on_gossip, life, sender, data)
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         link = next(self._numbers)
@@ -247,10 +249,11 @@ class PeerPort:
         self._set_timer()
 
     def _received(self, link: int, data: bytes) -> None:
-        if link in (self.state.dialled if link < 0 else self.state.accepted).values():
+        lane = self.state.dialled if link < 0 else self.state.accepted
+        for sender in [server_id for server_id, each in lane.items() if each == link]:
             self.state.heard(link)
             if not self.state.take_heartbeat(link, message_codec.decode(data)):
-                self.on_gossip(self.life, data)
+                self.on_gossip(self.life, sender, data)
 
     def _ended(self, link: int) -> None:
         server_id = self._dialled.pop(link, None)

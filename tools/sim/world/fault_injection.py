@@ -47,7 +47,7 @@ class GhostServer:
         """Send the recorded Join."""
         self._world.network.send(self.server_id, self.life, link, self._join)
 
-    def on_gossip(self, life: int, data: bytes) -> None:
+    def on_gossip(self, life: int, sender: int, data: bytes) -> None:
         """Ignore the event, as do the methods below."""
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:

@@ -9,7 +9,7 @@ from zkstore.consensus.effects import DiskEffect, Effect
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
-from zkstore.protocol.messages import LinkMessage, Vote
+from zkstore.protocol.messages import LeaseMessage, LinkMessage, Vote
 
 
 class HostImages(ImageBuilder, Protocol):
@@ -53,6 +53,8 @@ class SimulatedHost(Protocol):
         """Run the timers. This and the following methods pass their events to `Peer`."""
 
     def on_vote(self, vote: Vote) -> None: ...
+
+    def on_lease_message(self, server_id: int, message: LeaseMessage) -> None: ...
 
     def dialled(self, link: int, server_id: int) -> None: ...
 

@@ -30,7 +30,7 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.model.txns import ERROR, CloseSessionTxn, DeleteTxn, ErrorTxn, paths_of
 from zkstore.protocol import segment as segments
-from zkstore.protocol.messages import LEADING, LinkMessage, Vote
+from zkstore.protocol.messages import LEADING, LeaseMessage, LinkMessage, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest
 from zkstore.protocol.segment import Segment
@@ -334,6 +334,9 @@ class MemberHost:
 
     def on_vote(self, vote: Vote) -> None:
         self.member.on_vote(vote)
+
+    def on_lease_message(self, server_id: int, message: LeaseMessage) -> None:
+        self.member.on_lease_message(server_id, message)
 
     def dialled(self, link: int, server_id: int) -> None:
         self.member.on_dialled(link, server_id)

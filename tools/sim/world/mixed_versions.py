@@ -23,7 +23,7 @@ from zkstore.net.peers.frames import LINK
 from zkstore.protocol import message_codec
 from zkstore.protocol.messages import Vote
 from zkstore.protocol.segment import Segment
-from zkstore.protocol.versions import DEFAULT_SUPPORT, SUPPORTED_BY_0_1, VersionSupport
+from zkstore.protocol.versions import DEFAULT_SUPPORT, RELEASE_0_6, SUPPORTED_BY_0_1, VersionSupport
 
 OLDER: Final = VersionSupport(SUPPORTED_BY_0_1)
 NEWER: Final = DEFAULT_SUPPORT
@@ -156,12 +156,14 @@ class MixedNode(ServingNode):
             self._met.add((other.server_id, other.life))
         return True
 
-    def on_gossip(self, life: int, data: bytes) -> None:
+    def on_gossip(self, life: int, sender: int, data: bytes) -> None:
         """Take a vote as the sender's peer port would have encoded it for this release."""
         vote = message_codec.decode(data)
+        if not isinstance(vote, Vote) and self.ability.versions.most < RELEASE_0_6:
+            return  # It was sent on a connection of this server's previous process.
         if isinstance(vote, Vote) and not self.ability.takes_lineages:
             data = message_codec.encode(vote._replace(lineage=None))
-        super().on_gossip(life, data)
+        super().on_gossip(life, sender, data)
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         """Accept a link, and close it at once if the caller is not admitted."""

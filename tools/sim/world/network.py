@@ -40,8 +40,8 @@ class Endpoint(Protocol):
     def is_choked(self) -> bool:
         """Whether it has stopped reading for now."""
 
-    def on_gossip(self, life: int, data: bytes) -> None:
-        """Handle a vote."""
+    def on_gossip(self, life: int, sender: int, data: bytes) -> None:
+        """Handle a vote, or a message about sessions."""
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         """Accept a connection, and return this server's link number for it."""
@@ -133,10 +133,11 @@ class Network:
         since, sent = self._gossiped.get((sender, receiver), (second, 0))
         sent = sent + 1 if since == second else 1
         self._gossiped[sender, receiver] = (second, sent)
-        self._send_gossip(sender, receiver, data)
+        self.send_gossip(sender, receiver, data)
         return sent
 
-    def _send_gossip(self, sender: int, receiver: int, data: bytes) -> None:
+    def send_gossip(self, sender: int, receiver: int, data: bytes) -> None:
+        """Send any message by gossip, without counting it as a vote."""
         route = self.routes.get((sender, receiver))
         if route is None or route.blocked or self._random.random() < route.lossy:
             self.counts["gossip lost"] += 1
@@ -150,7 +151,7 @@ class Network:
     def _deliver_gossip(self, sender: int, receiver: int, data: bytes) -> None:
         endpoint = self.endpoints[receiver]
         if not self.routes[sender, receiver].blocked and endpoint.is_up:
-            endpoint.on_gossip(endpoint.life, data)
+            endpoint.on_gossip(endpoint.life, sender, data)
 
     # --- connections ------------------------------------------------------------------------------
 

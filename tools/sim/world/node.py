@@ -43,6 +43,7 @@ from zkstore.consensus.effects import (
     Lead,
     LogLine,
     Look,
+    Notify,
     Send,
     SendSnapshot,
     SetEnsembleVersion,
@@ -295,12 +296,13 @@ class Node:
         # As in a real server, segments stay within the leader's window. Only a snapshot arrives faster.
         return self.host.peer.role == LOOKING or self.host.peer.backlog_bytes > 2 * self.world.case.window_bytes
 
-    def on_gossip(self, life: int, data: bytes) -> None:
-        vote = message_codec.decode(data)
-        assert isinstance(vote, Vote), "gossip carries only votes"
-        self._trace_received(vote, data)
-        if self.host is not None:
-            self.post(life, self.host.on_vote, vote)
+    def on_gossip(self, life: int, sender: int, data: bytes) -> None:
+        message = message_codec.decode(data)
+        self._trace_received(message, data)
+        if self.host is not None and isinstance(message, Vote):
+            self.post(life, self.host.on_vote, message)
+        elif self.host is not None:
+            self.post(life, self.host.on_lease_message, sender, message)
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         link = self._next_link
@@ -401,6 +403,10 @@ class Node:
             sent = world.network.gossip(self.server_id, effect.to, message_codec.encode(effect.vote))
             if sent > PEER_VOTES_PER_SECOND_MAX:
                 self.observer.violate("code", self.server_id, 0, f"a flood of {sent} votes to server {effect.to}")
+        elif isinstance(effect, Notify):
+            other = world.nodes.get(effect.to)
+            if not world.site or other is None or can_reach(self, other) or can_reach(other, self):
+                world.network.send_gossip(self.server_id, effect.to, message_codec.encode(effect.message))
         elif isinstance(effect, Dial):
             self._dials[effect.link] = effect.server_id
             other = world.nodes.get(effect.server_id)

@@ -35,7 +35,7 @@ from zkstore.errors import ConfigError
 from zkstore.model.txns import SET_DATA, SetDataTxn
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.protocol import segment as segments_
-from zkstore.protocol.messages import LEADING, LinkMessage, Vote
+from zkstore.protocol.messages import LEADING, LeaseMessage, LinkMessage, Vote
 from zkstore.protocol.segment import Segment
 
 CONFIG_PATH: Final = b"/zookeeper/config"
@@ -151,6 +151,9 @@ class PeerHost:
 
     def on_vote(self, vote: Vote) -> None:
         self.peer.on_vote(vote)
+
+    def on_lease_message(self, server_id: int, message: LeaseMessage) -> None:
+        raise AssertionError("a world without clients has no sessions")
 
     def dialled(self, link: int, server_id: int) -> None:
         self.peer.on_dialled(link, server_id)

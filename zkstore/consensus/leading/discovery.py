@@ -75,6 +75,7 @@ class Discovery:
             core.stop("I2", core.end[0], f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
         self.phase = PROMISING
+        self.note_step()
         # As with a ballot's value in Paxos, the ensemble id that came with the highest promise wins.
         known = [(core.promised_epoch, core.ensemble_id or b"")]
         if core.adopted_epoch == 0 or core.ensemble_id is None:
@@ -85,8 +86,12 @@ class Discovery:
             core.set_ensemble_id(self._ensemble_id)
         core.promise(self.epoch)
 
+    def note_step(self) -> None:
+        """Restart the timer. On slow disks, the steps together take longer than any one limit."""
+        self._since_ms = self._core.now_ms
+
     def tick(self) -> None:
-        """Check whether a founding quorum has waited long enough, and give up after `init_ms`.
+        """Check whether a founding quorum has waited long enough, and give up if a step takes `init_ms`.
 
         If the voters do not even join, they may be unable to dial this server, and another one should try sooner.
         """
@@ -96,6 +101,9 @@ class Discovery:
             self.gather()
             return
         reason = f"no quorum took part in discovery within {limit_ms} ms"
+        if self.phase != GATHERING:
+            disk = "no quorum of disks has" if self.phase == ASKING else "this server's disk has not"
+            reason = f"{disk} stored epoch {self.epoch} within {limit_ms} ms (initLimit)"
         core.leave("; ".join(filter(None, [reason, self._obstacle()])))
 
     def _kind(self) -> str | None:
@@ -224,6 +232,7 @@ class Discovery:
         core = self._core
         if self._is_enough(self._acks):
             self.phase = ADOPTING
+            self.note_step()
             core.adopt(self.epoch)
             return
         joined = [handle for handle in self._handles.values() if handle.join is not None]

@@ -1,8 +1,8 @@
 """Handover: a leader passes its role to a follower of its choice, so that the election takes only a moment.
 
 A leader does so when it stops, when it loses its vote, when the operator names a successor, and when its disk stays
-slow. Sessions survive, but every server closes its clients' connections. So a slow disk is no reason to hurry: the
-followers are a quorum, and commit without it.
+slow. The followers are a quorum, and commit without that disk. So where an election closes the clients' connections,
+the leader stays unless its disk holds up writes or stands still.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class DiskMonitor:
             self._slow_ms += min(passed_ms, core.settings.tick_ms // 2)  # A pause of the process proves nothing.
         blocks_writes = core.disk_wait_ms >= STALLED_DISK_MS and not self._broadcast.has_room
         stands_still = min(self._slow_ms, core.disk_wait_ms) >= core.settings.sync_ms
-        if self._slow_ms >= self._patience_ms or blocks_writes or stands_still:
+        if (self._slow_ms >= self._patience_ms and core.keeps_connections) or blocks_writes or stands_still:
             self._slow_ms = 0
             core.log(
                 f"this server hands over its leadership, because its disk is slow: a write takes {latency_ms} ms or"

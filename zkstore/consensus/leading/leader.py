@@ -26,6 +26,7 @@ from zkstore.consensus.leading.synchronisation import Synchronisation
 from zkstore.consensus.leading.watchdog import Watchdog
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.progress import StallKind
+from zkstore.consensus.quorums import agreed_point
 from zkstore.consensus.settings import LATE_DISK_MS, STALLED_DISK_MS
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
@@ -483,7 +484,9 @@ class Leader:
             self._commit()
             for handle in self._handles.values():
                 self.broadcast.send_leader_ack(handle)
-        elif isinstance(effect, Promise):
+            return
+        self._discovery.note_step()
+        if isinstance(effect, Promise):
             self._discovery.promised()
         elif isinstance(effect, Adopt) and self.phase == DISCOVERING:
             self._own_adopted()
@@ -495,6 +498,13 @@ class Leader:
             self.hand_over()
 
     # --- timers and liveness ----------------------------------------------------------------------
+
+    @property
+    def heard_ms(self) -> int | None:
+        """The last time since which a quorum has been heard, or None if too few followers are connected."""
+        core = self.core
+        heard = {handle.server_id: handle.heard_ms for handle in self._handles.values()}
+        return agreed_point(core.config.quorums, {**heard, core.server_id: core.now_ms})
 
     def is_idle_until(self, until_ms: int) -> bool:
         """Return whether `tick` has only heartbeats to send up to that time, unless an event comes."""

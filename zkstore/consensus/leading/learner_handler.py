@@ -33,6 +33,8 @@ from zkstore.protocol.messages import (
     Position,
     Revalidate,
     SyncRequest,
+    Touch,
+    Touched,
 )
 
 Claims = tuple[tuple[int, int, int, bytes], ...]
@@ -49,7 +51,7 @@ FEEDING: Final = 7
 
 BEFORE_ALL: Final = -1
 
-RELAYED: Final = frozenset({Forward, Forwards, Revalidate, SyncRequest})
+RELAYED: Final = frozenset({Forward, Forwards, Revalidate, SyncRequest, Touch, Touched})
 """The messages that a learner sends for its clients. They are for the state machine."""
 
 

@@ -77,6 +77,8 @@ from zkstore.protocol.messages import (
     SnapshotEnd,
     SnapshotRows,
     Synced,
+    Touch,
+    Touched,
     Truncate,
     UpToDate,
     Vote,
@@ -107,6 +109,7 @@ class Learner:
 
     Attributes:
         epoch: The leader's epoch, once it is known.
+        heard_ms: When the leader was last heard.
         link: The link to the leader, or None between connection attempts.
         stage: One of the stages above.
         is_established: Whether `Follow` has been emitted.
@@ -114,9 +117,9 @@ class Learner:
 
     __slots__ = (
         "_acked_epoch", "_arriving", "_began_ms", "_deposed_ms", "_dial_at_ms", "_dial_ms", "_dials", "_had_room_ms",
-        "_heard_ms", "_joined_zxid", "_joins_ahead", "_lacking", "_leader_acked_zxid", "_leader_lineage", "_meter",
-        "_ponged_ms", "_probe", "_reported_ms", "_serve_from_zxid", "core", "epoch", "is_established", "leader", "link",
-        "next_link", "stage",
+        "_joined_zxid", "_joins_ahead", "_lacking", "_leader_acked_zxid", "_leader_lineage", "_meter",
+        "_ponged_ms", "_probe", "_reported_ms", "_serve_from_zxid", "core", "epoch", "heard_ms", "is_established",
+        "leader", "link", "next_link", "stage",
     )  # fmt: skip
 
     def __init__(self, core: Core, leader: int, first_link: int, dial_ms: int) -> None:
@@ -128,7 +131,7 @@ class Learner:
         self.is_established = False
         self.next_link = first_link
         self._dial_ms = dial_ms
-        self._began_ms = self._heard_ms = core.now_ms
+        self._began_ms = self.heard_ms = core.now_ms
         self._dial_at_ms: int | None = None
         self._dials = 0
         self._acked_epoch = -1
@@ -166,7 +169,7 @@ class Learner:
             self._disconnect(f"dialled server {self.leader}, but reached server {server_id}")
             return
         self.stage = JOINING
-        self._heard_ms = core.now_ms
+        self._began_ms = self.heard_ms = core.now_ms
         version, wish = core.config.version, core.local_members_crc
         ensemble_id = core.ensemble_id or b""
         spoken = core.version_with(self.leader)
@@ -215,13 +218,13 @@ class Learner:
             return self._dial_at_ms
         if self.stage == DIALLING:
             return self._began_ms + self._dial_ms
-        silent_ms = self._heard_ms + settings.silence_ms
+        silent_ms = self.heard_ms + settings.silence_ms
         return min(silent_ms, self._began_ms + settings.init_ms) if self.stage < SYNCING else silent_ms
 
     def is_idle_until(self, until_ms: int) -> bool:
         """Return whether `tick` has nothing to do up to that time, unless an event comes."""
         has_doubts = self._deposed_ms is not None or self._lacking is not None
-        return self.is_established and not has_doubts and until_ms < self._heard_ms + self.core.settings.silence_ms
+        return self.is_established and not has_doubts and until_ms < self.heard_ms + self.core.settings.silence_ms
 
     def tick(self) -> None:
         """Check the timeouts, and dial again if a retry is due."""
@@ -231,8 +234,9 @@ class Learner:
         if self.stage == DIALLING and core.now_ms - self._began_ms >= self._dial_ms:
             self._disconnect(f"server {self.leader} could not be reached within {self._dial_ms} ms")
         elif self.stage < SYNCING and core.now_ms - self._began_ms >= settings.init_ms:
-            self._disconnect(f"server {self.leader} sent no epoch within {settings.init_ms} ms")
-        elif self.stage > DIALLING and core.now_ms - self._heard_ms >= settings.silence_ms:
+            what = f"server {self.leader} sent no" if self.stage == JOINING else "this server's disk has not stored the"
+            self._disconnect(f"{what} epoch within {settings.init_ms} ms")
+        elif self.stage > DIALLING and core.now_ms - self.heard_ms >= settings.silence_ms:
             self._give_up_leader(f"was silent for {settings.silence_ms} ms")
         elif self._deposed_ms is not None and core.now_ms - self._deposed_ms >= settings.ping_ms:
             self._give_up_leader("has stepped down")
@@ -277,7 +281,7 @@ class Learner:
     def _report_progress(self) -> None:
         """Repeat the last Pong while Pings wait behind other data, and log how a long catch-up is going."""
         core = self.core
-        is_due = self._heard_ms > self._ponged_ms and core.now_ms - self._ponged_ms >= core.settings.tick_ms
+        is_due = self.heard_ms > self._ponged_ms and core.now_ms - self._ponged_ms >= core.settings.tick_ms
         if is_due and self.stage >= SYNCING and core.takes_lineages(self.leader):
             self._pong()
         if self.is_catching_up and core.now_ms - self._reported_ms >= _REPORT_MS:
@@ -303,7 +307,7 @@ class Learner:
         """Process a message from the leader. An unexpected message ends the link and the role."""
         if link != self.link or self.stage == DIALLING:
             return  # The message belongs to an earlier link.
-        self._heard_ms = self.core.now_ms
+        self.heard_ms = self.core.now_ms
         problem = self._dispatch(message)
         if problem is not None:
             self.core.log(problem)
@@ -312,7 +316,7 @@ class Learner:
     def on_partial_message(self, link: int) -> None:
         """Record that more of a long message has arrived."""
         if link == self.link:
-            self._heard_ms = self.core.now_ms
+            self.heard_ms = self.core.now_ms
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Install the rows of the incoming snapshot from memory, rather than from the link."""
@@ -353,9 +357,11 @@ class Learner:
                         core.log(f"this server has a vote from now on: server {self.leader} has synchronised it")
                     core.adopt(self.epoch, enrols=True)
                 return None
-            case Revalidated() | Synced() if self.is_established:
+            case Revalidated() | Synced() | Touch() | Touched() if self.is_established:
                 core.effects.append(Relay(link=self.link or 0, server_id=self.leader, message=message))
                 return None
+            case Touch() if self.stage == SERVING:
+                return None  # The leader repeats it.
             case HandOver() if self.stage == SERVING:
                 reason = f"server {self.leader} hands leadership to server {message.designated}"
                 # The old leader is about to stop or has lost its vote, so the election does not wait for it.
@@ -385,7 +391,7 @@ class Learner:
         if core.ensemble_id != message.ensemble_id:
             core.set_ensemble_id(message.ensemble_id)
         self.epoch, self._leader_lineage = message.epoch, message.lineage
-        self.stage = PROMISING
+        self.stage, self._began_ms = PROMISING, core.now_ms
         if self._joins_ahead:
             if message.epoch > core.last_promise:
                 core.promise(message.epoch)
@@ -555,6 +561,8 @@ class Learner:
 
     def _continue_joining(self, effect: DiskEffect) -> None:
         core = self.core
+        if self.stage == PROMISING:
+            self._began_ms = core.now_ms
         match effect:
             case Promise() if self.stage == PROMISING:
                 self._ack_epoch()

@@ -20,13 +20,25 @@ from zkstore.native import compiled, use_compiled
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
 from zkstore.protocol.message_codec import decode_lineage, unpack
-from zkstore.protocol.messages import Join, Lineage, Message, Query, QueryReply, Vote
+from zkstore.protocol.messages import (
+    ExpiryCheck,
+    ExpiryReply,
+    Join,
+    Lineage,
+    Message,
+    Query,
+    QueryReply,
+    Touch,
+    Touched,
+    Vote,
+)
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
 _CLONE_SILENCE_MS: Final = 6_000  # A refused server dials again well within this time.
 _LINEAGE: Final = "lineage"
 _RUN_ID: Final = "run_id"
+_ONLY_BY_GOSSIP: Final = frozenset({Query, QueryReply, ExpiryCheck, ExpiryReply})
 _FLAGS: Final = VersionSupport._fields[1:]  # They are sent by name if they are true.
 
 
@@ -212,10 +224,10 @@ def check_sender(message: Message, purpose: str, server_id: int) -> None:
             raise ProtocolError("a vote on a link")
         if message.sender != server_id:
             raise ProtocolError(f"a vote in the name of server {message.sender}")
-    elif type(message) is Query or type(message) is QueryReply:
+    elif type(message) in _ONLY_BY_GOSSIP:
         if purpose != GOSSIP:
             raise ProtocolError(f"a {type(message).__name__} on a link")
-    elif purpose == GOSSIP:
+    elif purpose == GOSSIP and type(message) is not Touch and type(message) is not Touched:
         raise ProtocolError(f"a {type(message).__name__} on a gossip connection")
     elif type(message) is Join and message.server_id != server_id:
         raise ProtocolError(f"a Join in the name of server {message.server_id}")

@@ -20,7 +20,7 @@ from zkstore.net.listeners import unmapped
 from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.dialler import Connect, Dialler
 from zkstore.protocol import message_codec
-from zkstore.protocol.messages import Query, QueryReply, Vote
+from zkstore.protocol.messages import Message, Vote
 from zkstore.protocol.versions import VersionSupport
 
 _NON_MEMBERS_MAX = 64
@@ -156,7 +156,7 @@ class Gossiper:
     def is_congested(self, connection: PeerConnection) -> bool:
         return connection.unsent_bytes > 0
 
-    def send(self, connection: PeerConnection, message: Vote | Query | QueryReply) -> None:
+    def send(self, connection: PeerConnection, message: Message) -> None:
         if isinstance(message, Vote) and not self._ability_of(connection.server_id).takes_lineages:
             message = message._replace(lineage=None)
         if connection.unsent_bytes > _UNSENT_BYTES_MAX:

@@ -50,8 +50,8 @@ from zkstore.net.peers.log import PeerLog
 from zkstore.net.peers.queries import PeerQueries
 from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol import message_codec
-from zkstore.protocol.messages import LinkMessage, Query, QueryReply, Vote
-from zkstore.protocol.versions import DEFAULT_SUPPORT, VersionSupport
+from zkstore.protocol.messages import LeaseMessage, LinkMessage, Query, QueryReply, Vote
+from zkstore.protocol.versions import DEFAULT_SUPPORT, RELEASE_0_6, VersionSupport
 
 logger = logging.getLogger(__name__)
 
@@ -113,11 +113,13 @@ class PeerLinks:
         admission: decides which servers are admitted. The owner sets the ensemble id and the allowed non-members on it.
         queries: asks the other servers for reports. The owner sets the function that answers theirs.
         on_partial_message: set by the owner. It gets the number of a link whose new bytes have completed no message.
+        on_lease_message: set by the owner. It gets a server's id, and what that has sent about sessions by gossip.
     """
 
     __slots__ = (
         "_acceptor", "_connector", "_events", "_gossip", "_last_accepted", "_links", "_log", "_nursery", "_pending",
-        "_reactor", "_redial_at_s", "_settings", "_sweeper", "_unflushed", "admission", "on_partial_message", "queries",
+        "_reactor", "_redial_at_s", "_settings", "_sweeper", "_unflushed", "admission", "on_lease_message",
+        "on_partial_message", "queries",
     )  # fmt: skip
 
     def __init__(
@@ -133,6 +135,7 @@ class PeerLinks:
         self._settings = settings
         self._events = events
         self.on_partial_message: Callable[[int], None] = lambda link: None
+        self.on_lease_message: Callable[[int, LeaseMessage], None] = lambda server_id, message: None
         self._log = PeerLog(logger)
         self._reactor = Reactor()
         self._connector = Connector(lambda: self._gossip, self._log, certificates, dials_tls=settings.dials_tls)
@@ -187,6 +190,12 @@ class PeerLinks:
     def gossip(self, to: int, vote: Vote) -> None:
         """Send a vote now, or once the server is reachable. Until then, a newer vote replaces it."""
         self._gossip.state.send_vote(to, vote)
+
+    def notify(self, to: int, message: LeaseMessage) -> None:
+        """Send a message by gossip, or drop it if that server cannot take it now. The sender repeats it."""
+        connection = self._gossip.connection_to(to)
+        if connection is not None and connection.unsent_bytes < limits.PEER_LEASE_BYTES_MAX:
+            self._gossip.send(connection, message)
 
     def dial(self, link: int, server_id: int) -> None:
         """Open a link under a new, negative number. An `on_dialled` or `on_link_broken` event follows."""
@@ -467,6 +476,8 @@ class PeerLinks:
         elif connection.link is not None:
             connection.deadline_s = None
             self._events.on_message(connection.link, cast("LinkMessage", message))
+        elif connection.purpose == GOSSIP:
+            self.on_lease_message(connection.server_id, cast("LeaseMessage", message))
 
     def _continue_handshake(self, connection: PeerConnection, handshake: IncomingHandshake, body: bytes) -> None:
         failpoints.hit("peer.hello")
@@ -501,8 +512,11 @@ class PeerLinks:
         self._connector.opened(connection)
         link = connection.link
         if link is None:
-            connection.reader.message_bytes_max = limits.PEER_VOTE_BYTES_MAX
-            has_heartbeat = self.admission.abilities[connection.server_id].takes_queries
+            ability = self.admission.abilities[connection.server_id]
+            has_leases, has_heartbeat = ability.versions.most >= RELEASE_0_6, ability.takes_queries
+            connection.reader.message_bytes_max = (
+                limits.PEER_LEASE_BYTES_MAX if has_leases else limits.PEER_VOTE_BYTES_MAX
+            )
             if not has_heartbeat:
                 tune(connection.socket, self._settings.silence_timeout_ms // _OLD_GOSSIP_DIVISOR)
             replaced = self._gossip.opened(connection, has_heartbeat=has_heartbeat)

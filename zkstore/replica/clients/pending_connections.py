@@ -11,6 +11,8 @@ have to be established again.
 
 from __future__ import annotations
 
+from collections.abc import Set
+
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients import sessions
@@ -23,7 +25,7 @@ from zkstore.replica.waiting import ConnectionState
 def should_hold(replica: ReplicaState) -> bool:
     """Return whether connecting clients should wait, because a new leader is expected soon."""
     is_between = replica.held_for_switch is not None or not replica.role.is_serving
-    return is_between and replica.now_ms < replica.hold_until_ms
+    return replica.gate.is_closed or (is_between and replica.now_ms < replica.hold_until_ms)
 
 
 def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
@@ -54,6 +56,8 @@ def _release_held(replica: ReplicaState) -> None:
 @compiled
 def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
+    if request.session_id and replica.leases.is_active and sessions.proved_session_id(replica, request):
+        replica.leases.touched[request.session_id] = None  # The client is alive, whether or not it gets in here.
     if should_hold(replica):
         connection.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:
@@ -64,12 +68,15 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         replica.pending_connections[connection] = request
 
 
-def retry_all(replica: ReplicaState) -> None:
-    """Retry the ConnectRequests of all pending clients, now that there is a leader."""
+def retry_all(replica: ReplicaState, proposed: Set[ClientConnection]) -> None:
+    """Retry the pending ConnectRequests, now that there is a leader, unless their session is `proposed` already."""
     replica.held_for_switch = None
     requests, replica.pending_connections = replica.pending_connections, {}
     for connection, request in requests.items():
-        connect(replica, connection, request)
+        if connection in proposed:
+            replica.pending_connections[connection] = request
+        else:
+            connect(replica, connection, request)
 
 
 def release_overdue(replica: ReplicaState) -> None:

@@ -1,8 +1,8 @@
 """Splits a client's bytes into requests, and replies to each one or queues it.
 
 A read is served from the tree immediately, unless the connection has an outstanding write; then it is queued behind
-that write (`replies`). A write goes to the server's role as soon as it is read. A ping is always replied to at once,
-because a client that gets no ping replies assumes that the server is dead.
+that write (`replies`). A write goes to the server's role as soon as it is read. A ping overtakes them all, because
+a client that gets no ping replies assumes that the server is dead. It waits only for its lease (`replica.leases`).
 
 A request that `flow.admission` does not admit is kept at the gate, and `resume` executes it in its connection's turn.
 """
@@ -114,6 +114,8 @@ def _touch(replica: ReplicaState, connection: ClientConnection, data: bytes) -> 
     low_byte_at = connection.xid_bytes + 7  # of the first opcode
     if len(data) > low_byte_at and data[low_byte_at] in LOGIN_OPCODES and handshake.has_only_logins(connection, data):
         return replica.role.has_session(connection.session_id)
+    if replica.now_ms > connection.lease_ms:
+        replica.leases.hold(connection)
     return replica.role.touch(connection.session_id)
 
 
@@ -250,6 +252,8 @@ def _execute(replica: ReplicaState, connection: ClientConnection, xid: i64, opco
         _read(replica, connection, xid, _UNKNOWN, body)
     elif opcode in WRITES:
         _write(replica, connection, xid, opcode, body)
+    elif opcode == _PING and replica.now_ms > connection.lease_ms:
+        replica.leases.hold_ping(connection)
     elif opcode == _PING:
         connection.reply(XID_PING, replica.tree.zxid, 0, b"")
     elif opcode in _NOT_PLAIN_READS:
@@ -272,11 +276,11 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
         and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, body.rest())
     ):
         return
-    # The xid in a txn and in a forwarded request has 32 bits. Only the reply needs all 64.
-    cxid: i64 = xid if connection.xid_bytes == 4 else xid & 0x7FFFFFFF
     connection.written_bytes = max(body.end - body.offset, connection.written_bytes if connection.waiting else 0)
     operation_ns: i64 = costs.operation_ns(replica, connection, opcode, body)
-    proposal: Proposal = replica.role.propose_request(connection, cxid, opcode, body)
+    proposal: Proposal = replica.role.propose_request(connection, connection.cxid_of(xid), opcode, body)
+    if replica.leases.is_active:
+        proposal.identities = connection.identities
     proposal.xid, proposal.queued_ms = xid, connection.queued_ms
     proposal.work_ns = costs.write_ns(connection, proposal, operation_ns)
     connection.waiting.append(proposal)

@@ -6,6 +6,7 @@ Local sessions are handled here. A global session is requested through the serve
 
 from __future__ import annotations
 
+from functools import partial
 from struct import Struct
 from typing import Final
 
@@ -69,8 +70,18 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         previous.end(None)
     if request.session_id in replica.local_sessions and replica.role.is_serving:
         _resume_local(replica, connection, request, timeout_ms)
+    elif replica.leases.is_active and replica.role.is_serving and not replica.role.is_read_only:
+        connection.state = ConnectionState.CONNECTING
+        resume = partial(replica.role.resume_session, connection, request, timeout_ms)
+        replica.leases.before_resuming(connection, proved_session_id(replica, request), timeout_ms, resume)
     else:
         replica.role.resume_session(connection, request, timeout_ms)
+
+
+def proved_session_id(replica: ReplicaState, request: ConnectRequest) -> int:
+    """Return the id of the global session whose password the client knows, or 0 if this server knows no such one."""
+    session = replica.tree.sessions.get(request.session_id)
+    return request.session_id if session is not None and session.password == request.password else 0
 
 
 def _password(replica: ReplicaState, session_id: int) -> bytes | None:
@@ -119,13 +130,20 @@ def admit(
 
 
 def readmit(
-    replica: ReplicaState, connection: ClientConnection, session_id: int, timeout_ms: int, password: bytes
+    replica: ReplicaState,
+    connection: ClientConnection,
+    session_id: int,
+    timeout_ms: int,
+    password: bytes,
+    zxid: int = 0,
 ) -> None:
     """Like `admit`, for a resumed session. Its reads wait for a sync, so that none overtakes one of its own writes.
 
     By now, the session's earlier connections can add no write: one on this server has ended, and the leader refuses
     what another server still forwards. Pings need not wait, so a slow commit does not cost the client its session.
+    `zxid` is that of the txn which marks the move, if there is one.
     """
+    connection.resumed_zxid = zxid
     admit(replica, connection, session_id, timeout_ms, password)
     if connection.state is not ConnectionState.ENDED and (sync := replica.role.sync(connection, 0, b"")) is not None:
         sync.is_requested, sync.started_ms = False, replica.now_ms

@@ -4,6 +4,7 @@ A request is executed as it arrives, unless `admission.admit` finds one of these
 all later requests of its connection wait behind it. Only pings overtake them.
 
     reason      why the request waits                             until
+    QUORUM      there is no leader, or its lease has run out      there is one, or it is renewed
     OUTPUT      the client has not read its earlier replies       they are sent
     LONG_READ   its previous request is being served in slices    that one has its reply
     PIPELINE    long replies wait behind its own writes           those writes commit

@@ -28,7 +28,7 @@ def admit(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Re
     gate: Gate = replica.gate
     window: WriteWindow = replica.window
     cost_ns: i64 = 0
-    reason = gate.own_reason(connection)
+    reason = Hold.QUORUM if gate.is_closed and opcode != _PING else gate.own_reason(connection)
     if reason is None:
         is_closed: bool = window.is_full() or (turns.writer_count > 0 and not turns.is_serving_queue)
         is_closed = is_closed and (opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0))

@@ -70,9 +70,13 @@ class HeldConnection:
 @compiled
 @final
 class Gate:
-    """One server's held connections. Only this class assigns a connection's `hold`, `held_bytes` and `is_paused`."""
+    """One server's held connections. Only this class assigns a connection's `hold`, `held_bytes` and `is_paused`.
 
-    __slots__ = ("_deferred_bytes_max", "_jobs", "_output_bytes_max", "_replica", "_turns", "held")
+    Attributes:
+        is_closed: whether all requests wait for a leader (`replica.failover`).
+    """
+
+    __slots__ = ("_deferred_bytes_max", "_jobs", "_output_bytes_max", "_replica", "_turns", "held", "is_closed")
 
     def __init__(self, replica: GateHost, turns: Turns, settings: ReplicaSettings) -> None:
         self._replica = replica
@@ -80,6 +84,7 @@ class Gate:
         self._output_bytes_max: i64 = settings.output_bytes_max
         self._deferred_bytes_max: i64 = settings.deferred_bytes_max
         self.held: dict[ClientConnection, HeldConnection] = {}
+        self.is_closed: bool = False
         self._jobs: dict[ClientConnection, list[Iterator[None]]] = {}
 
     @compiled
@@ -109,6 +114,13 @@ class Gate:
         """Let a connection whose reason has passed wait for its turn."""
         self.held[connection].released_ms = self._replica.now_ms
         self.hold(connection, Hold.TURN)
+
+    def reopen(self) -> None:
+        """Release the connections that have waited for a leader."""
+        self.is_closed = False
+        for connection in list(self.held):
+            if connection.hold is Hold.QUORUM:
+                self.release(connection)
 
     @compiled
     def keep(self, connection: ClientConnection, data: bytes, end: i64) -> None:
@@ -193,7 +205,7 @@ class Gate:
             if connection.out or self._reads_ahead(connection) or not replica.touch(connection.session_id):
                 continue
             waited_ms = min(self._waited_ms(connection), replica.now_ms - held.pinged_ms)
-            if waited_ms >= connection.timeout_ms // _PINGS_PER_TIMEOUT:
+            if waited_ms >= connection.timeout_ms // _PINGS_PER_TIMEOUT and replica.now_ms <= connection.lease_ms:
                 held.pinged_ms = replica.now_ms
                 connection.reply(XID_PING, replica.tree.zxid, 0, b"")
 

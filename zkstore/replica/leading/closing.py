@@ -69,7 +69,7 @@ class SessionCloser:
     """Proposes the txns that end sessions, for one leader."""
 
     __slots__ = (
-        "_batch_weight", "_closings", "_grace_ms", "_in_flight", "_in_flight_weight", "_is_running", "_is_stopping",
+        "_batch_weight", "_closings", "_in_flight", "_in_flight_weight", "_is_running", "_is_stopping",
         "_light_weight_max", "_opening", "_queue", "_replica", "_retry_ms", "_room_weight_min", "_session_weight",
         "_slice_weight", "_tick_ms",
     )  # fmt: skip
@@ -90,7 +90,6 @@ class SessionCloser:
         self._is_running = self._is_stopping = False
         # Sessions expire as of the last tick, because only a tick notices that the server itself has stood still.
         self._tick_ms = self._retry_ms = replica.now_ms
-        self._grace_ms: Callable[[int], int] | None = None
         self._find_tombstones()
 
     def __contains__(self, session_id: int) -> bool:
@@ -101,7 +100,11 @@ class SessionCloser:
         """End a session. `proposal` is its client's request, and gets its txn now or later."""
         replica = self._replica
         if session_id in self._closings:
-            self.postpone(session_id, partial(self.close, session_id, proposal))
+            closing = self._closings[session_id]
+            if closing.proposal.connection is None and proposal is not None:  # An earlier leader has begun it.
+                proposal.txn, closing.proposal = closing.proposal.txn, proposal
+            else:
+                self.postpone(session_id, partial(self.close, session_id, proposal))
             return
         needs_slices = not self._fits_one_txn(session_id) and not replica.keeper.old_servers()
         if needs_slices and self._is_stopping:
@@ -127,14 +130,18 @@ class SessionCloser:
             closing.afterwards.append(action)
         return closing is not None
 
-    def tick(self, grace_ms: Callable[[int], int]) -> None:
-        """Begin to close the sessions that have timed out. For `grace_ms`, see `SessionTracker.expired`."""
-        self._tick_ms, self._grace_ms = self._replica.now_ms, grace_ms
+    def tick(self) -> None:
+        """Begin to close the sessions that have timed out."""
+        self._tick_ms = self._replica.now_ms
         self._wake()
 
     def session_ids(self) -> set[int]:
         """Return the ids of the sessions whose closeSession is still to be proposed, with those of their tombstones."""
         return {*self._closings, *(each.tombstone_id for each in self._closings.values() if each.tombstone_id)}
+
+    def waiting_proposals(self) -> list[Proposal]:
+        """Return the closeSessions that are still to be proposed."""
+        return [each.proposal for each in self._closings.values()]
 
     def begin_shutdown(self) -> None:
         """Hurry with the closes that have begun. Expire no more sessions, and begin no close that needs slices."""
@@ -257,8 +264,9 @@ class SessionCloser:
     def _expire(self) -> None:
         """Look for expired sessions and close them, for one slice."""
         end_weight = self._in_flight_weight + self._slice_weight
+        wait_ms = self._replica.leases.expiry.wait_ms if self._replica.leases.is_active else None
         for _ in range(1 + self._slice_weight // self._session_weight):
-            for session_id in self._replica.tracker.expired(self._tick_ms, 1, self._grace_ms):
+            for session_id in self._replica.tracker.expired(self._tick_ms, 1, wait_ms):
                 self._replica.stats.sessions_expired += 1
                 self.close(session_id)
                 self._note_proposed(self._session_weight)

@@ -20,6 +20,7 @@ from zkstore.model.acl import OPEN_ACL, READ_ACL
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.quota_paths import QUOTA_ROOT
 from zkstore.model.txns import (
+    CreateSessionTxn,
     ReconfigTxn,
     Txn,
 )
@@ -60,7 +61,7 @@ class LeaderRole:
     """The role of the leader of `epoch`. A standalone server needs no epochs, and uses 0."""
 
     __slots__ = (
-        "_downgrade", "_ensemble", "_learners", "_must_close_root", "_reaper", "_reconfig_retry_ms", "_replica",
+        "_downgrade", "_learners", "_must_close_root", "_reaper", "_reconfig_retry_ms", "_replica",
         "_syncs", "_writes", "queue", "sessions",
     )  # fmt: skip
 
@@ -73,7 +74,6 @@ class LeaderRole:
         """All segments that this server has received must already be committed."""
         self._replica = replica
         self.queue = ProposalQueue(replica, epoch, reconfiguration, MemoryLimit(replica, ensemble), self._start_job)
-        self._ensemble = ensemble
         self._syncs = LeaderSyncs(replica, ensemble, self.queue)
         self.sessions = LeaderSessions(replica, self.queue, self._syncs)
         self._writes = LeaderWrites(replica, self.queue, self.sessions)
@@ -120,6 +120,10 @@ class LeaderRole:
         self._must_close_root = self._replica.settings.close_root
         self._reconfig_retry_ms = self._replica.now_ms + _RECONFIG_RETRY_MS
 
+    def unfinished(self) -> list[Proposal]:
+        """Return the proposals that await their commit, their segment, or room to close a session."""
+        return [*self.queue.unapplied(), *self.sessions.closer.waiting_proposals()]
+
     def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
         """Return proposals without clients. A leader does not receive segments, so it has no claims."""
         return unclaimed(txns)
@@ -146,12 +150,18 @@ class LeaderRole:
     @compiled
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
+        if self._replica.leases.is_active:
+            self._replica.leases.touched[session_id] = None
         return self.sessions.touch(session_id)
 
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Propose a new session for a client of this server."""
         self._close_root()
         self.sessions.open(connection, timeout_ms)
+
+    def propose_session(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
+        """Propose a session that an earlier leader has not created."""
+        return self.sessions.open_again(connection, lost)
 
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session for a client of this server."""
@@ -219,7 +229,7 @@ class LeaderRole:
             )
             self._close_root()
         self._downgrade.tick()
-        self.sessions.tick(self._ensemble.report_delays_ms())
+        self.sessions.tick()
         self._reaper.tick()
 
     def _close_root(self) -> None:

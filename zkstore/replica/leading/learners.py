@@ -23,6 +23,7 @@ from zkstore.protocol.messages import (
     SyncRequest,
 )
 from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.versions import RELEASE_0_6
 from zkstore.replica.leading.proposal_queue import ProposalQueue
 from zkstore.replica.leading.sessions import LeaderSessions
 from zkstore.replica.leading.syncs import LeaderSyncs
@@ -90,7 +91,11 @@ class LearnerRequests:
             if granted_ms:
                 identities = tuple(Identity(*identity) for identity in message.identities)
                 self._queue.log_origin(session_id, identities, message.port)
-            self._ensemble.relay(link, Revalidated(REVALIDATED, message.ticket, granted_ms))
+            zxid = self._sessions.mark_move(session_id) if granted_ms else 0
+            is_understood = zxid and self._ensemble.speaks(server_id, RELEASE_0_6)
+            self._ensemble.relay(
+                link, Revalidated(REVALIDATED, message.ticket, granted_ms, zxid if is_understood else None)
+            )
 
         self._sessions.revalidate(session_id, message.password, message.timeout_ms, server_id, tell)
 

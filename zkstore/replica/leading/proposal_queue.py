@@ -28,6 +28,7 @@ from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import TxnPreparer
 from zkstore.replica.leading.reconfig import Reconfiguration
+from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal, RemoteRequester, Requester
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState
@@ -67,24 +68,17 @@ class ProposalQueue:
         memory_limit: MemoryLimit,
         start_job: Callable[[Iterator[None]], None],
     ) -> None:
-        tree, settings = replica.tree, replica.settings
-        self._base_zxid = max(tree.zxid, zxids.make(epoch, 0))
+        self._base_zxid = max(replica.tree.zxid, zxids.make(epoch, 0))
         self._replica = replica
         self.proposed_zxid: i64 = self._base_zxid
         self.reconfiguration = reconfiguration
         self.memory_limit = memory_limit
         self.start_job = start_job
-        self.prepare = TxnPreparer(
-            replica.tree,
+        self.prepare: TxnPreparer = preparer_for(
+            replica,
             replica.outstanding,
-            acl_schemes=settings.acl_schemes,
-            any_sasl_user=settings.any_sasl_user,
-            skip_acl=settings.skip_acl,
-            extended_types=settings.extended_types,
-            enforce_quota=settings.enforce_quota,
             guards_config=reconfiguration.members is not None,
             may_overflow=partial(reconfiguration.may_write, versions.OVERFLOWING),
-            frame_bytes_max=settings.frame_bytes_max,
         )
         self._open: list[Proposal] = []
         self.claims = _NO_CLAIMS
@@ -132,9 +126,17 @@ class ProposalQueue:
     def propose_noop(self) -> None:
         """Propose a no-op txn, unless a proposal is already queued."""
         if not self._open:
-            replica = self._replica
-            txn = ErrorTxn(ERROR, 0, 0, replica.time_ms, 0)
-            self.propose(Proposal(txn, None, 0, Opcode.ERROR, replica.now_ms))
+            self.propose_noop_of(0)
+
+    def propose_noop_of(self, session_id: int) -> int:
+        """Propose a no-op txn in a session's name, and return its zxid."""
+        txn = ErrorTxn(ERROR, session_id, 0, self._replica.time_ms, 0)
+        self.propose(Proposal(txn, None, 0, Opcode.ERROR, self._replica.now_ms))
+        return self.proposed_zxid
+
+    def unapplied(self) -> list[Proposal]:
+        """Return all proposals that are not applied, sealed or not, in order."""
+        return [*(each for _, proposals in self._replica.pending for each in proposals), *self._open]
 
     def withdraw_all(self) -> list[Proposal]:
         """Take back all proposals that are not applied, sealed or not, and return them in order."""
@@ -227,6 +229,25 @@ class ProposalQueue:
             for session_id in filter(by_session.__contains__, session_ids):
                 self.log_origin(session_id, by_session[session_id].identities, by_session[session_id].peer[1])
             yield
+
+
+def preparer_for(
+    replica: ReplicaState, outstanding: Outstanding, *, guards_config: bool, may_overflow: Callable[[], bool]
+) -> TxnPreparer:
+    """Return a preparer of txns on this replica's tree, with its settings."""
+    settings = replica.settings
+    return TxnPreparer(
+        replica.tree,
+        outstanding,
+        acl_schemes=settings.acl_schemes,
+        any_sasl_user=settings.any_sasl_user,
+        skip_acl=settings.skip_acl,
+        extended_types=settings.extended_types,
+        enforce_quota=settings.enforce_quota,
+        guards_config=guards_config,
+        may_overflow=may_overflow,
+        frame_bytes_max=settings.frame_bytes_max,
+    )
 
 
 @compiled

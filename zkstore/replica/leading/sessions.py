@@ -1,8 +1,11 @@
 """The leader's part in sessions: it opens and resumes them, and knows their owners. `closing` ends them.
 
 A session outlives its connections. It is created and closed by txns, so every server knows it. Only the leader knows
-which server owns it and when its client was last active; the learners report that. Only the owner may
-forward a session's writes. So those that are still on their way when it moves fail, and cannot follow its next read.
+which server owns it, and only the owner may forward its writes. So those that are still on their way when it moves
+fail, and cannot follow its next read.
+
+Where connections outlive an election, the previous owner could bring such a write to the next leader. So a move is also
+marked by a no-op of the session, and each server that applies it closes the session's older connection.
 """
 
 from __future__ import annotations
@@ -41,6 +44,7 @@ from zkstore.replica.waiting import ConnectionState
 
 _CONNECTING: Final = ConnectionState.CONNECTING
 _CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
+_DEADLINES_PER_TICK: Final = 16
 
 
 class _PendingRevalidation:
@@ -84,9 +88,12 @@ class LeaderSessions:
         self._undecided: dict[int, _PendingRevalidation] = {}  # The last one of each session.
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
-        replica.tracker = SessionTracker(replica.settings.tick_ms)
+        replica.tracker = SessionTracker(self._rounding_ms())
         for session_id, session in replica.tree.sessions.items():
-            replica.tracker.add(session_id, session.timeout_ms, replica.now_ms)
+            active_ms, timeout_ms = replica.now_ms, session.timeout_ms
+            if replica.leases.is_active:
+                active_ms, timeout_ms = replica.leases.expiry.last_active(session_id)
+            replica.tracker.add(session_id, timeout_ms, active_ms)
         self.closer = SessionCloser(replica, queue, self.opening)
 
     @compiled
@@ -105,9 +112,15 @@ class LeaderSessions:
             return SessionMovedError.code if session_id in self.closer else SessionExpiredError.code
         return 0 if self.owners.setdefault(session_id, server_id) == server_id else SessionMovedError.code
 
-    def tick(self, report_delays_ms: dict[int, int]) -> None:
-        """Expire sessions. One whose learner has not been able to report waits for that, as its client may be fine."""
-        self.closer.tick(lambda session_id: report_delays_ms.get(self.owners.get(session_id, -1), 0))
+    def tick(self) -> None:
+        """Expire sessions."""
+        self._replica.tracker.set_tick(self._rounding_ms())
+        self.closer.tick()
+
+    def _rounding_ms(self) -> int:
+        """Return to what deadlines are rounded up. With leases, their grace and their check take most of the tick."""
+        tick_ms = self._replica.settings.tick_ms
+        return max(1, tick_ms // _DEADLINES_PER_TICK) if self._replica.leases.is_active else tick_ms
 
     # --- opening ----------------------------------------------------------------------------------
 
@@ -121,6 +134,13 @@ class LeaderSessions:
         self._queue.log_origin(session_id, connection.identities, connection.peer[1])
         connection.state = _CONNECTING
         self._propose_session(connection, session_id, timeout_ms, self._replica.make_password())
+
+    def open_again(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
+        """Propose a new or upgraded session of this server's that an earlier leader has not created."""
+        if connection.session_id:
+            self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.now_ms)
+        self._queue.log_origin(lost.session_id, connection.identities, connection.peer[1])
+        return self._propose_session(connection, lost.session_id, lost.timeout_ms, lost.password)
 
     @compiled
     def _has_room_for(self, session_id: int, requester: Requester) -> bool:
@@ -155,11 +175,13 @@ class LeaderSessions:
             self._propose_session(remote, remote.session_id, timeout_ms, password)
 
     @compiled
-    def _propose_session(self, connection: Requester, session_id: int, timeout_ms: int, password: bytes) -> None:
+    def _propose_session(self, connection: Requester, session_id: int, timeout_ms: int, password: bytes) -> Proposal:
         replica = self._replica
         self.opening.add(session_id)
         txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, replica.time_ms, timeout_ms, password)
-        self._queue.propose(Proposal(txn, connection, 0, _CREATE_SESSION, replica.now_ms))
+        proposal = Proposal(txn, connection, 0, _CREATE_SESSION, replica.now_ms)
+        self._queue.propose(proposal)
+        return proposal
 
     @compiled
     def on_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
@@ -191,11 +213,15 @@ class LeaderSessions:
             if connection.state != ConnectionState.CONNECTING:
                 return  # The client has disconnected in the meantime.
             if granted_ms:
-                sessions.readmit(replica, connection, session_id, granted_ms, password)
+                sessions.readmit(replica, connection, session_id, granted_ms, password, self.mark_move(session_id))
             else:
                 sessions.refuse(replica, connection)
 
         self.revalidate(session_id, password, timeout_ms, replica.settings.server_id, tell)
+
+    def mark_move(self, session_id: int) -> int:
+        """Propose the no-op that marks a session's move, and return its zxid, or 0 if none is needed."""
+        return self._queue.propose_noop_of(session_id) if self._replica.leases.is_enabled else 0
 
     def revalidate(
         self, session_id: int, password: bytes, timeout_ms: int, server_id: int, tell: Callable[[int], None]
@@ -236,6 +262,8 @@ class LeaderSessions:
         ):
             return 0
         self.owners[session_id] = server_id
+        if replica.leases.is_enabled:
+            replica.leases.expiry.promise((session_id,), timeout_ms)
         return timeout_ms
 
 

@@ -81,7 +81,7 @@ class LeaderWrites:
         if is_local and isinstance(requester, ClientConnection):
             self._sessions.upgrade_for(requester, opcode, body)
             is_local = requester.is_local
-        if replica.audit is not None:
+        if replica.audit is not None or (replica.leases.is_active and isinstance(requester, ClientConnection)):
             proposal.request = body.rest()
         zxid = self._queue.proposed_zxid + 1
         context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, is_local)
@@ -139,7 +139,7 @@ class LeaderWrites:
         """Give a proposal an error txn, and the reply for its client."""
         if isinstance(error, MultiFailedError):
             cause = error.cause
-            proposal.failure = 0, _failed_multi(len(proposal.operations), error)
+            proposal.failure = 0, failed_multi(len(proposal.operations), error)
         else:
             cause = error if isinstance(error, RequestError) else MarshallingError()
             proposal.failure = cause.code, b""
@@ -196,7 +196,7 @@ def _check_acl_growth(requests: Sequence[object], identities: tuple[Identity, ..
         raise SystemFailureError
 
 
-def _failed_multi(count: int, failed: MultiFailedError) -> bytes:
+def failed_multi(count: int, failed: MultiFailedError) -> bytes:
     """Encode the response to a failed multi: 0 for earlier operations, the error's code, and -2 for later ones."""
     codes = [0] * failed.index + [failed.cause.code] + [-2] * (count - failed.index - 1)
     return b"".join(map(encode_error, codes)) + TERMINATOR

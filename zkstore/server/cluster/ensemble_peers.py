@@ -12,7 +12,19 @@ from typing import Any, Final, final
 import trio
 
 from zkstore.common import failpoints
-from zkstore.consensus.effects import Append, CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
+from zkstore.consensus.effects import (
+    Append,
+    CloseLink,
+    Dial,
+    Follow,
+    Gossip,
+    Lead,
+    LogLine,
+    Look,
+    Notify,
+    Send,
+    SendSnapshot,
+)
 from zkstore.consensus.membership import Member
 from zkstore.consensus.peer import Peer
 from zkstore.errors import DamageError, StorageError
@@ -154,9 +166,11 @@ class EnsemblePeers:
             member.on_message,
             member.on_link_broken,
         )
+        self.links.on_lease_message = member.on_lease_message
         self.links.on_partial_message = self._peer.on_partial_message
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             Gossip: self._gossip,
+            Notify: lambda effect: self.links.notify(*effect),
             Dial: self._dial,
             Send: self.queue,
             CloseLink: lambda effect: self.links.hang_up(effect.link, effect.reason),

@@ -36,6 +36,7 @@ class EnsembleConfig:
         dials_tls: whether outgoing connections to peers use TLS.
         secret: the shared secret with which peers authenticate, if there is one.
         holds_version: keep the ensemble from upgrading to a later format version (`protocol.versions`).
+        keeps_connections: let clients' connections outlive an election (`replica.failover`).
         is_apaches: the peers are Apache ZooKeeper servers, which this server observes or follows.
         successor: the ensemble that will take over from them, from this server's own lines. None for a pure observer.
         login: the user and password for Apache servers that require SASL.
@@ -53,6 +54,7 @@ class EnsembleConfig:
     tls: TlsSettings | None = None
     secret: EnsembleSecret | None = field(default=None, repr=False)
     holds_version: bool = False
+    keeps_connections: bool = True
     is_apaches: bool = False
     successor: EnsembleConfig | None = None
     login: tuple[str, str] | None = field(default=None, repr=False)
@@ -127,6 +129,7 @@ def build(membership: Membership, server_id: int, settings: EnsembleSettings) ->
         tls=None if encryption is Encryption.NONE else tls_settings(settings),
         secret=_secret(settings),
         holds_version=settings.upgrade_hold,
+        keeps_connections=settings.keep_connections,
         is_apaches=bool(settings.observe),
         login=_login(settings),
     )

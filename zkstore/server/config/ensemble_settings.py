@@ -53,6 +53,8 @@ class EnsembleSettings:
         "refuse to start without an ensemble secret or sslQuorum")
     upgrade_hold: bool = setting(False, "zkstore.upgradeHold", parse.boolean,
         "keep the ensemble at its version of the formats; set on all servers, it goes back to that of release 0.1.0")
+    keep_connections: bool = setting(True, "zkstore.keepConnections", parse.boolean,
+        "let clients stay connected through a change of leader; false on any member gives ZooKeeper's behaviour")
 
     # TLS between servers.
     quorum_tls: bool = setting(False, "sslQuorum", parse.boolean, "use TLS between servers")

@@ -110,7 +110,10 @@ def _peer_state(
         local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
         ability=versions.DEFAULT_SUPPORT._replace(
-            versions=versions.SUPPORTED, holds=ensemble.holds_version, takes_lineages=not ensemble.is_apaches
+            versions=versions.SUPPORTED,
+            holds=ensemble.holds_version,
+            takes_lineages=not ensemble.is_apaches,
+            keeps_connections=ensemble.keeps_connections and not ensemble.is_apaches,
         ),
         runs_ahead_of_disk=not ensemble.is_apaches,  # There, see `disk.DeferredSegments`.
     )

@@ -313,6 +313,8 @@ class Server:
                 path = self._lines_file
                 path.write_text("\n".join(self._lines) + "\n", encoding="utf-8")
                 values["my_id"] = str(self.server_id)
+                if not any(line.startswith("zkstore.keepConnections") for line in self._lines):
+                    values.setdefault("keep_connections", "false")  # A program has to survive ZooKeeper's elections.
             config, _ = loading.load(path, values, environment.inherited())
         except (ConfigError, OSError) as error:
             raise ServerFailedError(f"server {self.server_id}: {error}") from error

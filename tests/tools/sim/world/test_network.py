@@ -24,7 +24,7 @@ class Server:
         self.heard: list[object] = []
         self._bench = bench
 
-    def on_gossip(self, life: int, data: bytes) -> None:
+    def on_gossip(self, life: int, sender: int, data: bytes) -> None:
         self.heard.append(data)
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:

@@ -1,0 +1,214 @@
+"""Connections outlive an election, and each write in flight gets its true reply, once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.replica.client import Client, Ops
+from tests.replica.ensemble import Ensemble, Host
+from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError
+from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.watches import EventType
+from zkstore.protocol.messages import Forward, Forwards, Propose
+from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.records import CreateRequest, SetDataRequest
+from zkstore.protocol.versions import DEFAULT_SUPPORT
+
+FOLLOWER, OTHER, LEADER, OBSERVER = 1, 2, 3, 4
+
+
+def started(**settings: object) -> Ensemble:
+    made = Ensemble(1, 2, 3, observers=[OBSERVER], abilities=dict.fromkeys(range(1, 5), DEFAULT_SUPPORT), **settings)
+    made.settle()
+    assert made.leader() is made[LEADER]
+    return made
+
+
+def lose_replies(ensemble: Ensemble, node: Host) -> None:
+    """From now on, the node's writes commit, but it hears nothing of that."""
+    ensemble.muted |= {(other, node.server_id) for other in ((1, 2) if node is ensemble[LEADER] else (LEADER,))}
+
+
+def crash(ensemble: Ensemble, node: Host) -> None:
+    ensemble.crash(LEADER)
+
+
+def break_links(ensemble: Ensemble, node: Host) -> None:
+    ensemble.isolate(node.server_id)
+
+
+def elect_twice(ensemble: Ensemble, node: Host) -> None:
+    ensemble.isolate(node.server_id)
+    ensemble.deliver()
+    for _ in range(2):
+        ensemble.leader().call("hand_over")
+        ensemble.pass_time(300)
+
+
+Change = Callable[[Ensemble, Host], None]
+CHANGES = [(n, change) for n in (FOLLOWER, OBSERVER) for change in (crash, break_links, elect_twice)]
+CHANGES.append((LEADER, break_links))
+
+
+def go_through(ensemble: Ensemble, node: Host, change: Change = crash) -> None:
+    ensemble.turn()
+    change(ensemble, node)
+    ensemble.deliver()
+    ensemble.heal()
+    ensemble.pass_time(1_500)
+    ensemble.check()
+    window = node.replica.window
+    assert (window.count, window.size_bytes, window.work_ns, node.replica.failover) == (0, 0, 0, None)
+
+
+REQUESTS: list[Callable[[Client], object]] = [
+    lambda client: client.send.create(b"/n", flags=2),
+    lambda client: client.send.sync(),
+    lambda client: client.request(Opcode.SET_DATA, SetDataRequest(b"/a", b"same", -1).encode(), xid=7),
+    lambda client: client.send.exists(b"/a"),
+    lambda client: client.request(Opcode.SET_DATA, SetDataRequest(b"/a", b"same", -1).encode(), xid=7),
+    lambda client: client.send.create(b"/a"),
+    lambda client: client.send.multi(Ops.create(b"/b"), Ops.delete(b"/c"), Ops.check(b"/a")),
+    lambda client: client.request(Opcode.CREATE_IF_NOT_EXISTS, CreateRequest(b"/c", b"", OPEN_ACL, 0).encode()),
+    lambda client: client.send.multi(Ops.create(b"/c", opcode=Opcode.CREATE_IF_NOT_EXISTS), Ops.delete(b"/c")),
+    lambda client: client.send.sync(),
+    lambda client: client.send.close(),
+]
+
+
+@pytest.mark.parametrize("surviving", [0, 3, 7, len(REQUESTS)])
+@pytest.mark.parametrize(("server_id", "change"), CHANGES)
+def test_each_request_in_flight_gets_its_true_reply_once(server_id: int, change: Change, surviving: int) -> None:
+    ensemble = started()
+    node = ensemble[server_id]
+    client = node.client()
+    client.create(b"/a")
+    lose_replies(ensemble, node)
+    for send in REQUESTS[:surviving]:
+        send(client)
+    ensemble.turn()
+    ensemble.mute(server_id)
+    for send in REQUESTS[surviving:]:
+        send(client)
+    go_through(ensemble, node, change)
+    replies = client.replies()
+    assert [reply.code for reply in replies] == [0, 0, 0, 0, 0, NodeExistsError.code, 0, 0, 0, 0, 0]
+    assert [reply.stat.version for reply in replies[2:5]] == [1, 1, 2]
+    assert (replies[6].codes, replies[7].path) == ([0, NoNodeError.code, -2], b"/c")
+    assert sorted(node.tree.children[b"/"]) == [b"/a", replies[0].path, b"/zookeeper"]
+    assert node.tree.stat(b"/a").version == 2 and not node.tree.sessions
+
+
+@pytest.mark.parametrize("survives", [True, False])
+@pytest.mark.parametrize("is_local", [True, False])
+@pytest.mark.parametrize(("server_id", "change"), [(FOLLOWER, crash), (OTHER, crash), (LEADER, break_links)])
+def test_a_new_or_upgraded_session_is_created_once(
+    server_id: int, change: Change, is_local: bool, survives: bool
+) -> None:
+    ensemble = started(local_sessions=is_local, local_sessions_upgrading=True)
+    node = ensemble[server_id]
+    client = node.raw_client()
+    lose_replies(ensemble, node) if survives else ensemble.mute(server_id, *{1, 2, 3} - {server_id})
+    client.send_connect()
+    client.send.create(b"/e", flags=1)
+    go_through(ensemble, node, change)
+    assert len(client.frames()) == 2 and not client.is_ended
+    assert list(node.tree.sessions) == [client.connection.session_id] == list(node.tree.ephemerals)
+
+
+def test_watches_fire_in_order_for_the_txns_that_a_server_catches_up_on() -> None:
+    ensemble = started()
+    watcher, writer = ensemble[FOLLOWER].client(), ensemble[OTHER].client()
+    watcher.exists(b"/b", watch=True)
+    watcher.add_watch(b"/a", 1)
+    lose_replies(ensemble, ensemble[FOLLOWER])
+    for path in (b"/a", b"/b", b"/a/c"):
+        writer.create(path)
+    go_through(ensemble, ensemble[FOLLOWER])
+    writer.create(b"/a/d")
+    assert watcher.events() == [(EventType.NODE_CREATED, path) for path in (b"/a", b"/b", b"/a/c", b"/a/d")]
+
+
+def test_a_leader_that_hands_over_keeps_its_clients_and_so_does_every_other_server() -> None:
+    ensemble = started()
+    clients = [node.client() for node in ensemble.nodes.values()]
+    for _ in range(5):
+        for client in clients:
+            client.send.set_data(b"/")
+        ensemble.leader().call("hand_over")
+        ensemble.pass_time(300)
+    assert sorted(reply.stat.version for client in clients for reply in client.replies()) == list(range(1, 21))
+    assert ensemble.leader().peer.epoch == 6
+
+
+def test_without_a_leader_only_pings_get_replies_and_after_a_tick_the_connection_ends() -> None:
+    ensemble = started()
+    client = ensemble[FOLLOWER].client()
+    ensemble.isolate(FOLLOWER)
+    ensemble.pass_time(1_500)
+    client.send.exists(b"/")
+    client.request(Opcode.PING, b"", xid=XID_PING)
+    assert [reply.xid for reply in client.replies()] == [XID_PING] and not client.is_ended
+    ensemble.pass_time(600)
+    assert client.is_ended and not client.replies()
+
+
+def test_a_server_that_needs_a_snapshot_closes_its_connections() -> None:
+    ensemble = started()
+    client = ensemble[FOLLOWER].client()
+    lose_replies(ensemble, ensemble[FOLLOWER])
+    client.send.create(b"/n", flags=2)
+    ensemble.settle()
+    ensemble[OTHER].disk.purge(ensemble[OTHER].tree.zxid)
+    go_through(ensemble, ensemble[FOLLOWER])
+    assert client.is_ended and not client.replies() and len(ensemble[FOLLOWER].tree.children[b"/"]) == 2
+
+
+def test_the_write_of_a_client_that_has_moved_on_is_not_brought_to_the_next_leader() -> None:
+    ensemble = started()
+    left = ensemble[FOLLOWER].client()
+    ensemble.mute(FOLLOWER)
+    left.send.create(b"/stale")
+    moved = ensemble[OTHER].client(session_id=left.session_id, password=left.password)
+    assert moved.exists(b"/stale").code == NoNodeError.code
+    go_through(ensemble, ensemble[FOLLOWER])
+    assert left.is_ended and not left.replies()
+    assert moved.create(b"/stale").code == 0
+
+
+def test_a_later_login_gives_a_repeated_write_no_rights() -> None:
+    ensemble = started()
+    owner, client = ensemble[OTHER].client(), ensemble[FOLLOWER].client()
+    owner.add_auth("digest", b"a:b")
+    owner.create(b"/own", acl=(Acl(31, "auth", ""),))
+    ensemble.mute(FOLLOWER)
+    client.send.set_data(b"/own")
+    client.add_auth("digest", b"a:b")
+    client.send.set_data(b"/own")
+    go_through(ensemble, ensemble[FOLLOWER])
+    assert [reply.code for reply in client.replies()] == [NoAuthError.code, 0]
+
+
+def test_a_write_that_is_lost_again_and_again_ends_only_its_own_connection() -> None:
+    ensemble = started()
+    writer, bystander = (ensemble[FOLLOWER].client() for _ in range(2))
+    ensemble.held = [Forward, Forwards]
+    writer.send.create(b"/a")
+    for _ in range(9):
+        assert not writer.is_ended
+        ensemble.cut(FOLLOWER, LEADER)
+        ensemble.heal()
+        ensemble.pass_time(200)
+    assert writer.is_ended and bystander.exists(b"/a").code == NoNodeError.code
+
+
+def test_a_connection_ends_if_the_move_of_its_session_is_lost_with_the_leader() -> None:
+    ensemble = started()
+    first = ensemble[OTHER].client()
+    ensemble.held = [Propose]
+    moved = ensemble[FOLLOWER].client(session_id=first.session_id, password=first.password)
+    ensemble.held = []
+    go_through(ensemble, ensemble[FOLLOWER])
+    assert moved.is_ended

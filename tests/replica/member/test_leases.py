@@ -1,0 +1,117 @@
+"""The three rules for sessions: the dead end on time, the living keep theirs, and nobody is told a lie."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.replica.client import Client
+from tests.replica.ensemble import Ensemble
+from zkstore.protocol.messages import FOLLOWING
+from zkstore.protocol.opcodes import XID_PING, Opcode
+
+TICK_MS = 2_000
+TIMEOUT_MS = 6_000
+FOLLOWER, OTHER, LEADER = 1, 2, 3
+
+
+def ms_until(ensemble: Ensemble, condition: Callable[[], object], *pinging: Client, limit_ms: int = 20_000) -> int:
+    """Let time pass until the condition holds or the limit is reached. The clients ping as real ones do."""
+    for waited_ms in range(0, limit_ms, 100):
+        if condition():
+            return waited_ms
+        for client in pinging:
+            if waited_ms % (client.timeout_ms // 3) < 100:
+                client.request(Opcode.PING, b"", xid=XID_PING)
+        ensemble.pass_time(100)
+    return limit_ms
+
+
+def is_gone(ensemble: Ensemble, client: Client) -> bool:
+    return any(
+        client.session_id not in node.tree.sessions for node in ensemble.nodes.values() if node.replica.role.is_serving
+    )
+
+
+@pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
+@pytest.mark.parametrize("fault", [lambda ensemble, server_id: None, Ensemble.crash, Ensemble.mute])
+def test_a_dead_clients_session_ends_within_its_timeout_and_a_tick(ensemble: Ensemble, server_id: int, fault) -> None:
+    client = ensemble[server_id].client(timeout_ms=TIMEOUT_MS)
+    ensemble.pass_time(1_000)
+    client.send.exists(b"/")
+    ensemble.turn()
+    fault(ensemble, server_id)
+    assert TIMEOUT_MS < ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
+
+
+def test_neither_elections_nor_a_rolling_restart_prolong_a_dead_clients_session(ensemble: Ensemble) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=TIMEOUT_MS)
+    ensemble[OTHER].client().close()
+    for server_id in (1, 2, 3, 1, 2):
+        ensemble.crash(server_id)
+        ensemble.pass_time(300)
+        ensemble.start(server_id)
+        ensemble.pass_time(700)
+    assert TIMEOUT_MS < 5_300 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
+
+
+@pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
+@pytest.mark.parametrize("moves", [True, False])
+def test_a_server_that_is_cut_off_sends_its_client_away_in_time(
+    ensemble: Ensemble, server_id: int, moves: bool
+) -> None:
+    client = ensemble[server_id].client(timeout_ms=TIMEOUT_MS)
+    ensemble.mute(server_id)
+    ms_until(ensemble, lambda: client.is_ended, client)
+    assert len(client.replies()) == 2, "a reply to the third ping would outlast the session"
+    again = ensemble[server_id].raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password)
+    ensemble.pass_time(TIMEOUT_MS // 3 - 200)
+    assert again.is_ended and not again.output() and not is_gone(ensemble, client)
+    if moves:
+        ensemble[OTHER].client(session_id=client.session_id, password=client.password, timeout_ms=TIMEOUT_MS)
+    ensemble.pass_time(TICK_MS)
+    assert is_gone(ensemble, client) is not moves
+
+
+def test_a_request_after_a_long_silence_waits_until_a_quorum_has_heard_of_it(ensemble: Ensemble) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=TIMEOUT_MS)
+    ensemble.pass_time(TIMEOUT_MS - 300)
+    xid = client.send.exists(b"/")
+    client.request(Opcode.PING, b"", xid=XID_PING)
+    assert not client.replies()
+    ensemble.turn()
+    assert [reply.xid for reply in client.replies()] == [XID_PING, xid]
+
+
+def test_the_shortest_session_keeps_its_connection_while_a_silent_leader_is_replaced(ensemble: Ensemble) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=2 * TICK_MS)
+    ensemble.mute(LEADER)
+    ms_until(ensemble, lambda: False, client, limit_ms=6_000)
+    assert len(client.replies()) == 5 and client.create(b"/a").code == 0
+
+
+@pytest.mark.parametrize("unreachable", [(5,), (2, 3, 4)], ids=["the leader", "all but the leader"])
+def test_a_client_stays_while_its_server_reaches_the_leader_or_a_quorum(unreachable: tuple[int, ...]) -> None:
+    ensemble = Ensemble(1, 2, 3, 4, 5)
+    client = ensemble[FOLLOWER].client(timeout_ms=2 * TICK_MS)
+    ensemble.mute(FOLLOWER, *unreachable)
+    assert ms_until(ensemble, lambda: client.is_ended or is_gone(ensemble, client), client, limit_ms=9_000) == 9_000
+    assert ensemble.leader() is ensemble[5] and ensemble[FOLLOWER].peer.role == FOLLOWING
+
+
+@pytest.mark.parametrize("outage_ms", [5_000, 9_000, 20_000])
+def test_after_an_outage_of_all_links_every_session_has_its_whole_timeout(ensemble: Ensemble, outage_ms: int) -> None:
+    clients = [node.client(timeout_ms=TIMEOUT_MS) for node in ensemble.nodes.values()]
+    for server_id in ensemble.nodes:
+        ensemble.mute(server_id)
+    ms_until(ensemble, lambda: False, *clients, limit_ms=outage_ms)
+    ensemble.heal()
+    assert TIMEOUT_MS < ms_until(ensemble, lambda: any(is_gone(ensemble, each) for each in clients)) < 2 * TIMEOUT_MS
+
+
+def test_a_timeout_that_a_reconnect_has_changed_outlives_the_leader(ensemble: Ensemble) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=4_000).reconnect(timeout_ms=12_000)
+    ensemble.crash(LEADER)
+    assert 12_000 < ms_until(ensemble, lambda: is_gone(ensemble, client)) <= 12_000 + TICK_MS

@@ -1,0 +1,91 @@
+"""Holds clients' requests from the end of one role until the server is in sync with the next leader."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.failover.writes import HeldWrites
+from zkstore.replica.learning import LearnerRole
+from zkstore.replica.role import IdleRole
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
+
+
+class HoldingRole(IdleRole):
+    """The role of a server that has no leader, but keeps its connections. The gate lets only pings reach it."""
+
+    def __init__(self, replica: ReplicaState, reason: str) -> None:
+        super().__init__(reason)
+        self._replica = replica
+
+    def has_session(self, session_id: int) -> bool:
+        """Return True. A connection is closed when its session ends, so an open one has a live session."""
+        return True
+
+    def touch(self, session_id: int) -> bool:
+        """Mark the session as active for the next report."""
+        self._replica.leases.touched[session_id] = None
+        return True
+
+
+class Failover:
+    """One wait of a server's clients for a leader. It may span several elections.
+
+    Attributes:
+        since_ms: when it began.
+        writes: those that were in flight.
+    """
+
+    def __init__(self, replica: ReplicaState) -> None:
+        self.since_ms = replica.now_ms
+        self.writes = HeldWrites(replica)
+        self._replica = replica
+        self._epoch_zxid = replica.epoch_zxid
+
+    def take_from_role(self) -> None:
+        """Take over what the ending role has in flight, and close the gate."""
+        replica = self._replica
+        self._epoch_zxid = replica.epoch_zxid
+        for connection in [each for each in replica.by_session.values() if not self._can_keep(each)]:
+            connection.end("its session was ending or moving when the leader was lost")
+        self.writes.add(replica.role.unfinished())
+        # A sync stays queued, because the commit of its client's next write completes it.
+        syncs = [each for each in replica.syncs.waiting if isinstance(each, PendingSync) and not each.is_complete]
+        for sync in syncs:
+            sync.zxid, sync.is_confirmed = UNKNOWN_ZXID, False
+        replica.syncs.waiting.clear()
+        replica.syncs.waiting.extend(syncs)
+        replica.gate.is_closed = True
+
+    def _can_keep(self, connection: ClientConnection) -> bool:
+        if connection.state is not ConnectionState.CLOSING and not self._replica.role.has_session(
+            connection.session_id
+        ):
+            return False  # A leader drops the requests of a session that it is expiring.
+        first = connection.waiting[0] if connection.waiting else None
+        # No txn marks where a local session was resumed, so its last connection's writes would pass for its own.
+        return not (connection.is_local and isinstance(first, PendingSync) and not first.is_requested)
+
+    def when_settled(self, job: Iterator[None]) -> None:
+        """Run a job once this server has applied each of its earlier writes that will ever commit.
+
+        A new epoch begins with all of them. The same leader may still have some in its queue, so that takes a sync.
+        """
+        replica, role = self._replica, self._replica.role
+        if isinstance(role, LearnerRole) and replica.epoch_zxid == self._epoch_zxid:
+            role.sync_first(lambda: replica.turns.start(job))
+        else:
+            next(job, None)
+
+    def finish(self) -> None:
+        """Hand the requests in flight to the new role, and open the gate."""
+        replica = self._replica
+        replica.syncs.waiting.clear()
+        for connection in list(replica.by_session.values()):
+            if 0 < connection.resumed_zxid < max(replica.epoch_zxid, replica.tree.zxid):
+                connection.end("the leader was lost before it had moved the session here")
+            else:
+                replica.role.on_identified(connection)
+        self.writes.propose_again()
+        replica.gate.reopen()

@@ -1,0 +1,158 @@
+"""Finds out what has become of the writes that were in flight when a server lost its leader.
+
+A leader turns each write into exactly one txn of its session, in order, even if it fails. A session writes through one
+connection at a time, and a no-op of the session marks each change of that. So the txns of a session that this server
+applies while it catches up are its connection's writes, oldest first. No xid has to be unique for that. The writes that
+are left at the end are in no history, and are proposed again.
+
+Whatever does not fit this picture closes that one connection, and its client sees ConnectionLoss.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from zkstore.errors import RequestError, SessionMovedError, TruncatedRecordError
+from zkstore.model.sessions import closing_session_id
+from zkstore.model.txns import CloseSessionTxn, CreateSessionTxn, ErrorTxn, Txn
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.multi import decode_parts
+from zkstore.protocol.opcodes import KEEPER_WRITES, Opcode
+from zkstore.protocol.records import decode_operation
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.leading.prepare import MultiFailedError, RequestContext
+from zkstore.replica.leading.proposal_queue import preparer_for
+from zkstore.replica.leading.writes import failed_multi
+from zkstore.replica.outstanding import Outstanding
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import ConnectionState, PendingSync
+
+_LOSSES_MAX: Final = 8  # A write that is lost this often may itself be what ends the leader or the link.
+_UNCERTAIN: Final = "the leader was lost, and the result of one of its writes is not known"
+
+
+class HeldWrites:
+    """The writes of one server's clients whose leader is gone, including the creations of their sessions."""
+
+    def __init__(self, replica: ReplicaState) -> None:
+        self._replica = replica
+        self._by_session: dict[int, tuple[ClientConnection, deque[Proposal]]] = {}
+
+    def add(self, proposals: Iterable[Proposal]) -> None:
+        """Take a role's unfinished proposals, in the order of their requests."""
+        for proposal in proposals:
+            connection = proposal.connection
+            if isinstance(connection, ClientConnection) and connection.state is not ConnectionState.ENDED:
+                session_id = connection.session_id or proposal.txn.session_id
+                self._by_session.setdefault(session_id, (connection, deque()))[1].append(proposal)
+                proposal.size = 0  # The window counts bytes anew for each role.
+
+    def connections(self) -> set[ClientConnection]:
+        """Return the connections that had writes in flight."""
+        return {connection for connection, _ in self._by_session.values()}
+
+    # --- writes that have survived ----------------------------------------------------------------
+
+    def claim(self, txn: Txn, zxid: int, end: Callable[[ClientConnection, str], None]) -> Proposal | None:
+        """Return the write that has led to the txn which is applied next, if it is one of these."""
+        closing_id = closing_session_id(txn.timeout_ms, txn.password) if type(txn) is CreateSessionTxn else None
+        connection, writes = self._by_session.get(closing_id or txn.session_id, (None, None))
+        if connection is None or not writes or connection.state is ConnectionState.ENDED:
+            return None
+        write = writes[0]
+        if zxid <= connection.resumed_zxid:
+            return None  # It came through the session's previous connection.
+        if write.opcode == Opcode.CLOSE_SESSION:
+            if type(txn) is not CloseSessionTxn:
+                return None  # A large session ends in steps.
+        elif write.txn != txn and (closing_id or not self._restore_result(connection, write, txn, zxid)):
+            end(connection, _UNCERTAIN)
+            return None
+        writes.popleft().txn = txn
+        if self._replica.audit is not None and type(txn) is not CloseSessionTxn:
+            self._replica.audit([write])
+        return write
+
+    def _restore_result(self, connection: ClientConnection, write: Proposal, txn: Txn, zxid: int) -> bool:
+        """Fill in what the lost claim would have said. Return False if that is not certain."""
+        if write.opcode == Opcode.CREATE_SESSION or isinstance(txn, CreateSessionTxn | CloseSessionTxn):
+            return write.opcode == Opcode.CREATE_SESSION and write.txn[4:] == txn[4:]
+        code = txn.code if isinstance(txn, ErrorTxn) else None
+        # A refusal for a moved session may be meant for what its previous server has still forwarded.
+        if connection.resumed_zxid or txn.cxid != connection.cxid_of(write.xid) or code in (0, SessionMovedError.code):
+            return False
+        if code is not None and write.opcode != Opcode.MULTI:
+            write.failure = code, b""
+        elif code is not None or not KEEPER_WRITES.isdisjoint([write.opcode, *write.operations]):
+            return self._prepare_again(connection, write, txn, zxid)
+        return True
+
+    def _prepare_again(self, connection: ClientConnection, write: Proposal, txn: Txn, zxid: int) -> bool:
+        """Find what no txn says: which part of a multi has failed, or what a conditional operation has done.
+
+        The tree is now as the leader has seen it. The result counts only if it is the same txn.
+        """
+        replica, body = self._replica, Reader(write.request)
+        replica.tree.flush_counts()
+        prepare = preparer_for(replica, Outstanding(replica.tree), guards_config=True, may_overflow=lambda: True)
+        context = RequestContext(txn.session_id, txn.cxid, txn.time_ms, zxid, write.identities, connection.is_local)
+        try:
+            if write.opcode == Opcode.MULTI:
+                again: Txn = prepare.multi(context, *decode_parts(body, is_read=False))
+            else:
+                again = prepare.single(context, write.opcode, decode_operation(write.opcode, body))
+        except MultiFailedError as error:
+            write.failure = 0, failed_multi(len(write.operations), error)
+            return isinstance(txn, ErrorTxn) and txn.code == error.cause.code
+        except (RequestError, TruncatedRecordError):
+            return False
+        write.outcomes = context.outcomes
+        return again == txn
+
+    # --- writes that are lost ---------------------------------------------------------------------
+
+    def propose_again(self) -> None:
+        """Hand the remaining writes and all syncs to the new role, each connection's in their order."""
+        replica = self._replica
+        for connection, writes in self._by_session.values():
+            for write in writes:
+                if not (write.identities or isinstance(write.txn, CreateSessionTxn)):
+                    connection.end(_UNCERTAIN)  # Its request was not kept, or it is a session that was refused.
+                elif write.losses >= _LOSSES_MAX:
+                    connection.end(f"one of its writes was lost {write.losses + 1} times")
+                elif isinstance(write.txn, CreateSessionTxn) and connection.state is not ConnectionState.ENDED:
+                    replica.role.propose_session(connection, write.txn).losses = write.losses + 1
+        for connection in [each for each in replica.by_session.values() if each.waiting]:
+            for _ in range(len(connection.waiting)):
+                entry = connection.waiting.popleft()
+                if isinstance(entry, Proposal):
+                    entry = self._propose(connection, entry)
+                elif isinstance(entry, PendingSync):
+                    entry = self._sync(connection, entry)
+                connection.waiting.append(entry)
+            replica.role.on_identified(connection)
+
+    def _propose(self, connection: ClientConnection, lost: Proposal) -> Proposal:
+        """Propose a write with the identities that its client had then. A later login gives it no more rights."""
+        role, identities = self._replica.role, connection.identities
+        connection.identities = lost.identities
+        role.on_identified(connection)
+        write = role.propose_request(connection, connection.cxid_of(lost.xid), lost.opcode, Reader(lost.request))
+        connection.identities = identities
+        write.xid, write.work_ns, write.identities, write.losses = (
+            lost.xid,
+            lost.work_ns,
+            lost.identities,
+            lost.losses + 1,
+        )
+        write.queued_ms = lost.queued_ms + write.started_ms - lost.started_ms
+        return write
+
+    def _sync(self, connection: ClientConnection, lost: PendingSync) -> PendingSync:
+        sync = self._replica.role.sync(connection, lost.xid, lost.body)
+        assert sync is not None, "in an ensemble, every sync asks a quorum"
+        sync.is_requested, sync.started_ms = lost.is_requested, lost.started_ms
+        return sync

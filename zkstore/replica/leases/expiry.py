@@ -1,0 +1,170 @@
+"""The voters' side of leases: when each session was last active, and the check that precedes an expiry.
+
+A voter promises a session its timeout and half a tick, from the moment at which it hears of its client. The promises
+are only in memory. A server that may have missed some, after a restart for example, presumes that every client was
+active just then. It drops that presumption once a quorum of the others has told it what they have promised.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import count
+
+from zkstore.common.slicing import batches
+from zkstore.protocol.messages import EXPIRY_CHECK, EXPIRY_REPLY, ExpiryCheck, ExpiryReply
+from zkstore.replica.leases.host import SESSIONS_PER_MESSAGE, LeaseHost, Voters, first_ticket
+
+
+@dataclass(slots=True)
+class _Check:
+    """An ExpiryCheck in flight. `ends_ms` has each voter's reply, as the latest times at which its promises can end."""
+
+    session_ids: tuple[int, ...]
+    sent_ms: int
+    is_recovery: bool
+    ends_ms: dict[int, list[int]] = field(default_factory=dict)
+
+
+class Expiry:
+    """One server's promises. Its private times are `now_ms` minus all time passed to `postpone`.
+
+    Attributes:
+        grace_ms: what a promise adds to the timeout. The other half of the tick is for the report and the check.
+        overdue: the sessions that the leader is about to check.
+    """
+
+    def __init__(self, replica: LeaseHost) -> None:
+        self.grace_ms = replica.settings.tick_ms // 2
+        self.overdue: list[int] = []
+        self._replica = replica
+        self._paused_ms = 0
+        self._active: dict[int, tuple[int, int]] = {}  # For each session, when it was active, and its timeout.
+        self._presumed_ms: int | None = replica.now_ms
+        self._unrecovered: list[int] | None = None
+        self._recover_at_ms = replica.now_ms
+        self._tickets = count(first_ticket(replica))
+        self._checks: dict[int, _Check] = {}
+        self._agreed_ms: dict[int, int] = {}  # A time at which a quorum had no promise left for the session.
+
+    # --- promises ---------------------------------------------------------------------------------
+
+    def promise(self, session_ids: Iterable[int], timeout_ms: int, age_ms: int = 0) -> None:
+        """Record that these sessions were active `age_ms` ago."""
+        active, entry = self._active, (self._replica.now_ms - self._paused_ms - age_ms, timeout_ms)
+        if age_ms:
+            session_ids = [each for each in session_ids if active.get(each, entry) <= entry]
+        active.update(dict.fromkeys(session_ids, entry))
+
+    def last_active(self, session_id: int) -> tuple[int, int]:
+        """Return when a session was last active at the latest, and its timeout, which a reconnect may have changed."""
+        replica, presumed_ms = self._replica, self._presumed_ms
+        entry, session = self._active.get(session_id), replica.tree.sessions.get(session_id)
+        if session is None:  # This server may lag behind its creation.
+            return replica.now_ms, replica.settings.session_timeout_ms_min if entry is None else entry[1]
+        if entry is None:
+            active_ms = replica.now_ms - self._paused_ms if presumed_ms is None else presumed_ms
+            entry = active_ms, session.timeout_ms
+            if presumed_ms is None:
+                self._active[session_id] = entry
+        return (entry[0] if presumed_ms is None else max(entry[0], presumed_ms)) + self._paused_ms, entry[1]
+
+    def _end_ms(self, session_id: int) -> int:
+        return sum(self.last_active(session_id)) + self.grace_ms
+
+    def presume_all_active(self) -> None:
+        """Give every session a full timeout, because this server may have missed its client, or sent it away."""
+        self._presumed_ms, self._unrecovered = self._replica.now_ms - self._paused_ms, None
+        self._recover_at_ms = self._replica.now_ms + 1
+        self.abandon_checks()
+
+    def postpone(self, paused_ms: int) -> None:
+        """Extend all promises by as much of a pause of this server as their grace does not cover."""
+        self._paused_ms += max(0, paused_ms - self.grace_ms)
+
+    def answer(self, check: ExpiryCheck) -> ExpiryReply:
+        """Say how long each of these promises still lasts."""
+        now_ms = self._replica.now_ms
+        return ExpiryReply(EXPIRY_REPLY, check.ticket, tuple(self._end_ms(each) - now_ms for each in check.session_ids))
+
+    # --- the leader's check -----------------------------------------------------------------------
+
+    def wait_ms(self, session_id: int) -> int:
+        """Return how long the leader has to wait before it asks again, or 0 if it may expire this silent session."""
+        end_ms, now_ms = self._end_ms(session_id), self._replica.now_ms
+        if end_ms <= self._agreed_ms.pop(session_id, end_ms - 1):
+            return 0
+        if end_ms <= now_ms:
+            self.overdue.append(session_id)
+        return max(1, min(end_ms - now_ms, self.grace_ms))  # A presumption may end sooner.
+
+    def check_overdue(self, voters: Voters) -> None:
+        """Ask the voters about the sessions that have timed out here. If that is lost, `wait_ms` lists them again."""
+        overdue, self.overdue = self.overdue, []
+        for session_ids in batches(overdue, SESSIONS_PER_MESSAGE):
+            self._count(voters, self._ask(voters, session_ids, is_recovery=False))
+
+    def abandon_checks(self) -> None:
+        """Forget what the voters have said. Another leader may let those sessions resume."""
+        self._checks.clear()
+        self._agreed_ms.clear()
+
+    def _ask(self, voters: Voters, session_ids: Iterable[int], *, is_recovery: bool) -> _Check:
+        ticket = next(self._tickets)
+        check = self._checks[ticket] = _Check(tuple(session_ids), self._replica.now_ms, is_recovery)
+        voters.send_to_voters(ExpiryCheck(EXPIRY_CHECK, ticket, check.session_ids))
+        return check
+
+    def on_reply(self, voters: Voters, server_id: int, reply: ExpiryReply) -> None:
+        """Take a voter's answer to a check."""
+        check, now_ms = self._checks.get(reply.ticket), self._replica.now_ms
+        if check is None or len(reply.left_ms) != len(check.session_ids):
+            return
+        check.ends_ms[server_id] = [now_ms + left_ms for left_ms in reply.left_ms]
+        if not check.is_recovery:
+            self._count(voters, check)
+        elif voters.peer.has_quorum(set(check.ends_ms)):
+            self._recover(check)
+
+    def _count(self, voters: Voters, check: _Check) -> None:
+        """Note the sessions for which a quorum had no promise left when the check was sent."""
+        own_id = self._replica.settings.server_id
+        for index, session_id in enumerate(check.session_ids):
+            agreeing = {voter for voter, ends_ms in check.ends_ms.items() if ends_ms[index] <= check.sent_ms}
+            if voters.peer.has_quorum({own_id, *agreeing}):
+                self._agreed_ms[session_id] = check.sent_ms
+
+    # --- recovery and upkeep ----------------------------------------------------------------------
+
+    def ask_for_promises(self, voters: Voters) -> None:
+        """Ask the others for the next part of what this server only presumes. Its tree must be up to date."""
+        replica = self._replica
+        if self._presumed_ms is None or replica.now_ms < self._recover_at_ms:
+            return
+        if replica.now_ms - self._paused_ms - self._presumed_ms > replica.settings.session_timeout_ms_max:
+            return  # The presumption has run out by itself.
+        if self._unrecovered is None:
+            self._unrecovered = list(replica.tree.sessions)
+        if self._unrecovered:
+            self._recover_at_ms = replica.now_ms + replica.settings.tick_ms
+            self._ask(voters, self._unrecovered[-SESSIONS_PER_MESSAGE:], is_recovery=True)
+        else:
+            self._presumed_ms = None
+
+    def _recover(self, check: _Check) -> None:
+        now_ms = self._recover_at_ms = self._replica.now_ms
+        for session_id, *ends_ms in zip(check.session_ids, *check.ends_ms.values(), strict=True):
+            timeout_ms = self.last_active(session_id)[1]
+            self.promise((session_id,), timeout_ms, now_ms + timeout_ms + self.grace_ms - max(ends_ms))
+        assert self._unrecovered is not None, "a new presumption abandons the checks"
+        del self._unrecovered[-SESSIONS_PER_MESSAGE:]
+        self._checks = {ticket: each for ticket, each in self._checks.items() if not each.is_recovery}
+
+    def forget_ended(self, checks_before_ms: int) -> None:
+        """Drop old checks, and the sessions that have ended, once those are the larger part."""
+        sessions = self._replica.tree.sessions
+        if self._checks:
+            self._checks = {ticket: each for ticket, each in self._checks.items() if each.sent_ms >= checks_before_ms}
+        if len(self._active) > 2 * len(sessions) + SESSIONS_PER_MESSAGE:
+            self._active = {each: entry for each, entry in self._active.items() if each in sessions}
+            self._agreed_ms = {each: at_ms for each, at_ms in self._agreed_ms.items() if each in sessions}

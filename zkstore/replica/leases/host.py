@@ -1,0 +1,48 @@
+"""What leases need of the replica and the ensemble, which are built on them and so cannot be imported here."""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from zkstore.consensus.peer import Peer
+from zkstore.model.sessions import SessionTracker
+from zkstore.model.tree import Tree
+from zkstore.protocol.messages import LeaseMessage, Touch
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.flow.gate import Gate
+from zkstore.replica.settings import ReplicaSettings
+
+SESSIONS_PER_MESSAGE: Final = 4_096
+"""A longer list would hold up the server, and the votes behind it, for more than a few milliseconds."""
+
+
+class LeaseHost(Protocol):
+    """A part of `ReplicaState`."""
+
+    by_session: dict[int, ClientConnection]
+    gate: Gate
+    now_ms: int
+    settings: ReplicaSettings
+    time_ms: int
+    tracker: SessionTracker
+    tree: Tree
+
+    def notice(self, text: str) -> None:
+        """Queue a message for the server's log."""
+
+
+class Voters(Protocol):
+    """A part of `quorum_contact.QuorumContact`."""
+
+    peer: Peer
+
+    def send_to_voters(self, message: LeaseMessage) -> None:
+        """Send a message to all other voters by gossip, which needs no leader and does not wait behind writes."""
+
+    def send_on_links(self, message: Touch) -> None:
+        """Send a message to the leader, or from the leader to its followers."""
+
+
+def first_ticket(replica: LeaseHost) -> int:
+    """Return a number that this server has not used before its restart, so that a late reply matches nothing."""
+    return max(0, replica.time_ms) << 12
