@@ -553,7 +553,7 @@ class StateMachine:
     def _follow(self, effect: Follow) -> None:
         ability = self.peer.abilities.get(effect.leader)  # An Apache leader has announced none.
         self.replica.keeper.set_leader(is_able=ability is not None and ability.takes_keeper_writes)
-        self._contact.refresh()
+        self._contact.on_follow(effect.epoch)
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)
         if self.replica.is_memory_tight and self.peer.role == FOLLOWING:

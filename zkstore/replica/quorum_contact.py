@@ -10,6 +10,7 @@ It carries the messages of `leases`, and runs the timers of those and of `failov
 from __future__ import annotations
 
 from functools import partial
+from typing import Final
 
 from zkstore.consensus.effects import Notify
 from zkstore.consensus.peer import Peer
@@ -17,6 +18,8 @@ from zkstore.protocol.messages import LEADING, LOOKING, ExpiryCheck, LeaseMessag
 from zkstore.protocol.versions import RELEASE_0_6
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.replica import Replica
+
+_WRITES_PER_ELECTION: Final = 4  # The leader and then its followers store a promise, and then the adopted epoch.
 
 
 class QuorumContact:
@@ -28,6 +31,7 @@ class QuorumContact:
         self._leases = replica.leases
         self._voters = peer.voters
         self._progress_ms = replica.now_ms
+        self._followed_epoch = 0
 
     def refresh(self) -> None:
         """Follow changes of the members, of their releases and of their settings."""
@@ -48,6 +52,14 @@ class QuorumContact:
         replica.go_idle(reason, expects_leader=peer.expects_leader)
         if peer.is_lagging or peer.forks.must_wait:
             replica.end_failover(reason)
+
+    def on_follow(self, epoch: int) -> None:
+        """Prepare to follow. Writes that have long been stuck on their way to this very leader should go elsewhere."""
+        replica = self._replica
+        self.refresh()
+        if replica.failover is not None and epoch == self._followed_epoch:
+            replica.failover.writes.give_up_before(replica.now_ms - self.peer.settings.sync_ms)
+        self._followed_epoch = epoch
 
     def tick(self) -> None:
         """Run the timers."""
@@ -72,10 +84,12 @@ class QuorumContact:
 
     def _check_failover(self, waited_ms: int) -> None:
         peer, now_ms = self.peer, self._replica.now_ms
-        if peer.leader_id is not None or peer.disk_queue_length:
+        is_behind = peer.is_catching_up and peer.epoch == self._followed_epoch  # The other servers are serving.
+        if (peer.leader_id is not None or peer.disk_queue_length) and not is_behind:
             self._progress_ms = now_ms
         is_stuck = now_ms - self._progress_ms >= peer.settings.suspicion_ms
-        if is_stuck or waited_ms >= peer.settings.sync_ms or not peer.expects_leader:
+        limit_ms = peer.settings.sync_ms + _WRITES_PER_ELECTION * peer.disk_latency_ms
+        if is_stuck or waited_ms >= limit_ms or not peer.expects_leader:
             self._replica.end_failover(f"this server has had no leader for {waited_ms} ms")
 
     # --- messages ---------------------------------------------------------------------------------

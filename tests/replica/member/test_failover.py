@@ -11,7 +11,7 @@ from tests.replica.ensemble import Ensemble, Host
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import EventType
-from zkstore.protocol.messages import Forward, Forwards, Propose
+from zkstore.protocol.messages import Forward, Forwards, Propose, UpToDate
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import CreateRequest, SetDataRequest
 from zkstore.protocol.versions import DEFAULT_SUPPORT
@@ -212,3 +212,40 @@ def test_a_connection_ends_if_the_move_of_its_session_is_lost_with_the_leader() 
     ensemble.held = []
     go_through(ensemble, ensemble[FOLLOWER])
     assert moved.is_ended
+
+
+def test_clients_wait_through_an_election_on_slow_disks() -> None:
+    ensemble = started()
+    nodes = ensemble[FOLLOWER], ensemble[OTHER]
+    clients = [node.client() for node in nodes]
+    ensemble.crash(LEADER)
+    for node in nodes:
+        node.is_slow = True
+    for _ in range(4):
+        for client in clients:
+            client.request(Opcode.PING, b"", xid=XID_PING)
+        ensemble.pass_time(7_800)
+        for node in [each for each in nodes if each.pending_disk]:
+            node.step_disk()
+    ensemble.settle()
+    assert [(len(client.replies()), client.exists(b"/").code) for client in clients] == [(4, 0)] * 2
+
+
+def test_a_client_whose_write_was_stuck_on_the_link_for_the_sync_limit_is_sent_elsewhere() -> None:
+    ensemble = started()
+    writer, bystander = (ensemble[FOLLOWER].client() for _ in range(2))
+    ensemble.held = [Forward]
+    writer.send.create(b"/a")
+    ensemble.pass_time(10_000)
+    go_through(ensemble, ensemble[FOLLOWER], break_links)
+    assert writer.is_ended and not bystander.is_ended
+
+
+def test_a_server_that_needs_over_a_tick_to_catch_up_with_the_same_leader_sends_its_clients_away() -> None:
+    ensemble = started()
+    client = ensemble[FOLLOWER].client()
+    ensemble.held = [UpToDate]
+    ensemble.cut(FOLLOWER, LEADER)
+    ensemble.heal()
+    ensemble.pass_time(2_200)
+    assert client.is_ended
