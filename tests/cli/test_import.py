@@ -49,14 +49,16 @@ def test_the_summary_lists_the_source_and_what_was_imported_or_skipped(
     (root / "version-2" / "snapshot.2").write_bytes(b"ZK")
     assert main.main(["import", str(root), str(tmp_path / "new")]) == 0
     shown = capsys.readouterr()
-    assert shown.err == ""
+    cut = f"{root}/version-2/snapshot.2: the file is truncated: it ends at byte 2"
+    assert shown.err == f"zkstore import: warning: {cut}\n"
     assert shown.out.splitlines() == [
         f"imported into {tmp_path}/new: 6 znodes, 1 session, as of zxid 0x4",
         "from snapshot.0, log.1, 4 txns replayed",
-        f"note: snapshot.2 is left out: {root}/version-2/snapshot.2: the file is truncated: it ends at byte 2",
+        f"note: snapshot.2 is left out: {cut}",
         "left out: ephemerals of sessions that are gone: /orphan",
         "left out: myid; put it there yourself if the new server is to have this number",
         *start_advice("imported", "--data-dir", f"{tmp_path}/new").splitlines(),
+        f"the directory was made, but a file of the source is damaged or missing: {cut}",
     ]
     store = Store.open(tmp_path / "new")
     assert store.recover().tree.ephemerals == {SESSION: {b"/e": None}}
@@ -142,6 +144,18 @@ def test_an_unfilled_placeholder_path_is_reported_with_its_line(
     assert "zoo.cfg:2: dataDir=${data}: give the path of a directory as it is" in capsys.readouterr().err
 
 
+def test_a_cut_log_is_refused_but_one_that_a_crash_has_torn_is_not(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    root, cut = source(tmp_path / "apache"), formats.log(bodies(), padding=0)[:-5]
+    formats.place(root, {"log.1": cut})
+    assert import_.main([str(root), str(tmp_path / "new")]) == 1
+    assert "give --up-to 0x3" in capsys.readouterr().err
+    assert import_.main([str(root), str(tmp_path / "new"), "--up-to", "0x3"]) == 0
+    formats.place(root, {"log.1": cut + bytes(99)})
+    assert import_.main([str(root), str(tmp_path / "torn")]) == 0
+
+
 def test_compressed_logs_are_read_and_unexpected_names_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -153,7 +167,9 @@ def test_compressed_logs_are_read_and_unexpected_names_are_reported(
         "log.5.zst": b"",
     }
     root = formats.place(tmp_path / "apache", files)
-    assert import_.main([str(root), str(tmp_path / "new")]) == 0
+    assert import_.main([str(root), str(tmp_path / "new")]) == 1
+    assert "log.5.zst is newer than all that was read" in capsys.readouterr().err
+    assert import_.main([str(root), str(tmp_path / "new"), "--up-to", "4"]) == 0
     shown = capsys.readouterr().out
     assert "from snapshot.0, log.1, log.3.gz, 4 txns replayed" in shown
     assert "left out: log.5.zst: ZooKeeper writes no files with such names" in shown

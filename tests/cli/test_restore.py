@@ -288,10 +288,10 @@ def test_without_its_log_a_directory_is_not_copied_as_if_it_were_whole(
         zookeeper.stop()
         zookeeper.close()
     commands = {
+        "diff": [str(data), str(data)],
         "backup": [str(data), str(tmp_path / "saved.zkb")],
         "export": ["--format", "jsonl", str(data), str(tmp_path / "tree.jsonl")],
         "restore": [str(data), str(tmp_path / "restored")],
-        "diff": [str(data), str(data)],
     }
     for command, arguments in commands.items():
         assert main([command, *arguments]) in (1, 2)

@@ -98,7 +98,7 @@ def test_intact_data_is_saved_into_a_new_directory(
     assert verify.main([str(directory), "--repair-to", str(new)]) == 0
     out = capsys.readouterr().out
     assert f"saved into {new}: " in out
-    assert f"nothing was left out\nto use it, make {new} the server's data directory" in out
+    assert out.endswith(f"make {new} the server's data directory, without a dataLogDir\nnothing was left out\n")
     assert verify.main([str(new)]) == 0
     capsys.readouterr()
     assert verify.main([str(directory), "--repair-to", str(new)]) == 1
@@ -114,7 +114,7 @@ def test_damage_names_the_repair_command_which_reports_what_it_left_out(
     log.write_bytes(content)
     assert verify.main([str(directory)]) == 1
     assert f"zkstore verify {directory} --repair-to NEWDIR" in capsys.readouterr().out
-    assert verify.main([str(directory), "--repair-to", str(tmp_path / "new"), "--json"]) == 0
+    assert verify.main([str(directory), "--repair-to", str(tmp_path / "new"), "--json"]) == 1
     value = json.loads(capsys.readouterr().out)
     assert value["left_out"]["damage"]
 
@@ -128,7 +128,7 @@ def test_a_repair_counts_what_it_could_read_after_the_damage(
     store.close()
     log = tmp_path / "data" / "log" / "data.mdb"
     log.write_bytes(log.read_bytes().replace(b"/damaged", b"/DAMAGED"))
-    assert verify.main([str(tmp_path / "data"), "--repair-to", str(tmp_path / "new")]) == 0
+    assert verify.main([str(tmp_path / "data"), "--repair-to", str(tmp_path / "new")]) == 1
     assert "; readable, but not applied: 1 segment with 1 txn\n" in capsys.readouterr().out
 
 
@@ -137,7 +137,7 @@ def test_a_directory_in_use_is_not_repaired(
 ) -> None:
     store = Store.open(directory)
     assert verify.main([str(directory), "--repair-to", str(tmp_path / "new")]) == 1
-    assert "Stop the server first" in capsys.readouterr().err
+    assert "Keep it running" in capsys.readouterr().err
     assert not (tmp_path / "new").exists()
     store.close()
 
@@ -158,8 +158,8 @@ def test_a_member_is_told_to_start_empty_and_nothing_else(
     with pytest.raises(DamageError) as refused:
         Store.open(directory, has_peers=True)
     texts = [str(refused.value)]
-    for flags, code in (([], 1), (["--repair-to", str(tmp_path / "new")], 0)):
-        assert verify.main([str(directory), *flags]) == code
+    for flags in ([], ["--repair-to", str(tmp_path / "new")]):
+        assert verify.main([str(directory), *flags]) == 1
         texts.append(capsys.readouterr().out)
     for text in texts:
         assert "move everything but myid" in text

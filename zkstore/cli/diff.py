@@ -12,18 +12,19 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from zkstore.cli.common import connect_errors, credentials, server_options, terminal
+from zkstore.cli.common import connect_errors, server_options
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import Screen, acl_text, acl_value, bar, data_value, path_text, preview, size_text, table
 from zkstore.cli.common.tls_flags import dialler
+from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.cli.inspect.history import data_difference
 from zkstore.client import connect_string
 from zkstore.client.client import connect
 from zkstore.client.restoring import subtrees
-from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
+from zkstore.errors import ConfigError, StorageError
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
@@ -31,6 +32,7 @@ from zkstore.storage.backup import any_source
 from zkstore.storage.inspection import diff
 from zkstore.storage.inspection.diff import Aspect, ZnodeDifference
 from zkstore.storage.inspection.folding import FoldedTotals
+from zkstore.storage.inspection.report import Report
 from zkstore.storage.inspection.tree_usage import progress_text
 from zkstore.storage.lmdb_file.page_file import Rows
 
@@ -92,25 +94,23 @@ def main(arguments: list[str]) -> int:
     if options.growth and (options.data or options.stat):
         parser.error("--growth compares only sizes, so leave out --data and --stat")
     screen = CsvScreen() if options.csv else Screen(is_json=options.json)
-    try:
+    if len(options.log_directory) > (1 if is_span else 2):
+        parser.error("give --log-directory once for A, and once more if B has one too")
+
+    def compare(report: Report) -> Result:
         with ExitStack() as stack:
+            stack.callback(screen.finish)
             path = path_of(options.path)
-            damage: list[list[Any]] = []
-            before = _open(first, path, options, stack, damage)
-            after = _open(second, path, options, stack, damage)
+            first_log, second_log = [*options.log_directory, None, None][:2]
+            if is_span or _split(options.a)[0] == _split(options.b)[0] or _is_server(options.a):
+                second_log = second_log or first_log
+            before = _open(first, first_log, path, options, stack, report)
+            after = _open(second, second_log, path, options, stack, report)
             if not (before.has_path or after.has_path):
                 raise StorageError(f"there is no {path_text(path)} in {before.name}, and none in {after.name}")
-            is_different = (_print_growth if options.growth else _print)(before, after, path, options, screen)
-            screen.finish()
-            if problems := [str(error) for errors in damage for error in errors]:
-                for message in problems[:20]:
-                    terminal.print_error(f"zkstore diff: damage: {message}")
-                return 2
-            return 1 if is_different else 0
-    except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
-        screen.finish()
-        terminal.print_error(f"zkstore diff: {credentials.explain(error)}")
-        return 2
+            return (_print_growth if options.growth else _print)(before, after, path, options, screen)
+
+    return conclude("diff", compare, failure_code=2)
 
 
 def _is_online(options: argparse.Namespace) -> bool:
@@ -129,10 +129,11 @@ def _at(place: str, moment: str | None, parser: argparse.ArgumentParser) -> tupl
 
 def _open(
     place: str | tuple[str, str | None],
+    log_directory: Path | None,
     path: bytes,
     options: argparse.Namespace,
     stack: ExitStack,
-    damage: list[list[Any]],
+    report: Report,
 ) -> _Side:
     """Open one side of the comparison. Raises StorageError, or any of the client's errors."""
     if isinstance(place, str):
@@ -147,18 +148,15 @@ def _open(
                 advice=f"For an earlier state, compare a backup: `zkstore backup --at {quote(moment)} {name} FILE`",
             )
         rows, has_digests = trio.run(_read_live, name, path, options)
+        report.include(Report(name))  # The server has synced, and a znode that cannot be read is an error.
         slices = (rows[first : first + _SLICE_ZNODES] for first in range(0, len(rows), _SLICE_ZNODES))
         return _Side(name, slices, False, has_digests, has_path=bool(rows), znodes=len(rows))
-    is_first = name in (options.a, _split(options.a)[0])
-    log_directory = options.log_directory if is_first else None
     source, _ = stack.enter_context(any_source.open_any(Path(name), log_directory, progress_to_stderr("zkstore diff")))
-    stack.callback(terminal.print_warnings, "diff", source.info.warnings)
-    if not any_source.is_own(Path(name), log_directory):
-        damage.append(source.info.problems)
-    if not damage or damage[-1] is not source.damage:
-        damage.append(source.damage)
+    report.include(source.report)
     resolve = source.resolve if moment != options.since else source.resolve_since
-    view = source.view(source.resolve_or_newest(None) if moment is None else resolve(moment))
+    view = source.view(None if moment is None else resolve(moment))
+    if path != ROOT:
+        view.check()
     znodes = view.znodes_expected if path == ROOT else None
     return _Side(
         f"{name}@{zxids.text(view.zxid)}", view.slices(path), has_path=view.get(path) is not None, znodes=znodes
@@ -183,8 +181,8 @@ async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> 
         return rows, await subtrees.sees_all_digests(client)
 
 
-def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> bool:
-    """Print all differences, and return whether there were any."""
+def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> Result:
+    """Print all differences."""
     counts = dict.fromkeys(_SIGNS, 0)
     progress = progress_to_stderr("zkstore diff")
     is_own = is_reserved(path)
@@ -208,15 +206,14 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
         screen.line(screen.colour(f"{sign} {path_text(each.path)}", colour) + aspects)
         if options.data:
             _print_details(each, screen)
-    if not screen.is_json:
-        summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count) or "equal"
-        where = "" if path == ROOT else f" below {path_text(path)}"
-        screen.note(f"{before.name} and {after.name}{where}: {summary}")
-    return any(counts.values())
+    summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count)
+    names = f"{before.name} and {after.name}{'' if path == ROOT else f' below {path_text(path)}'}"
+    claim = "" if screen.is_json else f"{names}: {summary or 'equal'}"
+    return Result(claim=claim, code=int(bool(summary)), done=f"{names}: {summary or 'no difference was seen'}")
 
 
-def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> bool:
-    """Print by how much each pattern of paths grew or shrank, and return whether any did."""
+def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> Result:
+    """Print by how much each pattern of paths grew or shrank."""
     folded, progress = FoldedTotals(path), progress_to_stderr("zkstore diff")
     has_own = options.all or is_reserved(path)
     for sign, side in ((-1, before), (1, after)):
@@ -233,8 +230,10 @@ def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Na
         blocks = screen.colour(bar(abs(size_bytes) / most, _BAR_WIDTH), colour)
         lines.append((mark + size_text(abs(size_bytes)), f"{znodes:+,}", blocks, path_text(pattern)))
     if not screen.is_json:
-        screen.line("\n".join(table(lines, (0, 1))) if grown else "nothing grew or shrank")
-    return bool(grown)
+        if not grown:
+            return Result("", claim="nothing grew or shrank", done="no growth was seen")
+        screen.line("\n".join(table(lines, (0, 1))))
+    return Result(code=int(bool(grown)))
 
 
 def _counted(side: _Side, progress: Callable[[str], None]) -> Iterator[Rows]:
@@ -299,7 +298,12 @@ def _parser() -> Parser:
     )
     parser.add_argument("--path", default="/", metavar="ZNODE", help="compare only this znode and its subtree")
     parser.add_argument(
-        "--log-directory", type=Path, metavar="DIR", help="the directory of A's txn log, if it is separate (dataLogDir)"
+        "--log-directory",
+        type=Path,
+        metavar="DIR",
+        action="append",
+        default=[],
+        help="the directory of A's txn log, if it is separate (dataLogDir); give it again for B's",
     )
     parser.add_argument("--data", action="store_true", help="show what changed in data and ACLs")
     parser.add_argument(

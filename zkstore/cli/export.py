@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 import argparse
-import json
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from zkstore.cli.common import terminal
-from zkstore.cli.common.committed import add_allow_stale, open_for_copy
+from zkstore.cli.common.committed import add_allow_stale, open_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
-from zkstore.errors import StorageError
+from zkstore.cli.common.verdict import Result, conclude
 from zkstore.model.sessions import without_tombstones
 from zkstore.storage.backup import jsonlines
 from zkstore.storage.backup.apache import snapshot_writer
 from zkstore.storage.backup.content import TreeContent
+from zkstore.storage.inspection.report import Report
 from zkstore.storage.inspection.source import Source
 from zkstore.storage.log_metadata import Epochs
 
@@ -31,9 +32,9 @@ behind it is. --allow-stale takes what it has.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
                    A name that ends in .gz gives a gzip file. Only you can read it, as it holds session passwords.
   --format sqlite  OUT is a database with the tables znodes, sessions and changes; see `zkstore manual inspect`.
-                   SOURCE may be anything that `zkstore inspect` opens. Damage is left out, with a warning.
+                   SOURCE may be anything that `zkstore inspect` opens. Damage is left out, and the exit code is 1.
 
-Exit code 0: the export is complete; 1: it failed, and nothing was written; 2: wrong usage.
+Exit code 0: the export is complete; 1: it failed, and no file was written, except such a database; 2: wrong usage.
 
 examples:
   zkstore export --format apache /var/lib/zkstore /var/lib/zookeeper-new
@@ -44,29 +45,26 @@ examples:
 
 def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
-    progress = progress_to_stderr("zkstore export")
     if options.format != "jsonl" and str(options.out) == "-":
         what = "directory" if options.format == "apache" else "file"
         print(f"zkstore export: --format {options.format} writes a {what}; name one", file=sys.stderr)
         return 2
-    try:
-        with open_for_copy("export", options, takes_any=options.format == "sqlite") as (source, zxid, stale):
-            if options.format == "sqlite":
-                report = _write_sqlite(options, source, zxid, progress)
-            elif options.format == "apache":
-                report = _write_apache(options, source, source.whole_view(zxid), progress)
-            else:
-                report = _write_lines(options, source, source.whole_view(zxid), progress)
-    except StorageError as error:
-        terminal.print_error(f"zkstore export: {error}")
-        return 1
-    except KeyboardInterrupt:
-        terminal.print_error("zkstore export: stopped; nothing was written")
-        return 1
-    if report:
-        report["stale"] = stale
-        terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
-    return 0
+    return conclude("export", partial(_export, options), stopped="stopped; nothing was written")
+
+
+def _export(options: argparse.Namespace, report: Report) -> Result:
+    progress = progress_to_stderr("zkstore export")
+    with open_for_copy("export", options, report, takes_any=options.format == "sqlite") as (source, zxid):
+        if options.format == "sqlite":
+            value = _write_sqlite(options, source, zxid, progress)
+        elif options.format == "apache":
+            value = _write_apache(options, source, source.whole_view(zxid), progress)
+        else:
+            value = _write_lines(options, source, source.whole_view(zxid), progress)
+    if not value:
+        return Result()
+    value["stale"] = stale_text(report)
+    return Result(_as_text(value), value if options.json else None, done="the export was made")
 
 
 def _write_apache(
@@ -107,7 +105,7 @@ def _write_apache(
 def _write_lines(
     options: argparse.Namespace, source: Source, content: TreeContent, progress: Callable[[str], None]
 ) -> dict[str, Any]:
-    """Export as JSON lines and return the report, which is empty if the lines go to stdout."""
+    """Export as JSON lines and return the summary, which is empty if the lines go to stdout."""
     if str(options.out) == "-":
         for line in jsonlines.lines(content, _epochs(source), (lambda _: None) if sys.stdout.isatty() else progress):
             sys.stdout.buffer.write(line)
@@ -131,7 +129,6 @@ def _write_sqlite(
     from zkstore.storage.backup import sqlite_export  # It imports sqlite3, which the other formats do not need.
 
     counts = sqlite_export.write(source, zxid, options.out, progress)
-    terminal.print_warnings("export", list(map(str, source.damage)))
     notes = [] if source.info.has_whole_tree else ["there is no snapshot, so the table znodes is empty"]
     return {"out": str(options.out), **counts, "zxid": f"{zxid:#x}", "notes": notes}
 
@@ -141,13 +138,13 @@ def _epochs(source: Source) -> Epochs:
     return source.info.epochs or Epochs(0, 0)
 
 
-def _as_text(report: dict[str, Any]) -> str:
-    changes = f" {counted(report['changes'], 'change')}," if "changes" in report else ""
+def _as_text(value: dict[str, Any]) -> str:
+    changes = f" {counted(value['changes'], 'change')}," if "changes" in value else ""
     return "\n".join(
         [
-            f"exported to {report['out']}: {counted(report['znodes'], 'znode')},"
-            f" {counted(report['sessions'], 'session')},{changes} as of zxid {report['zxid']}",
-            *(f"note: {note}" for note in report["notes"]),
+            f"exported to {value['out']}: {counted(value['znodes'], 'znode')},"
+            f" {counted(value['sessions'], 'session')},{changes} as of zxid {value['zxid']}",
+            *(f"note: {note}" for note in value["notes"]),
         ]
     )
 

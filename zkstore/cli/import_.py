@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import argparse
-import json
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser, positive
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice
 from zkstore.cli.common.terminal import counted
+from zkstore.cli.common.verdict import Result, conclude
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import parse_long
@@ -25,6 +25,7 @@ from zkstore.storage.backup.new_directory import NewDirectory
 from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
 from zkstore.storage.inspection import source_kind
 from zkstore.storage.inspection.backup_file import MAGIC
+from zkstore.storage.inspection.report import Report
 from zkstore.storage.tree_image import gc_paused
 
 _EPILOG: Final = """\
@@ -57,33 +58,28 @@ _STEPS: Final = {"KiB read": 4.5, **NEW_DIRECTORY_STEPS}
 
 
 def main(arguments: list[str]) -> int:
-    options = _parser().parse(arguments)
+    return conclude("import", partial(_import, _parser().parse(arguments)), stopped="stopped; nothing was written")
+
+
+def _import(options: argparse.Namespace, report: Report) -> Result:
     progress = progress_to_stderr("zkstore import", _STEPS)
     directory = str(options.directory)
     start = ["--data-dir", directory]
-    try:
-        if is_configuration(options.source):
-            options.source, log_directory = directories_of(options.source)
-            options.log_directory = options.log_directory or log_directory
-            if log_directory is not None:  # Keep the new log out of Apache's dataLogDir.
-                start += ["--data-log-dir", directory]
-        if is_lone_snapshot(options.source):
-            report = _import_snapshot(options, progress)
-        elif options.source.exists() and not options.source.is_dir():  # a file or a pipe
-            report = _import_lines(options, progress)
-        else:
-            report = _import_apache(options, progress)
-    except StorageError as error:
-        terminal.print_error(f"zkstore import: {error}")
-        return 1
-    except KeyboardInterrupt:
-        terminal.print_error("zkstore import: stopped; nothing was written")
-        return 1
-    terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report, start), is_json=options.json)
-    return 0
+    if is_configuration(options.source):
+        options.source, log_directory = directories_of(options.source)
+        options.log_directory = options.log_directory or log_directory
+        if log_directory is not None:  # Keep the new log out of Apache's dataLogDir.
+            start += ["--data-log-dir", directory]
+    if is_lone_snapshot(options.source):
+        value = _import_snapshot(options, report, progress)
+    elif options.source.exists() and not options.source.is_dir():  # a file or a pipe
+        value = _import_lines(options, report, progress)
+    else:
+        value = _import_apache(options, report, progress)
+    return Result(_as_text(value, start), value if options.json else None, done="the directory was made")
 
 
-def _import_apache(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+def _import_apache(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> dict[str, Any]:
     imported = importing.import_directory(
         options.source,
         options.directory,
@@ -92,14 +88,16 @@ def _import_apache(options: argparse.Namespace, progress: Callable[[str], None])
         ignores_digests=options.ignore_digests,
         progress=progress,
     )
+    report.include(imported.recovery.report)
     return {**_result_fields(options, imported.landed), **_origin(imported)}
 
 
-def _import_snapshot(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+def _import_snapshot(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> dict[str, Any]:
     _reject_directory_options(options)
     imported = importing.import_snapshot(
         options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress
     )
+    report.include(imported.recovery.report)
     return {**_result_fields(options, imported.landed), **_origin(imported)}
 
 
@@ -112,7 +110,7 @@ def _reject_directory_options(options: argparse.Namespace) -> None:
         )
 
 
-def _import_lines(options: argparse.Namespace, progress: Callable[[str], None]) -> dict[str, Any]:
+def _import_lines(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> dict[str, Any]:
     _reject_directory_options(options)
     if options.ignore_digests:
         raise StorageError(
@@ -122,6 +120,7 @@ def _import_lines(options: argparse.Namespace, progress: Callable[[str], None]) 
         )
     new_directory.require_empty(options.directory)
     lines = jsonlines_reader.read(options.source, progress, options.line_bytes_max)
+    report.include(Report(options.source))  # That reader skips nothing: it raises at the first flaw.
     with gc_paused():
         landed = new_directory.create_data_directory(
             options.directory,
@@ -165,14 +164,14 @@ def _origin(imported: ImportResult) -> dict[str, Any]:
     }
 
 
-def _as_text(report: dict[str, Any], start: list[str]) -> str:
-    txns = f", {counted(report['txns'], 'txn')} replayed" if "txns" in report else ""
+def _as_text(value: dict[str, Any], start: list[str]) -> str:
+    txns = f", {counted(value['txns'], 'txn')} replayed" if "txns" in value else ""
     lines = [
-        f"imported into {report['directory']}: {counted(report['znodes'], 'znode')},"
-        f" {counted(report['sessions'], 'session')}, as of zxid {report['zxid']}",
-        f"from {', '.join(report['from'])}{txns}",
-        *(f"note: {note}" for note in report["notes"]),
-        *(f"left out: {what}" for what in report["left_out"]),
+        f"imported into {value['directory']}: {counted(value['znodes'], 'znode')},"
+        f" {counted(value['sessions'], 'session')}, as of zxid {value['zxid']}",
+        f"from {', '.join(value['from'])}{txns}",
+        *(f"note: {note}" for note in value["notes"]),
+        *(f"left out: {what}" for what in value["left_out"]),
         start_advice("imported", *start),
     ]
     return "\n".join(lines)

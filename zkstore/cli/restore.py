@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -12,26 +13,24 @@ import trio
 from zkstore.cli.common import connect_errors, server_options, terminal
 from zkstore.cli.common.committed import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
+from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice
 from zkstore.cli.common.tls_flags import dialler
+from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.errors import (
-    ClientError,
-    ConfigError,
     NoAuthError,
     NodeExistsError,
     NoNodeError,
-    ProtocolError,
-    RequestError,
     StorageError,
 )
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.storage.backup import restore
+from zkstore.storage.inspection.report import Report
 from zkstore.storage.inspection.source import Source
 
 _EPILOG: Final = """\
@@ -74,45 +73,37 @@ def main(arguments: list[str]) -> int:
         parser.error("--subtree PATH and --to HOST:PORT go together")
     if options.server is None and (options.dry_run or options.overwrite or options.target is not None):
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
-    progress = progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS)
-    try:
-        with open_for_copy("restore", options, takes_any=options.server is not None) as (source, zxid, _):
-            if options.server is None:
-                return _into_directory(options, source, zxid, progress)
-            return _into_server(options, source, zxid, progress)
-    except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
-        print_failure("restore", error)
-        return 1
-    except KeyboardInterrupt:
-        writes = options.server is not None and not options.dry_run
-        rest = "; the writes made so far stay. Run the same command again to finish"
-        terminal.print_error(f"zkstore restore: stopped{rest if writes else ''}")
-        return 1
+    writes = options.server is not None and not options.dry_run
+    rest = "; the writes made so far stay. Run the same command again to finish"
+    return conclude("restore", partial(_restore, options), stopped=f"stopped{rest if writes else ''}")
+
+
+def _restore(options: argparse.Namespace, report: Report) -> Result:
+    into = _into_directory if options.server is None else _into_server
+    with open_for_copy("restore", options, report, takes_any=options.server is not None) as (source, zxid):
+        return into(options, source, zxid, progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS))
 
 
 def _into_directory(
     options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]
-) -> int:
+) -> Result:
     landed = restore.restore(source, options.directory, zxid, progress)
-    report = {
+    value = {
         "directory": str(options.directory),
         "znodes": landed.znodes,
         "sessions": landed.sessions,
         "zxid": f"{landed.zxid:#x}",
         "digest": f"{landed.digest:016x}",
     }
-    if options.json:
-        terminal.print_json(report, indent=2, is_ascii=True)
-    else:
-        terminal.print_text(
-            f"restored into {options.directory}: {terminal.counted(landed.znodes, 'znode')},"
-            f" {terminal.counted(landed.sessions, 'session')},"
-            f" as of zxid {landed.zxid:#x}\n{start_advice('restored', '--data-dir', str(options.directory))}"
-        )
-    return 0
+    counts = f"{terminal.counted(landed.znodes, 'znode')}, {terminal.counted(landed.sessions, 'session')}"
+    advice = start_advice("restored", "--data-dir", str(options.directory))
+    text = f"restored into {options.directory}: {counts}, as of zxid {landed.zxid:#x}\n{advice}"
+    return Result(text, value if options.json else None, done="the directory was made")
 
 
-def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]) -> int:
+def _into_server(
+    options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]
+) -> Result:
     below: str = options.subtree
     for path in filter(None, (below, options.target)):
         if flaw := paths.invalid_reason(path.encode("utf-8", "surrogateescape")):
@@ -120,17 +111,13 @@ def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, 
     view = source.whole_view(zxid)
     znodes = _counted(view.znodes(below.encode()), progress)
     wanted, ephemerals = subtrees.relocated(znodes, below.encode(), (options.target or below).encode())
-    if source.damage:
-        raise source.damage[0]
+    view.check()
     if not wanted:
         raise StorageError(f"there is no {below} at {view.zxid:#x}", where=options.source, advice="Try another --at")
     (_, steps, _), warnings = trio.run(_restore_subtree, options, wanted, progress)
-    for warning in warnings:
-        terminal.print_error(f"zkstore restore: warning: {warning}")
+    source.report.warn(*warnings)
     if options.json:
-        value = {"zxid": f"{view.zxid:#x}", "steps": [step_value(step) for step in steps], "warnings": warnings}
-        terminal.print_json(value, indent=2, is_ascii=True)
-        return 0
+        return Result(value={"zxid": f"{view.zxid:#x}", "steps": [step_value(step) for step in steps]})
     if options.dry_run:
         for step in steps:
             terminal.print_text(step_text(step))
@@ -142,7 +129,7 @@ def _into_server(options: argparse.Namespace, source: Source, zxid: int | None, 
     target = f" to {options.target}" if options.target else ""
     terminal.print_text(f"{action} {below} as of zxid {view.zxid:#x}{target}; {done}: {counts or 'none'}")
     note_ephemerals(ephemerals)
-    return 0
+    return Result("")
 
 
 def _counted(znodes: Iterator[tuple[bytes, bytes]], progress: Callable[[str], None]) -> Iterator[tuple[bytes, bytes]]:

@@ -24,6 +24,7 @@ from zkstore.history import undo
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import parent_of
 from zkstore.storage.inspection import time_parsing
+from zkstore.storage.inspection.report import Kind
 from zkstore.storage.inspection.source import open_source
 
 _EPILOG: Final = """\
@@ -60,8 +61,9 @@ def main(arguments: list[str]) -> int:
                 reverted = undo.of_txn(source, time_parsing.require_zxid(options.txn))
             else:
                 reverted = undo.since(source, path_of(options.subtree), source.resolve_since(options.since))
-            if source.damage:
-                raise source.damage[0]
+            source.check_views()
+            source.report.accepted.add(Kind.REDUNDANT)
+            source.report.require()
         plan = reverted.plan
         warnings: list[str] = []
         if options.server is not None:

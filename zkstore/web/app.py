@@ -107,7 +107,7 @@ class WebApp:
         self.trees = trees
         self.users = visitors
         self.live = live
-        self.warnings: list[str] = []  # what is damaged or uncertain in the files that are shown
+        self.warnings: Callable[[], list[str]] = list  # what is damaged or uncertain in the files that are shown
         self.streams: dict[str, ChangeStream] = {}
         self._readers = trio.CapacityLimiter(_READERS_MAX)
 

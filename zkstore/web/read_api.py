@@ -99,7 +99,7 @@ class ReadApi:
             "name": app.name,
             "release": version.VERSION,
             "is_live": app.live is not None,
-            "warnings": app.warnings,
+            "warnings": app.warnings(),
             "may_write": app.may_write(request),
             "sees_past": app.sees_history(request),
             "has_old_token": not request.is_from_owner and any(owner_link.presented_tokens(request)),

@@ -191,4 +191,4 @@ def test_inspect_tells_that_something_was_forgotten(directory: Path, capsys: pyt
     (note,) = json.loads(capsys.readouterr().out)["forgotten"]
     assert (note["path"], note["versions"]) == ("/app/db", 3)
     with open_source(directory) as source:
-        assert source.info.problems == []
+        assert source.report.findings == []

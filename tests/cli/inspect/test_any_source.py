@@ -91,7 +91,7 @@ def test_a_sample_shows_what_its_clients_saw(name: str) -> None:
         assert view.counts == view.count()
         entries = LogSequence(layout.find(root).logs, 0, None).entries()
         assert list(source.txns()) == [(entry.header.zxid, translate(entry.body).txn) for _, entry in entries]
-        assert not (source.damage or source.info.warnings or source.info.problems)
+        assert not (source.report.findings or source.report.warnings)
     assert verify.main([str(root)]) == 0
 
 
@@ -177,7 +177,7 @@ def test_a_torn_log_gives_the_txns_before_the_tear(story: Path) -> None:
     torn = f.log(STORY, padding=0)[:-5]
     for padding, word, code in ((99, "torn", 0), (0, "cut short", 1)):
         f.place(story, {"log.1": torn + bytes(padding)})
-        assert len(ask(story, "log", says=f"log.1 is {word}")) == 8
+        assert len(ask(story, "log", says=f"log.1 is {word}", code=code)) == 8
         assert verify.main([str(story)]) == code
 
 
@@ -188,7 +188,7 @@ def test_only_the_corrupt_entry_is_left_out(story: Path) -> None:
 
 def test_a_tree_after_a_gap_is_shown_but_not_restored(story: Path, zk_server: Server, capsys: Capture) -> None:
     f.place(story, {"log.1": f.log(STORY[:5]), "log.7": f.log(STORY[6:])})
-    assert ask(story, "get /app", "data", says="lacks the changes of the txns between 0x5 and 0x7") == ["one"]
+    assert ask(story, "get /app", "data", says="lacks the changes of the txns between 0x5 and 0x7", code=1) == ["one"]
     ask(story, "ls --at 6", says="history covers 0x0 to 0x5", code=1)
     command = [str(story), "--subtree", "/app", "--to", zk_server.address]
     assert restore.main(command) == verify.main([str(story)]) == 1

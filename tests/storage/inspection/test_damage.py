@@ -139,7 +139,7 @@ def check(made: Made, place: Path, seed: int) -> None:
         with open_source(place) as source:
             view = source.view()
             found = dict(view.znodes())
-            is_reported = bool(source.damage or source.info.problems)
+            is_reported = bool(source.report.findings)
             assert is_reported or found == made.states[view.zxid], f"{what}: the tree at {view.zxid:#x} is another one"
             before = len(source.damage)
             txns = dict(source.txns())

@@ -31,20 +31,45 @@ def tree(tmp_path: Path) -> Tree:
     return history.tree
 
 
-def repaired(tmp_path: Path) -> Tree:
-    assert verify.main([str(tmp_path / "data"), "--repair-to", str(tmp_path / "new")]) == 0
+def repaired(tmp_path: Path, code: int = 1) -> Tree:
+    assert verify.main([str(tmp_path / "data"), "--repair-to", str(tmp_path / "new")]) == code
     assert verify.main([str(tmp_path / "new")]) == 0
     with closing(Store.open(tmp_path / "new")) as store:
         return store.recover().tree
 
 
 @pytest.mark.parametrize("wanted", [b"value 150", b"/app/n150"])
-def test_one_flipped_bit_is_set_back(
+def test_a_znode_is_corrected_if_a_snapshot_confirms_it(
     tree: Tree, tmp_path: Path, capsys: pytest.CaptureFixture[str], wanted: bytes
 ) -> None:
     flip_in_file(tmp_path / "data" / "tree" / "data.mdb", wanted)
-    assert same(repaired(tmp_path), tree)
-    assert "/app/n150: one bit was flipped back" in capsys.readouterr().out
+    assert same(repaired(tmp_path, 0), tree)
+    assert "/app/n150: corrected from the snapshot" in capsys.readouterr().out
+
+
+def test_a_bit_that_only_the_digest_points_at_is_named_and_left_alone(
+    tree: Tree, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    flip_in_file(tmp_path / "data" / "tree" / "data.mdb", b"newer")
+    saved, out = repaired(tmp_path).records, capsys.readouterr().out
+    assert [path for path, record in tree.records.items() if saved[path] != record] == [b"/app/n100"]
+    assert "/app/n100: saved as it is" in out
+    assert "was made, but the tree is unverified" in out
+    assert "nothing was left out" not in out
+
+
+@pytest.mark.parametrize("is_written_again", [False, True])
+def test_the_log_confirms_or_replaces_a_damaged_value(tmp_path: Path, is_written_again: bool) -> None:
+    history = History()
+    with closing(Store.open(tmp_path / "data")) as store:
+        store.recover()
+        store.append([history.add(create(b"/a", b"purged value")), history.add(create(b"/b", b"logged value"))])
+        history.checkpoint(store)
+        store.log.drop_before(history.tree.zxid, 1)
+        store.append([history.add(set_data(b"/a", b"again", 1)), history.add(create(b"/c"))])
+    file = tmp_path / "data" / "tree" / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(b"purged" if is_written_again else b"logged", b"ROTTEN"))
+    assert same(repaired(tmp_path, 0), history.tree)
 
 
 def test_damage_that_cannot_be_located_is_admitted(

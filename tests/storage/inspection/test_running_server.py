@@ -67,7 +67,7 @@ def test_a_reader_sees_only_consistent_states(tmp_path: Path) -> None:
                     before = [zxid for zxid, _ in source.txns()]
                     assert before == sorted(set(before))
                     assert source.damage == []
-                    assert source.info.problems == []
+                    assert source.report.findings == []
                     if view.zxid:
                         assert writer.digests[view.zxid] == view.digest
                     seen.add(view.zxid)

@@ -43,7 +43,7 @@ def test_the_info_of_a_directory(made: Made) -> None:
     with open_source(made.root) as source:
         info = source.info
         assert info.kind == "data directory"
-        assert info.problems == []
+        assert info.report.findings == []
         assert (info.start.zxid, info.end.zxid) == (0, made.end)
         assert info.reach == [ZxidRange(0, made.end)]
         assert info.has_segments
@@ -188,7 +188,7 @@ def test_a_log_elsewhere_is_found_where_it_is_named(tmp_path: Path, made: Made) 
     with open_source(tmp_path / "data", log_directory=tmp_path / "logs") as source:
         assert dict(source.view().znodes()) == made.states[made.end]
     with open_source(tmp_path / "data") as source:
-        assert "--log-directory" in source.info.problems[0]
+        assert "--log-directory" in source.report.findings[0].message
         assert dict(source.view().znodes()) == made.states[source.view().zxid]
 
 
@@ -198,7 +198,7 @@ def test_a_log_of_another_directory_is_reported(tmp_path: Path, made: Made) -> N
     shutil.rmtree(tmp_path / "data" / "log")
     shutil.copytree(tmp_path / "other" / "log", tmp_path / "data" / "log")
     with open_source(tmp_path / "data") as source:
-        assert any("belongs to another data directory" in problem for problem in source.info.problems)
+        assert any("belongs to another data directory" in each.message for each in source.report.findings)
 
 
 def test_txns_that_are_only_in_the_journal_are_shown_beside_a_server_and_after_a_crash(tmp_path: Path) -> None:
@@ -230,7 +230,7 @@ def test_an_installed_tree_has_no_history_in_the_log(tmp_path: Path) -> None:
     store.checkpoint.replace_by(incoming.path)  # The power fails before the log is restarted.
     store.close()
     with open_source(tmp_path) as source:
-        assert "came from elsewhere" in source.info.problems[0]
+        assert "came from elsewhere" in source.report.warnings[0]
         assert source.info.reach == [ZxidRange(mark.zxid, mark.zxid)]
         assert dict(source.view().znodes()) == other.tree.records
 

@@ -8,8 +8,10 @@ import pytest
 
 from tests.storage.histories import History, flip
 from zkstore.storage import journal_reader
+from zkstore.storage.inspection.source import open_source
 from zkstore.storage.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
+from zkstore.storage.store import Store
 
 BIG = bytes(50_000)  # About twenty of these fill a journal.
 
@@ -22,7 +24,8 @@ def history() -> History:
 def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
     tmp_path: Path, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    log = Log(tmp_path)
+    store = Store.open(tmp_path)
+    log = store.log
     log.append(history.fill(4, BIG))
     while log.unflushed:  # Continue until the journal is flushed to the table, and is written from its start again.
         before = (log.path / "journal").read_bytes()
@@ -32,10 +35,9 @@ def test_a_journal_that_is_written_while_it_is_read_is_no_damage(
     overtaken = before[:300_000] + (log.path / "journal").read_bytes()[300_000:]
     replies, read = [journal_reader.read(log.path)._replace(journal=overtaken)], journal_reader.read
     monkeypatch.setattr(journal_reader, "read", lambda path: replies.pop() if replies else read(path))
-    stored = StoredLog(tmp_path)
-    assert (stored.problems, stored.end.zxid, len(stored.unflushed)) == ([], history.tree.zxid, 12)
-    stored.close()
-    log.close()
+    with open_source(tmp_path) as source:
+        assert (source.report.findings, source.info.end.zxid, source.info.awaiting) == ([], history.tree.zxid, 12)
+    store.close()
 
 
 def test_damage_in_the_journal_is_reported_once(tmp_path: Path, history: History) -> None:
@@ -45,7 +47,7 @@ def test_damage_in_the_journal_is_reported_once(tmp_path: Path, history: History
     file = tmp_path / "journal"
     file.write_bytes(flip(file.read_bytes(), 5000))
     stored = StoredLog(tmp_path)
-    [problem] = stored.problems
+    [problem] = map(str, stored.damage + stored.losses)
     assert "do not match their checksum" in problem
     assert stored.end.zxid == history.tree.zxid
     stored.close()

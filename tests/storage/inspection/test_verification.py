@@ -9,7 +9,8 @@ import pytest
 
 from tests.storage.histories import History, flip, flip_in_file, rewrite_segment
 from zkstore.errors import DirectoryInUseError, DirectoryUnusableError
-from zkstore.storage.inspection.checking import Finding, verify
+from zkstore.storage.inspection.checking import verify
+from zkstore.storage.inspection.report import Finding
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.thorough

@@ -178,7 +178,7 @@ def test_a_view_ends_where_the_log_is_damaged(tmp_path: Path) -> None:
     with open_source(made.root) as source:
         view = source.view()
         assert dict(view.znodes()) == made.states[view.zxid]
-        assert source.info.problems
+        assert source.info.report.findings
     made = make(tmp_path / "other")
     flip_in_file(made.root / "log" / "data.mdb", b"again 50")
     with open_source(made.root) as source:

@@ -17,7 +17,7 @@ import subprocess
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from itertools import chain, starmap
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import trio
 
@@ -55,6 +55,7 @@ from zkstore.storage import backup_markers
 from zkstore.storage.backup.apache import snapshot_reader
 from zkstore.storage.backup.apache.layout import ApacheFile
 from zkstore.storage.durable_files import owner_only_opener
+from zkstore.storage.inspection.report import Kind
 
 logger = logging.getLogger(__name__)
 
@@ -69,6 +70,7 @@ RATE_LIMITED: Final = "not done: this command is running, or ran too recently (a
 _NO_ACCESS_ADVICE: Final = (
     f"some znodes are closed to you; log in as super or as a user that the ACL of / names, or, {HOW_TO_PROVE}"
 )
+_DAMAGED: Final = "a file of this server is damaged, so writes may be missing; `zkstore scrub` repairs it"
 
 _SERVER: Final = "admin:1"  # A placeholder address: the socket is already connected.
 
@@ -138,7 +140,7 @@ class _Snapshots:
     async def handle(self, request: Request, rights: HttpRights) -> Response:
         """Export and send a snapshot. With `streaming=false`, only report its zxid and size.
 
-        A member that may lack acknowledged writes refuses, unless `allow_stale=true`.
+        It is refused if the export's report has any finding, unless `allow_stale=true`.
         """
         config = self._view.config()
         if not config.admin_snapshot_enabled:
@@ -154,6 +156,10 @@ class _Snapshots:
             try:
                 made = await _export(config.data_dir, config.data_log_dir, temp_path)
                 stale = made["stale"]
+                if any(finding["kind"] != Kind.STALE for finding in made["findings"]):
+                    logger.error("a snapshot requested over HTTP has found damage: %s", stale)
+                    self._view.warnings.scrubs.damage.suspect()
+                    stale = _DAMAGED
                 if stale and request.query.get("allow_stale", "false").lower() != "true":
                     logger.error("a snapshot requested over HTTP was refused: %s", stale)
                     self._limit = RateLimit(config.admin_command_interval_ms)  # The caller may follow the advice now.
@@ -168,6 +174,7 @@ class _Snapshots:
                 file = await trio.open_file(path, "rb")
             except (OSError, StorageError, subprocess.CalledProcessError) as error:
                 logger.error("a snapshot requested over HTTP failed: %s", _reason(error))
+                self._view.warnings.scrubs.damage.suspect()
                 return command_response("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
             finally:
                 await trio.to_thread.run_sync(_remove, temp_path)
@@ -192,7 +199,7 @@ class _Snapshots:
         return Response(content=produce, content_type="application/octet-stream", headers=headers)
 
 
-async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapping[str, str]:
+async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapping[str, Any]:
     """Run `zkstore export` into `temp_path`, and return its report."""
     await trio.to_thread.run_sync(_remove, temp_path)  # A crash may have left one behind.
     log_flags = [] if log_dir is None else ["--log-directory", str(log_dir)]
@@ -203,7 +210,7 @@ async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapp
         capture_stderr=True,
         env=child_python.environment(),
     )
-    made: Mapping[str, str] = json.loads(done.stdout)
+    made: Mapping[str, Any] = json.loads(done.stdout)
     return made
 
 

@@ -3,25 +3,27 @@
 from __future__ import annotations
 
 import argparse
-import json
 import re
 import sys
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from zkstore.cli.common import server_options, terminal, tls_flags, tls_options
-from zkstore.cli.common.committed import add_allow_stale, open_for_copy
+from zkstore.cli.common.committed import add_allow_stale, open_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.tls_flags import tls_context
+from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import connect_string
-from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError, ZkStoreError
+from zkstore.errors import ConfigError, DirectoryUnusableError, MovedOnError, StorageError, ZkStoreError
 from zkstore.storage import backup_markers
 from zkstore.storage.backup import backup_writer
-from zkstore.storage.backup.atomic_files import atomic_write
+from zkstore.storage.backup.atomic_files import atomic_write, flush_for_reading_back
 from zkstore.storage.backup.backup_writer import BackupSummary
+from zkstore.storage.inspection.report import Report
 
 _EPILOG: Final = """\
 SOURCE is one of these:
@@ -41,7 +43,8 @@ The server is told of the backup, unless it is stale or you give --at, and warns
 `zkstore manual backup` shows how to make backups on a schedule.
 
 The directory of a member that has crashed may end with txns that were never committed; the command warns of that.
-The command checks all that it copies. The file is compressed, and each of its parts has a checksum.
+The command fails if it finds damage in SOURCE, and it reads the new file back. It cannot see what arrives through a
+pipe, so run `zkstore verify` there. The file is compressed, and each of its parts has a checksum.
 `zkstore inspect FILE` shows a backup's contents, and `zkstore restore FILE ...` restores it.
 
 Exit code 0: the backup is complete and on disk; 1: it failed, and there is no file; 2: wrong usage.
@@ -59,8 +62,8 @@ _ADDRESSES: Final = re.compile(
 )
 """Matches one or more server addresses, without a chroot."""
 
-Output = AbstractContextManager[BinaryIO]
-"""The file to write. The backup is complete when this context has been left."""
+_ATTEMPTS: Final = 3
+"""How often a backup begins, if the server purges what it is about to copy."""
 
 
 def main(arguments: list[str]) -> int:
@@ -70,65 +73,69 @@ def main(arguments: list[str]) -> int:
         parser.error("name a SOURCE or a --server, and then the new FILE")
     if options.source is not None and options.is_server_named:
         parser.error("--server takes the place of SOURCE, so name only the new FILE beside it")
-    progress = progress_to_stderr("zkstore backup")
+    return conclude("backup", partial(_back_up, options), stopped="stopped; nothing was written")
+
+
+def _back_up(options: argparse.Namespace, report: Report) -> Result:
     is_piped = str(options.file) == "-"
-    try:
-        if not is_piped and options.file.is_file() and not options.force:
-            raise DirectoryUnusableError(
-                "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
-            )
-        output = nullcontext(sys.stdout.buffer) if is_piped else atomic_write(options.file)
-        written, stale = _write(options, output, progress)
-    except (StorageError, ConfigError) as error:
-        terminal.print_error(f"zkstore backup: {error}")
-        return 1
-    except KeyboardInterrupt:
-        terminal.print_error("zkstore backup: stopped; nothing was written")
-        return 1
-    if stale:
-        _note("this backup may be stale, so it does not count as the last backup")
-    report = {**_report(str(options.file), written), "stale": stale}
+    if not is_piped and options.file.is_file() and not options.force:
+        raise DirectoryUnusableError(
+            "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
+        )
+    write = _write_remote if _is_online(options) else _write
+    for attempts_left in reversed(range(_ATTEMPTS)):
+        try:
+            written = write(options, report, progress_to_stderr("zkstore backup"))
+            break
+        except MovedOnError:
+            if is_piped or not attempts_left:
+                raise
+            report.parts.clear()
+    value = {**_summary(str(options.file), written), "stale": stale_text(report)}
+    done = "the backup was made (it does not count as the last backup)"
     if is_piped:
-        _note(_as_text(report), prefix="")
-    else:
-        terminal.print_text(json.dumps(report, indent=2) if options.json else _as_text(report), is_json=options.json)
-    return 0
+        return Result(claim=f"{_as_text(value)}; check what has arrived with `zkstore verify`", done=done)
+    return Result(_as_text(value), value if options.json else None, done=done)
+
+
+@contextmanager
+def _output(path: Path, progress: Callable[[str], None]) -> Iterator[BinaryIO]:
+    """Yield the file to write. It gets its name, and replaces an older backup, only once it has been read back."""
+    if str(path) == "-":
+        yield sys.stdout.buffer
+        return
+    with atomic_write(path) as file:
+        yield file
+        backup_writer.read_back(flush_for_reading_back(file), progress)
 
 
 def _is_online(options: argparse.Namespace) -> bool:
     return options.source is None or (not options.source.exists() and bool(_ADDRESSES.fullmatch(str(options.source))))
 
 
-def _note(text: str, prefix: str = "zkstore backup: ") -> None:
+def _note(text: str) -> None:
     terminal.clear_status()
-    print(prefix + text, file=sys.stderr)
+    print(f"zkstore backup: {text}", file=sys.stderr)
 
 
 def _note_unrecorded(error: ZkStoreError) -> None:
     _note(f"the backup is complete, but the server could not be told, and may warn that its newest is old: {error}")
 
 
-def _write(
-    options: argparse.Namespace, output: Output, progress: Callable[[str], None]
-) -> tuple[BackupSummary, str | None]:
-    """Write the backup. Return its summary, and why it is stale, if it is."""
-    if _is_online(options):
-        return _write_remote(options, output, progress)
+def _write(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> BackupSummary:
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
-    with open_for_copy("backup", options) as (source, zxid, stale), output as file:
+    with open_for_copy("backup", options, report) as (source, zxid), _output(options.file, progress) as file:
         written = backup_writer.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
-    if options.at is None and source.info.holder and not stale:
+    if options.at is None and source.info.holder and not report.findings:
         try:
             backup_markers.write_last_backup(source.info.path)
         except StorageError as error:
             _note_unrecorded(error)
-    return written, stale
+    return written
 
 
-def _write_remote(
-    options: argparse.Namespace, output: Output, progress: Callable[[str], None]
-) -> tuple[BackupSummary, str | None]:
+def _write_remote(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> BackupSummary:
     from zkstore.cli.backup import remote  # Imports the client, which a backup of a directory does not need.
 
     if options.log_directory is not None:
@@ -140,7 +147,8 @@ def _write_remote(
     job = remote.RemoteBackup(
         servers, at=options.at, with_history=with_history, auth=options.auth, tls=tls, allows_stale=options.allow_stale
     )
-    written, has_passwords, unrecorded, stale = remote.write(job, output, progress)
+    written, has_passwords, of_server, unrecorded = remote.write(job, _output(options.file, progress), progress)
+    report.include(of_server)
     if not has_passwords and written.sessions:
         _note(
             "sessions have other passwords in this backup, because only the user super (see `zkstore manual security`)"
@@ -148,10 +156,10 @@ def _write_remote(
         )
     if unrecorded is not None:
         _note_unrecorded(unrecorded)
-    return written, stale
+    return written
 
 
-def _report(out: str, written: BackupSummary) -> dict[str, Any]:
+def _summary(out: str, written: BackupSummary) -> dict[str, Any]:
     return {
         "out": out,
         "zxid": f"{written.zxid:#x}",
@@ -165,10 +173,10 @@ def _report(out: str, written: BackupSummary) -> dict[str, Any]:
     }
 
 
-def _as_text(report: dict[str, Any]) -> str:
-    history = f", with its history since {report['first_zxid']}" if report["segments"] else ""
-    counts = f"{terminal.counted(report['znodes'], 'znode')}, {terminal.counted(report['sessions'], 'session')}"
-    return f"backed up to {report['out']}: {counts}, as of zxid {report['zxid']}{history}; {report['bytes']:,} bytes"
+def _as_text(value: dict[str, Any]) -> str:
+    history = f", with its history since {value['first_zxid']}" if value["segments"] else ""
+    counts = f"{terminal.counted(value['znodes'], 'znode')}, {terminal.counted(value['sessions'], 'session')}"
+    return f"backed up to {value['out']}: {counts}, as of zxid {value['zxid']}{history}; {value['bytes']:,} bytes"
 
 
 def _parser() -> Parser:

@@ -20,7 +20,6 @@ from zkstore.client import Client, connect, dial_tcp, dial_tls
 from zkstore.client.history import HISTORY_DISABLED, HistoryFacts, Slice
 from zkstore.errors import (
     ConfigError,
-    DamageError,
     HistoryError,
     NoAuthError,
     NotReadOnlyError,
@@ -34,6 +33,7 @@ from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage.backup import backup_writer
 from zkstore.storage.backup.backup_writer import BackupSummary
+from zkstore.storage.inspection.report import Kind, Report
 from zkstore.storage.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
@@ -70,14 +70,12 @@ class RemoteSource:
     """Presents a server's history as a `backup_writer.BackupSource`. It must be used from a worker thread.
 
     Attributes:
-        info: the metadata that the server reports.
-        damage: always empty, because the server refuses to return damaged data.
+        info: the metadata that the server reports. Its report has no damage, because the server refuses such a read.
     """
 
     def __init__(self, client: Client, name: str, history: HistoryFacts) -> None:
         self._client = client
         self._history = history
-        self.damage: list[DamageError] = []
         self.info = SourceInfo(
             Path(name),
             "running server",
@@ -90,8 +88,9 @@ class RemoteSource:
             last_time_ms=history.last_time_ms,
         )
 
-    def view(self, zxid: int | None = None) -> RemoteView:
+    def whole_view(self, zxid: int | None = None) -> RemoteView:
         """Return the tree at `zxid`, or by default at the zxid that was the newest when the backup began."""
+        self.info.report.require()
         view = RemoteView(self._client, self._history.end_zxid if zxid is None else zxid)
         link = SegmentEnd(view.zxid, view.crc)
         if self.info.end.zxid <= view.zxid:
@@ -145,13 +144,13 @@ class RemoteBackup:
 class RemoteResult(NamedTuple):
     """A complete backup, and whether it has the real session passwords.
 
-    `unrecorded` is why the server could not be told of it, and `stale` is why it may lack acknowledged writes.
+    `unrecorded` is why the server could not be told of it.
     """
 
     written: BackupSummary
     has_passwords: bool
+    report: Report
     unrecorded: ZkStoreError | None = None
-    stale: str | None = None
 
 
 def write(job: RemoteBackup, output: AbstractContextManager[BinaryIO], progress: Callable[[str], None]) -> RemoteResult:
@@ -198,10 +197,11 @@ async def _write(
             )
         zxid = None if job.at is None else await client.history.resolve(job.at)
         source = RemoteSource(client, job.servers, history)
-        stale = None
+        report = source.info.report
         if not is_synced:
             stale = f"{committed.NO_QUORUM}. {committed.unknown_lag_text(history.end_zxid, history.last_time_ms)}"
-            committed.refuse_or_warn("backup", stale, job.servers, is_allowed=job.allows_stale)
+            report.add(Kind.STALE, stale)
+            report.accepted, report.advice = {Kind.STALE} if job.allows_stale else set(), committed.STALE_ADVICE
         expected = None
         with suppress(RequestError):  # Without the count, the progress report has no total.
             expected = await client.descendant_count("/") + 1
@@ -214,11 +214,11 @@ async def _write(
         written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
         await trio.to_thread.run_sync(complete)
         try:
-            if job.at is None and not stale:
+            if job.at is None and not report.findings:
                 await client.history.report_backup(written.zxid)
         except ZkStoreError as error:
-            return RemoteResult(written, history.sees_all, error)
-        return RemoteResult(written, history.sees_all, stale=stale)
+            return RemoteResult(written, history.sees_all, report, error)
+        return RemoteResult(written, history.sees_all, report)
 
 
 async def _sync(client: Client) -> bool:

@@ -54,9 +54,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     up_to_zxid = source.info.end.zxid if options.at is None else source.resolve(options.at)
     begin = znode_versions.history_start(source, up_to_zxid)
     if ends := [last_zxid for first_zxid, last_zxid in source.info.reach if first_zxid < last_zxid < begin]:
-        source.info.warnings.append(
-            f"this history begins after a gap; --at {zxids.text(ends[-1])} shows the one before"
-        )
+        source.report.warn(f"this history begins after a gap; --at {zxids.text(ends[-1])} shows the one before")
     if name == "blame":
         return _blame(source, path, up_to_zxid, screen)
     return _history(source, path, up_to_zxid, options, screen)

@@ -14,11 +14,12 @@ from typing import Final
 from zkstore.cli.common import parsing, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen
+from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.errors import StorageError
 from zkstore.storage.backup import any_source
 from zkstore.storage.inspection import time_parsing
-from zkstore.storage.inspection.source import Source
+from zkstore.storage.inspection.report import Report
 
 COMMANDS: Final = {
     "summary": ("zkstore.cli.inspect.summary", "a summary of the data and its history (the default)"),
@@ -43,7 +44,7 @@ COMMANDS: Final = {
     "web": ("zkstore.cli.inspect.web", "browse everything on a web page (also --web)"),
 }
 """Each command's module and summary. The module is imported on demand, and defines `add_arguments(parser, name)` and
-`run(name, source, options, screen)`.
+`run(name, source, options, screen)`. That returns a `Result`, or only the exit code for an intact source.
 """
 
 _VALUE_OPTIONS: Final = frozenset({"--at", "--log-directory", "--limit", "--after", "--port"})
@@ -55,8 +56,6 @@ _WEB: Final = "--web"
 """An alias for the command `web`."""
 
 _WITHOUT_TABLE: Final = ("summary", "get", "acl", "verify", "web")
-
-_DAMAGE_LINES_MAX: Final = 20
 
 _HELP: Final = """\
 usage: zkstore inspect PATH [COMMAND] [ARGUMENTS] [--at ZXID|TIME] [--json]
@@ -105,22 +104,24 @@ def main(arguments: Sequence[str]) -> int:
     except SystemExit as stop:
         return int(stop.code or 0)
     screen = CsvScreen() if getattr(options, "csv", False) else Screen(is_json=options.json)
-    try:
+
+    def show(report: Report) -> Result:
         with any_source.open_any(Path(arguments[place]), options.log_directory, screen.meter()) as (source, reopen):
+            report.include(source.report)
             options.asked_ms, options.reopen = time_parsing.now_ms(), reopen
             try:
-                code: int = module.run(command, source, options, screen)
-                screen.finish()
-            except StorageError as error:  # A znode may seem to be missing only because of damage.
-                source.info.warnings += [each for each in source.info.problems if each not in str(error)]
+                result: Result | int = module.run(command, source, options, screen)
+            except StorageError:
+                source.check_views()  # A znode may seem to be missing only because of damage.
                 raise
             finally:
-                terminal.print_warnings("inspect", source.info.warnings)
-            return _report_damage(command, source, screen) or code
-    except StorageError as error:
-        screen.finish()
-        terminal.print_error(f"zkstore inspect: {error}")
-        return 1
+                screen.finish()
+            if command not in ("summary", "verify"):
+                source.check_views()
+            return result if isinstance(result, Result) else Result(code=result)
+
+    try:
+        return conclude("inspect", show)
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Otherwise the flush at exit fails again.
         return 0
@@ -138,17 +139,6 @@ def print_next_page_hint(options: argparse.Namespace, cursor: str, screen: Scree
     after = [f"--after={cursor}"] if cursor.startswith("-") else ["--after", cursor]
     text = shlex.join(["zkstore", *words, "--limit", str(options.limit or 1000), *after])
     screen.line(screen.colour(f"more: {text}", "dim"))
-
-
-def _report_damage(command: str, source: Source, screen: Screen) -> int:
-    """Report everything that is missing or unreadable, without duplicates. Return 1 if there was any damage."""
-    troubles = [] if command in ("summary", "verify") else source.info.problems  # These two print it themselves.
-    messages = list(dict.fromkeys([*troubles, *map(str, source.damage)]))
-    for message in messages[:_DAMAGE_LINES_MAX]:
-        screen.note(f"zkstore inspect: damage: {message}")
-    if len(messages) > _DAMAGE_LINES_MAX:
-        screen.note(f"zkstore inspect: damage: and {len(messages) - _DAMAGE_LINES_MAX} more; `verify` lists all")
-    return 1 if messages else 0
 
 
 def _without_paging(words: Sequence[str]) -> list[str]:

@@ -11,6 +11,7 @@ from zkstore.cli.inspect.arguments import view_of
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.sessions import without_tombstones
+from zkstore.storage.inspection.report import Kind
 from zkstore.storage.inspection.source import Source
 from zkstore.storage.inspection.source_info import ImageInfo, SourceInfo
 from zkstore.storage.inspection.view import View
@@ -40,7 +41,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     else:
         for line in _lines(info, view, counts, screen):
             screen.line(line)
-    return 1 if info.problems else 0
+    return 0
 
 
 def _view(source: Source, options: argparse.Namespace) -> View | None:
@@ -57,7 +58,7 @@ def _view(source: Source, options: argparse.Namespace) -> View | None:
             return source.view(newest.zxid)
         return source.view()
     except StorageError as error:
-        info.problems.append(str(error))
+        info.report.add(Kind.DAMAGED, error)
         return None
 
 
@@ -79,10 +80,9 @@ def _lines(info: SourceInfo, view: View | None, counts: TreeCounts | None, scree
     rows += [("store id", info.store_id)] if info.store_id else []
     rows += [("ensemble id", info.ensemble_id)] if info.ensemble_id else []
     lines = table(rows)
-    lines = [
+    return [
         screen.colour(line[: len(row[0])], "bold") + line[len(row[0]) :] for line, row in zip(lines, rows, strict=True)
     ]
-    return lines + [screen.colour(f"! {problem}", "red") for problem in info.problems]
 
 
 def _tree_rows(info: SourceInfo, view: View, counts: TreeCounts | None) -> list[tuple[str, str]]:
@@ -233,8 +233,8 @@ def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None) -> di
         "forgotten": [note._asdict() for note in info.forgotten],
         "pasts": list(map(str, info.pasts)),
         "total_bytes": info.total_bytes,
-        "troubles": info.problems,
-        "warnings": info.warnings,
+        "troubles": [finding.message for finding in info.report.findings],
+        "warnings": info.report.warnings,
         "snapshot_files": [
             {"zxid": zxids.text(zxid), "name": name, "size_bytes": size} for zxid, name, size in info.snapshot_files
         ],

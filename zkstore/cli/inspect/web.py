@@ -37,9 +37,9 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
     opened = factory.for_files(source.info.path, options.log_directory, options.reopen)
     if isinstance(source, ApacheSource):  # Its doubts show only when a tree is built.
         source.view()
-    source.info.warnings[:0] = source.info.problems
-    opened.app.warnings = source.info.warnings  # It grows when a past tree is doubtful.
-    terminal.print_warnings("inspect", opened.app.warnings)
+    report = source.report  # It grows when a past tree is doubtful.
+    opened.app.warnings = lambda: [*(finding.message for finding in report.findings), *report.warnings]
+    terminal.print_warnings("inspect", opened.app.warnings())
     try:
         listeners = listen(_HOST, options.port, None)
     except (OSError, OverflowError) as error:

@@ -45,8 +45,7 @@ def open_any(path: Path, log_directory: Path | None = None, progress: Progress =
         with reopen() as source:
             if not is_own(path, log_directory):
                 source.info.path = path
-            source.info.problems += unpacker.problems
-            source.info.warnings += unpacker.warnings
+            source.report.include(unpacker.report)
             yield Opened(source, reopen)
 
 
@@ -76,7 +75,9 @@ def _opener(path: Path, log_directory: Path | None, unpacker: Unpacker, progress
         logs = [file for log in found.logs for file in _files(log, unpacker)]
         source = ApacheSource(path, found._replace(logs=logs), progress)
         return lambda: source
-    if messages := unpacker.problems or (found.unread if path.is_dir() else None):
+    if messages := [finding.message for finding in unpacker.report.findings] or (
+        found.unread if path.is_dir() else None
+    ):
         raise DirectoryUnusableError(messages[0], advice="Take another copy of it")
     if is_archive(path):
         raise DirectoryUnusableError("this archive holds no data directory, snapshot, log or backup", where=path)

@@ -16,7 +16,9 @@ from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
 
 from zkstore.errors import DirectoryUnusableError
+from zkstore.storage.backup.apache.by_content import zxid_in_name
 from zkstore.storage.inspection import source_kind
+from zkstore.storage.inspection.report import Kind, Report
 from zkstore.storage.tree_image import Progress
 
 BYTES_MAX: Final = 16 << 30
@@ -54,13 +56,11 @@ class Unpacker:
     """Owns a temporary folder, which is made on first use. The limits hold for all its archives together.
 
     Attributes:
-        problems: messages about archives that could be read only in part.
-        warnings: messages about links, which are left out.
+        report: names the archives that could be read only in part, and warns of links, which are left out.
     """
 
     def __init__(self, progress: Progress) -> None:
-        self.problems: list[str] = []
-        self.warnings: list[str] = []
+        self.report = Report()
         self._progress = progress
         self._root: TemporaryDirectory[str] | None = None
         self._bytes = self._files = 0
@@ -91,7 +91,7 @@ class Unpacker:
                     where=archive,
                     advice="If there is no room, set TMPDIR to a folder that has some",
                 ) from error
-            self.problems.append(f"{archive}: this is {kind} that cannot be read to its end ({error})")
+            self.report.add(Kind.MISSING, f"this is {kind} that cannot be read to its end ({error})", archive)
         return folder
 
     def _unzip(self, archive: Path, folder: Path) -> None:
@@ -117,7 +117,10 @@ class Unpacker:
                 if member.isfile():
                     self._copy(archive, tar.extractfile(member), target)
                 elif not member.isdir():
-                    self.warnings.append(f"{archive}: {member.name!r} is a link or a device, and is left out")
+                    text = f"{archive}: {member.name!r} is a link or a device, and is left out"
+                    self.report.warn(text)
+                    if zxid_in_name(target) is not None:
+                        self.report.add(Kind.MISSING, text)
             # tarfile takes a cut header for the end. This read also reaches the checksum of a compressed stream.
             if not content.read(_PIECE_BYTES):
                 raise EOFError("it is cut short")

@@ -56,6 +56,14 @@ def atomic_write(path: Path) -> Iterator[BinaryIO]:
         raise to_storage_error(error, path) from error
 
 
+def flush_for_reading_back(file: BinaryIO) -> Path:
+    """Return the path of a file that `atomic_write` has yielded. Where possible, reads of it now reach the disk."""
+    file.flush()
+    system.sync_data(file.fileno())
+    system.drop_cache(file.fileno())
+    return Path(file.name)
+
+
 def _claim(file: BinaryIO, temporary: Path, path: Path) -> None:
     """Lock the temporary file. Raises StorageError if another process is writing it, which would mix their data."""
     try:

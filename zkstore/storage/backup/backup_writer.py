@@ -7,10 +7,13 @@ known to be consistent.
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
-from typing import BinaryIO, NamedTuple, Protocol
+from io import BytesIO
+from pathlib import Path
+from typing import Any, BinaryIO, NamedTuple, Protocol
 
-from zkstore.errors import DamageError
+from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.sessions import closing_session_id
 from zkstore.protocol import segment as segments_
@@ -18,6 +21,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.storage.backup.content import TreeContent, verified_znodes, znode_count
 from zkstore.storage.inspection import backup_format
 from zkstore.storage.inspection.backup_format import BLOCK_BYTES, SEGMENTS, ZNODES, ImageEntry, Index, LogEntry
+from zkstore.storage.inspection.source import open_source
 from zkstore.storage.inspection.source_info import SourceInfo
 from zkstore.storage.inspection.tree_usage import progress_text
 from zkstore.version import VERSION
@@ -31,12 +35,7 @@ class BackupSource(Protocol):
         """The summary of the source."""
         ...
 
-    @property
-    def damage(self) -> list[DamageError]:
-        """The errors found so far."""
-        ...
-
-    def view(self, zxid: int | None = None) -> TreeContent:
+    def whole_view(self, zxid: int | None = None) -> TreeContent:
         """Return the tree at `zxid`, or the newest tree for None."""
         ...
 
@@ -80,23 +79,21 @@ def write(
     source is damaged, and StorageError if it does not cover `zxid`.
     """
     writer = _Writer(file, progress, znodes_expected)
+    view = source.whole_view(zxid)
     writer.put(backup_format.MAGIC)
-    view = source.view(zxid)
-    if source.damage:
-        raise source.damage[0]
     images: list[ImageEntry] = []
     log: LogEntry | None = None
     segments = 0
     reach = source.info.reach[-1] if source.info.reach else None
     if with_history and reach is not None and reach.first_zxid < view.zxid:
-        oldest = source.view(reach.first_zxid)
-        images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
+        oldest = source.whole_view(reach.first_zxid)
+        # The log goes first, because a purge would take it away, while an open snapshot stays readable.
         segments, log = writer.log(source, oldest.zxid, view.zxid)
+        images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
     crc = log.end[1] if log is not None and log.end[0] == view.zxid else _crc_at(source, view.zxid)
     images.append(writer.image(view, crc))
-    if source.damage:
-        raise source.damage[0]
     info = source.info
+    info.report.require()  # Without the index, nobody takes what a pipe has got for a backup.
     committed_zxid = view.zxid if info.is_committed else min(view.zxid, info.committed_zxid)
     index = Index(
         made_ms=time.time_ns() // 1_000_000,
@@ -126,6 +123,20 @@ def write(
     )
 
 
+def read_back(path: Path, progress: Callable[[str], None]) -> None:
+    """Check a new backup's blocks, the digests of its trees and the chain of its log. Raises DamageError."""
+    try:
+        with open_source(path) as backup:
+            deque(backup.segments(), maxlen=0)
+            for image in backup.info.snapshots:
+                count = 0
+                for rows in backup.whole_view(image.zxid).slices():
+                    count += len(rows)
+                    progress(f"{progress_text(count, image.znodes)} znodes read back")
+    except StorageError as error:
+        raise DamageError(f"the new backup cannot be read back: {error.problem}", advice="Check that disk") from error
+
+
 def _crc_at(source: BackupSource, zxid: int) -> int:
     """Return the CRC of the segment that ends at `zxid`, or 0 if it is unknown or no segment ends there."""
     info = source.info
@@ -153,6 +164,7 @@ class _Writer:
     """Appends blocks to the file. It tracks the offset, and whether any znode has an overflowed counter."""
 
     def __init__(self, file: BinaryIO, progress: Callable[[str], None], znodes_expected: int | None) -> None:
+        self._is_stream = not file.readable()  # Then each block is read back before it leaves.
         self.at = 0
         self.has_overflowed = False
         self._file = file
@@ -166,12 +178,18 @@ class _Writer:
         self.at += len(data)
         return at
 
+    def _put_block(self, kind: int, rows: list[Any]) -> int:
+        block = backup_format.pack(kind, rows)
+        if self._is_stream and backup_format.read(BytesIO(block), 0, kind, Path("-")) != tuple(rows):
+            raise DamageError("a block of the backup reads back differently", advice="Check this machine's memory")
+        return self.put(block)
+
     def image(self, content: TreeContent, crc: int) -> ImageEntry:
         """Write a whole tree. Raises DamageError if it does not match its digest."""
         blocks: list[tuple[bytes, int]] = []
         znodes = data_bytes = ephemerals = 0
         for rows in _blocks(verified_znodes(content)):
-            blocks.append((rows[0][0], self.put(backup_format.pack(ZNODES, rows))))
+            blocks.append((rows[0][0], self._put_block(ZNODES, rows)))
             znodes += len(rows)
             for path, record in rows:
                 stat = records_.stat_of(record)
@@ -191,6 +209,8 @@ class _Writer:
         waiting: list[bytes] = []
         first_zxid = 0
         for whole in source.segments(after_zxid, up_to_zxid):
+            if whole.prev_zxid != end[0]:
+                break
             segment = whole if whole.last_zxid <= up_to_zxid else _cut(whole, up_to_zxid)
             if not waiting:
                 first_zxid = segment.first_zxid
@@ -198,16 +218,21 @@ class _Writer:
             size += len(segment.data)
             count, end = count + 1, (segment.last_zxid, segment.crc)
             if size >= BLOCK_BYTES:
-                blocks.append((first_zxid, self.put(backup_format.pack(SEGMENTS, waiting))))
+                blocks.append((first_zxid, self._put_block(SEGMENTS, waiting)))
                 written += size
                 size, waiting = 0, []
                 self._progress(
                     f"{progress_text(written >> 10, source.info.log_used_bytes >> 10)} KiB of history written"
                 )
         if waiting:
-            blocks.append((first_zxid, self.put(backup_format.pack(SEGMENTS, waiting))))
-        if source.damage:
-            raise source.damage[0]
+            blocks.append((first_zxid, self._put_block(SEGMENTS, waiting)))
+        source.info.report.require()
+        if end[0] != up_to_zxid:
+            raise MovedOnError(
+                f"the server has purged the txns after {end[0]:#x} before they were copied",
+                where=source.info.path,
+                advice="Try again, raise zkstore.historyBytesMax, or leave out --history",
+            )
         times = source.time_ms_at(start[0] + 1) or source.info.first_time_ms, source.time_ms_at(end[0])
         return count, LogEntry(start, end, *times, tuple(blocks))
 

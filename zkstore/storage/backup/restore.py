@@ -14,6 +14,7 @@ from zkstore.storage.backup import new_directory
 from zkstore.storage.backup.content import verified_znodes, znode_count
 from zkstore.storage.backup.new_directory import NewDirectory
 from zkstore.storage.inspection import rescue, salvage
+from zkstore.storage.inspection.report import Kind
 from zkstore.storage.inspection.rescue import ZnodeNote
 from zkstore.storage.inspection.salvage import LostTxns
 from zkstore.storage.inspection.source import Source
@@ -31,13 +32,7 @@ def restore(
     damaged, and StorageError if it does not cover `zxid`. A failure leaves nothing behind.
     """
     new_directory.require_empty(root)
-    view = source.view(zxid)
-    if source.damage:
-        raise source.damage[0]
-    landed = _land(source, view, root, progress)
-    if source.damage:
-        raise source.damage[0]
-    return landed
+    return _land(source, source.whole_view(zxid), root, progress)
 
 
 class RepairResult(NamedTuple):
@@ -54,7 +49,21 @@ def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda 
 
     If a damaged image is newer than that, its readable znodes are restored instead. Raises DirectoryUnusableError, and
     StorageError if there are none. A failure leaves nothing behind.
+
+    Afterwards, the source's report has failures unless the new tree is proved to be right and complete.
     """
+    done, report = _save(source, root, progress), source.report
+    if done.left_out.first_zxid:
+        report.add(
+            Kind.MISSING, f"the txns after {done.landed.zxid:#x} up to {done.left_out.last_zxid:#x} are left out"
+        )
+    if not done.is_verified:
+        report.add(Kind.UNVERIFIED, "the saved tree fails its digest, so any of its znodes may be wrong")
+    report.accepted |= {Kind.DAMAGED, Kind.REDUNDANT}
+    return done
+
+
+def _save(source: Source, root: Path, progress: Callable[[str], None]) -> RepairResult:
     new_directory.require_empty(root)
     newest_zxid = max((image.zxid for image in rescue.images(source)), default=0)
     for view in salvage.views(source):

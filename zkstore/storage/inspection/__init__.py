@@ -2,5 +2,5 @@
 
 Start with `source`, the entry point. Then read `protocols`, which `stored_image`, `stored_log` and `backup_file`
 implement, and `overlay` and `view`, which provide the tree at one zxid. Each of the other modules implements one kind
-of query on top of these.
+of query on top of these. `report` holds what could not be read or proved.
 """

@@ -26,6 +26,7 @@ from zkstore.protocol import segment as segments_
 from zkstore.storage import directory as directory_
 from zkstore.storage import lmdb_probe, snapshots
 from zkstore.storage.inspection import backup_file
+from zkstore.storage.inspection.report import Finding, Kind, Report
 from zkstore.storage.inspection.source import Source, open_source
 from zkstore.storage.inspection.source_info import ImageInfo
 from zkstore.storage.inspection.source_kind import SourceKind, recognise
@@ -42,20 +43,6 @@ _FINDINGS_MAX: Final = 1000
 _LAST_ZXID: Final = (1 << 63) - 1
 
 
-class Finding(NamedTuple):
-    """One problem that was found.
-
-    Attributes:
-        where: the file or directory.
-        zxid: the first untrusted zxid, if it is known.
-        message: a description that also names the location.
-    """
-
-    where: str
-    zxid: int | None
-    message: str
-
-
 class CheckResult(NamedTuple):
     """How much was checked, and the problems found. `findings` is empty if the data is intact.
 
@@ -69,7 +56,12 @@ class CheckResult(NamedTuple):
     segments: int
     txns: int
     awaiting: int
-    findings: list[Finding]
+    report: Report
+
+    @property
+    def findings(self) -> list[Finding]:
+        """Those of the report."""
+        return self.report.findings
 
 
 def verify(
@@ -87,16 +79,15 @@ def verify(
     if not all(os.access(owned, os.W_OK) for owned in layout.roots if owned.exists()):  # No lock can be taken there.
         return _check_opened(root, log_directory, progress)
     with ExitStack() as stack:
-        for owned in layout.roots:
+        for owned in filter(Path.exists, layout.roots):
             stack.callback(DirectoryLock(owned).release)
-        findings: list[Finding] = []
+        checked = _check_opened(root, log_directory, progress)
         for path in (layout.tree, layout.log):
             try:
                 lmdb_probe.check_in_subprocess(path)
             except DamageError as error:
-                findings.append(_finding(error, path))
-        checked = _check_opened(root, log_directory, progress)
-    return checked._replace(findings=findings + checked.findings)
+                checked.report.add(Kind.DAMAGED, error, path)
+    return checked
 
 
 def _check_opened(root: Path, log_directory: Path | None, progress: Callable[[str], None]) -> CheckResult:
@@ -106,7 +97,9 @@ def _check_opened(root: Path, log_directory: Path | None, progress: Callable[[st
     except FormatTooNewError:
         raise
     except StorageError as error:
-        return CheckResult(0, 0, 0, 0, 0, 0, [_finding(error, root)])
+        report = Report(root)
+        report.add(Kind.DAMAGED, error, root)
+        return CheckResult(0, 0, 0, 0, 0, 0, report)
 
 
 def check(source: Source, progress: Callable[[str], None]) -> CheckResult:
@@ -121,14 +114,12 @@ class _Check:
         self._source = source
         self._log_path = source.info.log_path or source.info.path
         self._progress = progress
-        self._findings: dict[str, Finding] = {}
+        self._report = source.report
         self._files = self._images = self._znodes = self._segments = self._txns = 0
         self._znodes_seen = self._znodes_expected = 0
 
     def run(self) -> CheckResult:
         info = self._source.info
-        for problem in info.problems:
-            self._add_message(problem)
         images = [image for image in (*info.snapshots, info.checkpoint) if image is not None]
         is_begun = info.log_path is not None and bool(info.start.zxid or images)
         if is_begun and info.checkpoint is None and not info.unfinished:
@@ -143,37 +134,21 @@ class _Check:
         for image in sorted(images, key=lambda each: each.zxid):
             self._check_image(image)
         self._check_replay(images)
-        if info.clean is not None and info.clean.zxid > info.end.zxid:
-            self._add_message(
-                f"the server shut down cleanly at {info.clean.zxid:#x}, but its data ends at {info.end.zxid:#x}:"
-                " files were lost or replaced",
-                info.path,
-            )
-        for error in self._source.damage:
-            self._add(error, self._log_path)
-        return CheckResult(
-            self._files,
-            self._images,
-            self._znodes,
-            self._segments,
-            self._txns,
-            info.awaiting,
-            list(self._findings.values())[:_FINDINGS_MAX],
-        )
+        counts = self._files, self._images, self._znodes, self._segments, self._txns
+        return CheckResult(*counts, info.awaiting, self._report)
 
     # --- internals --------------------------------------------------------------------------------
 
     def _add(self, error: StorageError, where: Path) -> None:
-        """Add a finding. It replaces an earlier one with the same message that lacks its zxid."""
-        finding = _finding(error, where)
-        known = self._findings.get(finding.message)
-        if known is None or known.zxid is None:
-            self._findings[finding.message] = finding
+        if isinstance(error, MovedOnError):
+            self._report.warn(f"{where}: the running server has replaced a part of this before it was checked")
+        else:
+            self._report.add(Kind.DAMAGED, error, where)
 
-    def _add_message(self, message: str, where: Path | None = None, zxid: int | None = None) -> None:
-        """Add a finding from a message. Pass `where` unless the message already names the location."""
-        text = message if where is None else f"{where}: {message}"
-        self._findings.setdefault(text, Finding(str(where or self._source.info.path), zxid, text))
+    def _add_message(self, message: str, where: Path, zxid: int | None = None) -> None:
+        error = DamageError(message)
+        error.zxid = zxid
+        self._add(error, where)
 
     def _check_structure(self, file: Path) -> None:
         """Check an LMDB file's structure. An error counts only if no server wrote to the file during the check."""
@@ -186,9 +161,10 @@ class _Check:
                 structure.check(file)
                 return
             except StorageError as error:
-                if before == _txnid(file):
+                if before == _txnid(file) and file.exists():
                     self._add(error, file)
                     return
+        self._add(MovedOnError("it changes all the time"), file)
 
     def _has_valid_checksum(self, image: ImageInfo) -> bool:
         """Verify a snapshot's checksum, and return whether it is worth checking further. Other images always pass."""
@@ -223,7 +199,6 @@ class _Check:
 
     def _check_image(self, image: ImageInfo) -> None:
         """Check an image's znodes, and their digest."""
-        self._images += 1
         damage, checkpoint = self._source.damage, self._source.info.checkpoint
         known, place = len(damage), image.path
         try:
@@ -235,6 +210,7 @@ class _Check:
                 self._znodes += _check_znodes(
                     view, lambda message: self._add_message(message, place), self._count_znodes
                 )
+            self._images += 1
         except StorageError as error:
             self._add(error, place)
         for each in damage[known:]:
@@ -267,8 +243,6 @@ class _Check:
             self._progress(f"step 3/3: {progress_text(done, len(stretches))} stretches of the log replayed")
             try:
                 arrived = self._source.replay(begin, end)
-            except MovedOnError:
-                continue  # A running server has just replaced the image.
             except StorageError as error:
                 self._add(error, self._log_path)
                 continue
@@ -281,11 +255,6 @@ class _Check:
                     self._log_path,
                     end,
                 )
-
-
-def _finding(error: StorageError, where: Path) -> Finding:
-    message = str(error) if error.where is not None else f"{where}: {error}"
-    return Finding(str(error.where or where), error.zxid if isinstance(error, DamageError) else None, message)
 
 
 def _check_znodes(view: View, add: Callable[[str], None], progress: ProgressCounter) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
@@ -16,24 +17,27 @@ from zkstore.storage import directory as directory_
 from zkstore.storage.checked_json import read_shutdown_marker
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.inspection.protocols import SegmentLog, TreeImage
+from zkstore.storage.inspection.report import Kind, Report
 from zkstore.storage.inspection.source_info import ImageInfo, SourceInfo, ZxidRange
 from zkstore.storage.inspection.stored_image import EmptyImage, StoredImage, UnfinishedImageError
-from zkstore.storage.inspection.stored_log import StoredLog
+from zkstore.storage.inspection.stored_log import JournalAlone, StoredLog
 from zkstore.storage.inspection.view import Opener
 from zkstore.storage.lock import holder_of
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import Snapshots
 
-SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], "StoredLog | None", Callable[[], None]]
+SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None, Callable[[], None]]
 
 _ATTEMPTS: Final = 100
+_PAUSES_S: Final = (0.0, 0.01, 0.02, 0.05)
 
 
 def open_image(path: Path) -> SourceParts:
     """Open a single checkpoint or snapshot. Raises StorageError if it cannot be read."""
     kind = "snapshot" if (path / "checksum").exists() else "checkpoint"
-    image_info = _read_image_info(path, kind)
-    info = SourceInfo(path, kind, formats={"image": image_info.format_version})
+    info = SourceInfo(path, kind)
+    image_info = _read_image_info(path, kind, info.report, Kind.MISSING)
+    info.formats["image"] = image_info.format_version
     info.start = info.end = SegmentEnd(image_info.zxid, image_info.crc)
     if kind == "snapshot":
         info.snapshots = [image_info]
@@ -46,32 +50,44 @@ def open_image(path: Path) -> SourceParts:
 
 def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
+    for pause_s in _PAUSES_S:
+        info, _, _, close = parts = _open_directory(path, log_directory)
+        if not info.report.findings or (pause_s and not info.holder):
+            return parts
+        close()  # A file may look damaged while a server writes or replaces it.
+        time.sleep(pause_s)
+    return _open_directory(path, log_directory)
+
+
+def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     layout = directory_.locate(path, log_directory)
     info = SourceInfo(path, "data directory")
-    problems = info.problems
+    report = info.report
     try:
         store_id = directory_.store_id(layout)
         if store_id is None:
-            problems.append(f"{layout.format}: there is no format file")
+            report.add(Kind.REDUNDANT, "there is no format file", layout.format)
         else:
             info.formats["directory"], info.store_id = directory_.format_version(layout), store_id.hex()
     except FormatTooNewError:
         raise
     except StorageError as error:
-        problems.append(str(error))
+        report.add(Kind.REDUNDANT, error)
+    _read_markers(layout, info)
     applied_zxid = backup_markers.read_committed(layout.root)
     images = _images(layout, info)
-    log = _open_log(layout, info)  # Open the log last, so that a running server's log covers all the images.
-    if info.unfinished and (log is None or log.start.zxid or images):  # A server's first checkpoint may be unfinished.
-        problems.append(info.unfinished)
+    losses: list[StorageError] = []
+    table = _open_log(layout, info, losses)  # Open the log last, so that a running server's log covers all the images.
+    if info.unfinished and (table is None or table.start.zxid or images):  # The first checkpoint may be unfinished.
+        report.add(Kind.REDUNDANT, info.unfinished)
+    if table is not None and info.store_id and table.store_id is not None and table.store_id.hex() != info.store_id:
+        report.add(Kind.MISSING, "this log belongs to another data directory", layout.log)
+    log = _journal_alone(layout, info) if table is None else _unless_restarted(table, images, info)
     if log is None and not images:
-        raise DamageError(". ".join(["nothing in this data directory can be read", *problems]), where=path)
-    _read_markers(layout, info)
-    if log is not None:
-        if info.store_id and log.store_id is not None and log.store_id.hex() != info.store_id:
-            problems.append(f"{layout.log}: this log belongs to another data directory")
-        log = _unless_restarted(log, images, info)
+        reasons = [*map(str, losses), *(finding.message for finding in report.findings)]
+        raise DamageError(". ".join(["nothing in this data directory can be read", *reasons]), where=path)
     _measure(layout, log, images, info)
+    _judge_end(info, losses)
     # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
         info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
@@ -100,11 +116,34 @@ def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
 # --- the parts ------------------------------------------------------------------------------------
 
 
-def _open_log(layout: DataDirectory, info: SourceInfo) -> StoredLog | None:
+def _judge_end(info: SourceInfo, losses: list[StorageError]) -> None:
+    """Report the doubts about the end of the log. After a clean shutdown, the marker says where that is."""
+    clean = info.clean
+    is_proved = clean is not None and clean.zxid == info.end.zxid and not info.stranded
+    for loss in losses:
+        info.report.add(Kind.REDUNDANT if is_proved else Kind.MISSING, loss)
+    if clean is not None and clean.zxid > info.end.zxid:
+        text = f"the server shut down cleanly at {clean.zxid:#x}, but its data ends at {info.end.zxid:#x}"
+        info.report.add(Kind.MISSING, f"{text}: files were lost or replaced", info.path)
+
+
+def _journal_alone(layout: DataDirectory, info: SourceInfo) -> JournalAlone | None:
+    ends = [SegmentEnd(image.zxid, image.crc) for image in (info.checkpoint, *info.snapshots) if image is not None]
+    try:
+        log = JournalAlone(layout.log, max(ends, default=info.start))
+    except StorageError:  # The log is already reported as unreadable.
+        return None
+    info.stranded = log.stranded
+    if not log.unflushed:
+        return None
+    info.start, info.end, info.has_segments, info.awaiting = log.start, log.end, True, len(log.unflushed)
+    return log
+
+
+def _open_log(layout: DataDirectory, info: SourceInfo, losses: list[StorageError]) -> StoredLog | None:
     if not (layout.log / "data.mdb").exists():
-        info.problems.append(
-            f"{layout.log}: there is no log. If it is kept elsewhere, name that directory with --log-directory"
-        )
+        advice = "If it is kept elsewhere, name that directory with --log-directory"
+        losses.append(StorageError("there is no log", where=layout.log, advice=advice))
         return None
     info.log_path = layout.log
     try:
@@ -112,7 +151,7 @@ def _open_log(layout: DataDirectory, info: SourceInfo) -> StoredLog | None:
     except FormatTooNewError:
         raise
     except StorageError as error:
-        info.problems.append(str(error))
+        losses.append(error)
         return None
     info.formats["log"] = log.format_version
     info.formats["segment"] = segments_.FORMAT_VERSION
@@ -122,7 +161,10 @@ def _open_log(layout: DataDirectory, info: SourceInfo) -> StoredLog | None:
     info.has_segments, info.awaiting = log.has_segments, len(log.unflushed)
     info.log_used_bytes, info.log_file_bytes = log.used_bytes, log.size_bytes
     info.history_bytes_max, info.forgotten = log.history_bytes_max, log.forgotten
-    info.problems += log.problems
+    info.stranded = log.stranded
+    losses += log.losses
+    for damage in log.damage:
+        info.report.add(Kind.REDUNDANT, damage)
     return log
 
 
@@ -136,7 +178,7 @@ def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]
         places += [(snapshot.path, "snapshot") for snapshot in Snapshots(layout.snapshots).all()]
     for place, kind in places:
         try:
-            image_info = _read_image_info(place, kind)
+            image_info = _read_image_info(place, kind, info.report, Kind.REDUNDANT)
         except FormatTooNewError:
             raise
         except UnfinishedImageError as error:
@@ -144,7 +186,7 @@ def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]
             continue
         except StorageError as error:
             if place.exists():  # Otherwise a running server has just purged it.
-                info.problems.append(str(error))
+                info.report.add(Kind.REDUNDANT, error)
             continue
         if kind == "checkpoint":
             info.checkpoint = image_info
@@ -155,8 +197,11 @@ def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]
     return images
 
 
-def _read_image_info(path: Path, kind: str) -> ImageInfo:
+def _read_image_info(path: Path, kind: str, report: Report, if_older: Kind) -> ImageInfo:
+    """With a damaged meta page, the file may show an older tree. That is reported as `if_older`."""
     image = _opened(path, kind)
+    for problem in image.problems:
+        report.add(if_older, problem)
     try:
         mark, counts = image.mark, image.counts
         size_bytes = durable_files.disk_usage_bytes(path)
@@ -209,18 +254,23 @@ def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], info: So
     image.close()
     if not image.mark.restarts_log:
         return log
+    first = next(log.segments(checkpoint.zxid, log.end.zxid, damage=[]), None)
+    if first is not None and (first.prev_zxid, first.prev_crc) == (checkpoint.zxid, checkpoint.crc):
+        info.start = SegmentEnd(checkpoint.zxid, checkpoint.crc)
+        info.report.add(Kind.REDUNDANT, "the log continues the checkpoint, but names another start", log.path)
+        return log
     log.close()
-    info.problems.append(
+    info.report.warn(
         f"the tree came from elsewhere at {checkpoint.zxid:#x}; the log and the snapshots belong to the previous tree,"
         " and are removed at the next start"
     )
     images[:] = [(at, opener) for at, opener in images if at == checkpoint.zxid][:1]
     info.start = info.end = SegmentEnd(checkpoint.zxid, checkpoint.crc)
-    info.snapshots = []
+    info.snapshots, info.has_segments, info.committed_zxid = [], False, checkpoint.zxid
     return None
 
 
-def _measure(layout: DataDirectory, log: StoredLog | None, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
+def _measure(layout: DataDirectory, log: SegmentLog | None, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
     """Fill in how far back the history reaches, and its size."""
     newest = max(images, key=lambda image: image[0], default=(0, None))[0]
     if log is None:
@@ -228,7 +278,9 @@ def _measure(layout: DataDirectory, log: StoredLog | None, images: list[tuple[in
             info.start = info.end = SegmentEnd(newest, 0)
     else:
         if log.end.zxid < newest:
-            info.problems.append(f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}")
+            info.report.add(
+                Kind.MISSING, f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}"
+            )
             info.end = SegmentEnd(newest, 0)
         if info.start.zxid == 0:
             images.append((0, EmptyImage))
@@ -243,13 +295,13 @@ def _measure(layout: DataDirectory, log: StoredLog | None, images: list[tuple[in
     info.total_bytes = sum(durable_files.disk_usage_bytes(root) for root in layout.roots)
 
 
-def _committed_zxid(log: StoredLog) -> int:
+def _committed_zxid(log: SegmentLog) -> int:
     """Return the newest zxid that is known to be committed.
 
     Normally that is the zxid of the digest in the newest segment. Everything is committed on a standalone server, and
     on an observer of an Apache leader whose ensemble is in sync.
     """
-    if log.committed_epoch and log.committed_epoch == log.epochs.accepted:
+    if isinstance(log, StoredLog) and log.committed_epoch and log.committed_epoch == log.epochs.accepted:
         return log.end.zxid
     try:
         segment = log.segment_at(log.end.zxid)
@@ -258,7 +310,7 @@ def _committed_zxid(log: StoredLog) -> int:
     return 0 if segment is None else segment.digest_zxid
 
 
-def _first_time_ms(log: StoredLog) -> int | None:
+def _first_time_ms(log: SegmentLog) -> int | None:
     damage: list[DamageError] = []
     segment = next(log.segments(log.start.zxid, log.end.zxid, damage=damage), None)
     return None if segment is None else time_ms_at(log, segment.first_zxid)
@@ -268,6 +320,6 @@ def _read_markers(layout: DataDirectory, info: SourceInfo) -> None:
     try:
         info.clean = read_shutdown_marker(layout.clean)
     except DamageError as error:
-        info.problems.append(str(error))
+        info.report.add(Kind.REDUNDANT, error)
     info.holder = holder_of(layout.root)
     info.pasts = history_archive.copies(layout)

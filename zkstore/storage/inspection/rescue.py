@@ -1,11 +1,14 @@
 """Saves every readable znode of a tree image that fails its digest, when `salvage` finds no intact tree as new.
 
 The result is a valid tree, but perhaps not one that ever existed. So every known difference is listed.
+
+The digest alone never changes a value: among the bits of a large tree, some healthy one often makes it right too.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from struct import error as StructError
 from typing import Final, NamedTuple
@@ -16,7 +19,7 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.paths import ROOT, invalid_reason, parent_of
 from zkstore.model.stat import Stat
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
-from zkstore.model.txns import paths_of
+from zkstore.model.txns import parts_of, paths_of
 from zkstore.protocol import segment as segments_
 from zkstore.storage import tree_image
 from zkstore.storage.inspection.overlay import partial_tree
@@ -25,7 +28,7 @@ from zkstore.storage.inspection.source_info import ImageInfo
 from zkstore.storage.inspection.stored_image import StoredImage, record_problem
 from zkstore.storage.lmdb_file.page_file import NO_PAGE, PageFile
 from zkstore.storage.lmdb_file.tables import tables
-from zkstore.storage.recovery import BAD_TXN_ERRORS
+from zkstore.storage.recovery import BAD_TXN_ERRORS, DIGESTS_KEPT
 
 _CRC_POLYNOMIAL: Final = 0xEDB88320
 _AFTER_ALL_PATHS: Final = b"0"
@@ -42,7 +45,7 @@ class ZnodeNote(NamedTuple):
 
 
 class Rescued(NamedTuple):
-    """The saved tree. `is_verified` means that the image has matched its digest after all."""
+    """The saved tree. `is_verified` means that it has matched a stored digest after all."""
 
     records: Records
     sessions: dict[int, SessionRecord]
@@ -72,14 +75,19 @@ def rescue(source: Source) -> Rescued | None:
         return None
     digest = sum(map(records_.digest_of, records, records.values()))
     shortfall = newest.digest - digest - sum(map(session_digest, sessions, sessions.values())) & DIGEST_MASK
-    is_verified = not shortfall or (not gaps and _correct_bit(records, shortfall, notes))
+    corrected = _correct(source, records, shortfall) if shortfall else []
+    if shortfall and not corrected and not gaps:
+        text = "saved as it is; one flipped bit in it would explain the digest, but nothing confirms that"
+        notes += [ZnodeNote(path, text) for path in _suspects(records, shortfall)]
     _make_valid(records, sessions, notes)
     tree = partial_tree(records, sessions)
     tree.zxid = newest.zxid
-    _replay(source, tree, notes)
+    is_verified = _replay(source, tree, notes, is_verified=tree.digest == newest.digest)
+    if is_verified:
+        notes.clear()
     records = dict(tree.records.items())
     _make_valid(records, tree.sessions, notes)
-    return Rescued(records, tree.sessions, tree.zxid, sorted(set(notes)) if shortfall else [], is_verified)
+    return Rescued(records, tree.sessions, tree.zxid, sorted({*corrected, *notes}), is_verified and not notes)
 
 
 def _read(source: Source, image: ImageInfo) -> tuple[Records, dict[int, SessionRecord], list[_Range]]:
@@ -132,8 +140,47 @@ def _read_table(file: PageFile, root: int, damage: list[DamageError]) -> tuple[R
     return rows, gaps
 
 
-def _correct_bit(records: Records, shortfall: int, notes: list[ZnodeNote]) -> bool:
-    """Flip the one bit that makes the digest right, and return True. If several would, only name their znodes.
+def _correct(source: Source, records: Records, shortfall: int) -> list[ZnodeNote]:
+    """Replace one znode with another file's copy of it, if that also makes the digest right."""
+    for wrong_path, path, record, origin in _other_copies(source, records):
+        change = records_.digest_of(path, record) - records_.digest_of(wrong_path, records[wrong_path])
+        if change & DIGEST_MASK == shortfall:
+            del records[wrong_path]
+            records[path] = record
+            return [ZnodeNote(path, f"corrected from {origin}, which makes the tree's digest right")]
+    return []
+
+
+def _other_copies(source: Source, records: Records) -> Iterator[tuple[bytes, bytes, bytes, str]]:
+    """Yield (path in `records`, path, record, origin) where another file contradicts the same version of a znode."""
+    newest, *older = images(source)
+    for image in older:
+        copies, origin = _read(source, image)[0], f"the snapshot of {image.zxid:#x}"
+        unmatched = {record: path for path, record in records.items() if path not in copies}
+        for path, copy in copies.items():
+            if path not in records and copy in unmatched:
+                yield unmatched[copy], path, copy, origin
+            elif records.get(path, copy) != copy and _may_be_same_version(records[path], copy):
+                yield path, path, copy, origin
+    for zxid, txn in source.txns(0, newest.zxid):
+        for part in parts_of(txn) or (txn,):
+            path, data = getattr(part, "path", b""), getattr(part, "data", None)
+            if data and (record := records.get(path)) and not record_problem(record):
+                stored = records_.data_of(record) or b""
+                if records_.stat_of(record).mzxid == zxid and stored != data and len(stored) == len(data):
+                    yield path, path, records_.with_data_of_same_length(record, data), f"the txn {zxid:#x}"
+
+
+def _may_be_same_version(record: bytes, copy: bytes) -> bool:
+    """A write changes several fields of the Stat, or else the ACL with its version."""
+    if record_problem(record) or record_problem(copy):
+        return not record_problem(copy)
+    fields = sum(one != other for one, other in zip(records_.stat_of(record), records_.stat_of(copy), strict=True))
+    return fields + (records_.acl_of(record) != records_.acl_of(copy)) <= 1
+
+
+def _suspects(records: Records, shortfall: int) -> Iterator[bytes]:
+    """Yield the znodes in which one flipped bit would make the digest right.
 
     The digest is a sum of CRCs, so it tells which CRC each znode would need if it were the damaged one. And what a bit
     changes in a CRC depends only on its distance from the end.
@@ -142,22 +189,12 @@ def _correct_bit(records: Records, shortfall: int, notes: list[ZnodeNote]) -> bo
     for path, record in records.items():
         crc = records_.digest_of(path, record)
         by_change[crc ^ (crc + shortfall & DIGEST_MASK)].append(path)
-    found, change = [], 1
+    change = 1
     for distance in range(1, 8 * max(len(path) + len(record) for path, record in records.items()) + 1):
         change = change >> 1 ^ _CRC_POLYNOMIAL if change & 1 else change >> 1
         for path in by_change.get(change, ()):
-            if (bit := 8 * (len(path) + len(records[path])) - distance) >= 0:
-                found.append((path, bit))
-    if len(found) != 1:
-        notes += [ZnodeNote(path, "saved as it is, but one bit of it may be wrong") for path, _ in found]
-        return False
-    [(path, bit)] = found
-    content = bytearray(path + records.pop(path))
-    content[bit // 8] ^= 1 << bit % 8
-    path, record = bytes(content[: len(path)]), bytes(content[len(path) :])
-    records[path] = record
-    notes.append(ZnodeNote(path, "one bit was flipped back, which makes the tree's digest right"))
-    return True
+            if distance <= 8 * (len(path) + len(records[path])):
+                yield path
 
 
 def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: list[ZnodeNote]) -> None:
@@ -188,6 +225,14 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
         lost, data_length = stat.num_children - children[path], len(records_.data_of(record) or b"")
         if lost > 0:
             notes.append(ZnodeNote(path, f"has lost {lost:,} of its {stat.num_children:,} children"))
+        elif lost:
+            notes.append(
+                ZnodeNote(path, f"has {children[path]:,} children, but its Stat counted {stat.num_children:,}")
+            )
+        if data_length != stat.data_length:
+            notes.append(
+                ZnodeNote(path, f"has {data_length:,} bytes of data, but its Stat counted {stat.data_length:,}")
+            )
         if lost or data_length != stat.data_length:
             # Count them as deleted or created, so that the sequence counter does not go back.
             cversion = (stat.cversion + abs(lost) + (1 << 31)) % (1 << 32) - (1 << 31)
@@ -195,11 +240,17 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
             records[path] = records_.with_stat(record, stat)
 
 
-def _replay(source: Source, tree: Tree, notes: list[ZnodeNote]) -> None:
-    """Apply the log up to its first gap, except for the txns that need a lost znode."""
+def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: bool) -> bool:
+    """Apply the log up to its first gap, except for the txns that need a lost znode.
+
+    Return whether the tree has matched the newest stored digest. A later write may have replaced a damaged value.
+    """
+    digests, crc, clean = {tree.zxid: tree.digest}, images(source)[0].crc, source.info.clean
     for segment in source.segments(tree.zxid):
-        if segment.prev_zxid != tree.zxid:
-            return
+        if (segment.prev_zxid, segment.prev_crc) != (tree.zxid, crc):
+            break
+        if segment.digest_zxid in digests:
+            is_verified = digests[segment.digest_zxid] == segment.digest
         for zxid, txn in enumerate(segments_.txns(segment), segment.first_zxid):
             try:
                 apply_segment(tree, zxid, [txn])
@@ -207,3 +258,9 @@ def _replay(source: Source, tree: Tree, notes: list[ZnodeNote]) -> None:
                 notes += [ZnodeNote(path, "lacks a later change, which needs a lost znode") for path in paths_of(txn)]
                 tree.seal()
                 tree.zxid = zxid
+                is_verified = False
+                digests.clear()
+        digests[tree.zxid], crc = tree.digest, segment.crc
+        if len(digests) > DIGESTS_KEPT:
+            del digests[next(iter(digests))]
+    return tree.digest == clean.digest if clean is not None and clean.zxid == tree.zxid else is_verified

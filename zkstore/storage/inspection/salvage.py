@@ -7,11 +7,13 @@ chain, and carries a digest that matches the tree. The source is never modified.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.txns import paths_of
 from zkstore.protocol import segment as segments_
+from zkstore.storage.inspection.report import Kind
 from zkstore.storage.inspection.source import Source
 from zkstore.storage.inspection.view import View
 
@@ -27,7 +29,7 @@ class LostTxns(NamedTuple):
         paths: the znodes that those txns would have changed, sorted, and at most `PATHS_MAX`.
         paths_more: the number of further paths.
         damage: messages about the damage.
-        is_all: False if the log is unreadable, so that more may be lost.
+        is_all: False if the end of the log is not proved, so that more may be lost.
     """
 
     first_zxid: int
@@ -73,7 +75,9 @@ def left_out(source: Source, saved_zxid: int) -> LostTxns:
     """Summarise what the source holds after `saved_zxid`."""
     paths: set[bytes] = set()
     segments = txns = last_zxid = 0
-    for segment in source.segments(saved_zxid, (1 << 63) - 1):
+    for segment in chain(source.segments(saved_zxid, (1 << 63) - 1), source.info.stranded):
+        if segment.last_zxid <= max(last_zxid, saved_zxid):  # The journal repeats the table's newest segments.
+            continue
         try:
             segment_txns = segments_.txns(segment)
         except DamageError as error:
@@ -89,7 +93,7 @@ def left_out(source: Source, saved_zxid: int) -> LostTxns:
     clean_zxid = 0 if source.info.clean is None else source.info.clean.zxid
     last_zxid = max([last_zxid, source.info.end.zxid, clean_zxid, *images])
     shown = sorted(paths)
-    damage = list(dict.fromkeys([*source.info.problems, *map(str, source.damage)]))
+    damage = [finding.message for finding in source.report.findings]
     first_zxid = saved_zxid + 1 if last_zxid > saved_zxid else 0
     return LostTxns(
         first_zxid,
@@ -99,5 +103,5 @@ def left_out(source: Source, saved_zxid: int) -> LostTxns:
         shown[:PATHS_MAX],
         max(len(shown) - PATHS_MAX, 0),
         damage,
-        is_all=source.info.epochs is not None,
+        is_all=not source.report.has(Kind.MISSING),
     )

@@ -12,27 +12,31 @@ a read, the reader detects that and retries.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from zkstore.errors import DamageError, StorageError
+from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
+from zkstore.storage import segment_chain
 from zkstore.storage.inspection import backup_file, directory_info, time_parsing
 from zkstore.storage.inspection.origins import OriginNotes
 from zkstore.storage.inspection.protocols import SegmentLog
 from zkstore.storage.inspection.source_info import SourceInfo
 from zkstore.storage.inspection.source_kind import SourceKind, recognise
-from zkstore.storage.inspection.view import Opener, View
+from zkstore.storage.inspection.stored_image import StoredImage
+from zkstore.storage.inspection.view import Opener, View, replaced_error
 
 if TYPE_CHECKING:
     from zkstore.storage.inspection.roll_forward import ReplayResult
 
 _READ_AHEAD_MAX = 256  # segments
 _READ_AHEAD_BYTES = 1 << 20
+_CHECKED_BYTES_MAX = 16 << 20  # An image of this size is read in about 0.2 s.
 _CLOCK_SKEW_MS = 60_000
 """How far in the future a time may be, to allow for clock skew between machines."""
 
@@ -83,14 +87,16 @@ class Source:
 
     Attributes:
         info: the summary that was gathered when it was opened.
-        damage: the errors found so far. The list grows during reads.
+        report: what could not be read or proved so far.
+        damage: the part of that report which reads have run into.
     """
 
     def __init__(
         self, info: SourceInfo, images: list[tuple[int, Opener]], log: SegmentLog | None, close: Callable[[], None]
     ) -> None:
         self.info = info
-        self.damage: list[DamageError] = []
+        self.report = info.report
+        self.damage = info.report.damage
         self._images = sorted(images, key=lambda image: image[0], reverse=True)
         self._log = log
         self._close = close
@@ -123,14 +129,32 @@ class Source:
             raise self._out_of_reach(wanted)
         view = View(bases, self._log, wanted, self.damage)
         self._views.append(view)
+        if view.zxid > wanted and wanted < self.info.end.zxid:
+            raise replaced_error(wanted)
         return view
 
     def whole_view(self, zxid: int | None = None) -> View:
-        """Like `view`, for a caller that writes the tree somewhere. Raises DamageError if data may be missing."""
+        """Like `view`, for a caller that writes the tree somewhere.
+
+        If the report has failures, this raises UnprovedError, and so does the end of each range of znodes.
+        """
         view = self.view(zxid)
-        if self.damage:
-            raise self.damage[0]
+        self.report.require()
+        view.after_range = self.report.require
         return view
+
+    def check_views(self) -> None:
+        """Compare the images that were read in part with their digests, or warn if that would take long."""
+        done = {view.base.mark for view in self._views if view.is_checked}
+        for view in self._views:
+            image = view.base
+            if isinstance(image, StoredImage) and image.mark not in done:
+                done.add(image.mark)
+                if image.size_bytes <= _CHECKED_BYTES_MAX:
+                    with suppress(MovedOnError):
+                        view.check()
+                if not view.is_checked:
+                    self.report.warn(f"the {image.name} was not compared with its digest; `verify` does that")
 
     def views(self, zxid: int) -> Iterator[View]:
         """Yield the tree at `zxid` once for each image that may lead to it, starting with the newest image.
@@ -173,7 +197,15 @@ class Source:
         if self._log is None:
             return
         end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
-        yield from self._log.segments(max(after_zxid, self.info.start.zxid), end, damage=self.damage)
+        before, known = max(after_zxid, self.info.start.zxid), len(self.damage)
+        for segment in self._log.segments(before, end, damage=self.damage):
+            if segment.prev_zxid > before and len(self.damage) == known:
+                if self.info.kind == "backup":
+                    self.damage.append(segment_chain.missing(before, segment, self.info.path))
+                elif self.info.kind == "data directory":
+                    self.report.warn("the running server has purged some old txns before they were read")
+            before, known = segment.last_zxid, len(self.damage)
+            yield segment
 
     def segments_back(self, from_zxid: int | None = None) -> Iterator[Segment]:
         """Yield segments backwards from the one that holds `from_zxid`, or from the newest. Stop at a damaged one."""
@@ -253,21 +285,8 @@ class Source:
     # --- points in time ---------------------------------------------------------------------------------
 
     def resolve_or_newest(self, text: str | None) -> int:
-        """Like `resolve`, but None means the newest tree.
-
-        Raises StorageError if the newest tree is unknown. A data directory without its log may lack the newest writes,
-        and a copy of it would silently lose them.
-        """
-        if text is not None:
-            return self.resolve(text)
-        info, newest = self.info, self.info.end.zxid
-        is_whole = info.clean is not None and info.clean.zxid == newest
-        if self._log is None and info.kind == "data directory" and not is_whole:
-            raise StorageError(
-                ". ".join(problem.rstrip(".") for problem in info.problems),
-                advice=f"To get the newest tree that can be seen without it, name its moment: {zxids.text(newest)}",
-            )
-        return newest
+        """Like `resolve`, but None means the newest tree."""
+        return self.info.end.zxid if text is None else self.resolve(text)
 
     def resolve(self, text: str) -> int:
         """Parse a zxid or a time (`time_parsing`). For a time, return the zxid of the last txn at or before it.

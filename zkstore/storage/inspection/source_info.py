@@ -6,7 +6,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.protocol.segment import Segment
 from zkstore.storage.checked_json import ShutdownMarker
+from zkstore.storage.inspection.report import Report
 from zkstore.storage.log_metadata import Epochs, ErasureRecord
 from zkstore.storage.segment_chain import SegmentEnd
 
@@ -63,8 +65,8 @@ class SourceInfo:
         history_bytes_max: the history's disk budget when the server last ran, or None if it is not recorded.
         forgotten: the records of what `forget` has erased, oldest first.
         pasts: the archived data directories with the history from before a gap, oldest first.
-        problems: messages about damaged or missing parts.
-        warnings: messages about what is uncertain, though not damaged. The list grows during reads.
+        report: what could not be read or proved. It grows during reads.
+        stranded: the journal's intact segments behind a gap, which no tree can use.
         snapshot_files: the zxid, name and size in bytes of each of Apache's snapshots, which are read only on demand.
         has_whole_tree: False for logs without a snapshot, whose trees have only the znodes that their txns name.
     """
@@ -96,11 +98,14 @@ class SourceInfo:
     history_bytes_max: int | None = None
     forgotten: list[ErasureRecord] = field(default_factory=list)
     pasts: list[Path] = field(default_factory=list)
-    problems: list[str] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
+    report: Report = field(init=False)
+    stranded: list[Segment] = field(default_factory=list)
     snapshot_files: list[tuple[int, str, int]] = field(default_factory=list)
     has_whole_tree: bool = True
     is_member: bool = False  # of an Apache ensemble, which has no id
+
+    def __post_init__(self) -> None:
+        self.report = Report(self.path)
 
     @property
     def is_committed(self) -> bool:

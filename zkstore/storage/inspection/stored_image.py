@@ -35,6 +35,7 @@ class StoredImage:
         self._file = PageFile(path / "data.mdb")
         try:
             self.meta = self._file.newest()
+            self.size_bytes = self._file.size_bytes
             by_name = tables(self._file, self.meta)
             missing = [name.decode() for name in image_.DATABASES if name not in by_name]
             if missing:

@@ -25,7 +25,6 @@ from zkstore.storage.log_metadata import Epochs, ErasureRecord
 from zkstore.storage.segment_chain import SegmentEnd
 
 _ATTEMPTS: Final = 100
-_JOURNAL_ATTEMPTS: Final = 3
 
 
 class StoredLog:
@@ -36,14 +35,17 @@ class StoredLog:
         start, end: the ends of the chain. If the newest segments are damaged, `end` is that of the last intact one.
         unflushed: the newest segments, which are only in the journal. `end` includes them.
         forgotten: the records of what `forget` has erased, oldest first.
-        problems: messages about damage that did not prevent opening the log.
+        stranded: the journal's intact segments behind a gap.
+        losses: why acknowledged writes after `end` may be missing. Beside a running server, open the log again before
+            you believe that, because the journal may have been read in the middle of a write.
+        damage: what else is wrong with the journal.
 
     Raises DamageError, FormatTooNewError and StorageError.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.problems: list[str] = []
+        self.losses: list[DamageError] = []
         self.unflushed: list[Segment] = []
         self._file = PageFile(path / "data.mdb")
         try:
@@ -53,7 +55,8 @@ class StoredLog:
             raise
 
     def _open(self) -> None:
-        journal_state = journal_reader.read(self.path)
+        journal_files = journal_reader.read(self.path)
+        self._txnid = self._file.newest().txnid
         metadata: dict[bytes, Any] = {}
         for name, value in self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]):
             try:
@@ -67,6 +70,8 @@ class StoredLog:
             self.epochs = Epochs(*metadata.get(b"epochs", (0, 0)))
             self.committed_epoch: int = metadata.get(b"settled_epoch", 0)
             self.start = SegmentEnd(*metadata.get(b"start", (0, 0)))
+            if not all(type(number) is int for number in (*self.epochs, *self.start)):
+                raise TypeError("an epoch or a zxid is no number")
             self.forgotten = [ErasureRecord(*fields) for fields in metadata.get(b"forgotten", ())]
         except TypeError as error:
             raise self._file.damage(f"the log's metadata cannot be read ({error})") from error
@@ -76,15 +81,15 @@ class StoredLog:
         self.history_bytes_max: int | None = budget if type(budget) is int and budget >= 0 else None
         self.used_bytes = self._retrying(self._bytes_of)
         self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0
-        self.problems += self._file.problems
+        self.losses += map(DamageError, self._file.problems)
+        self.end = self.start
         self.end = self._find_end()
-        for _ in range(_JOURNAL_ATTEMPTS):
-            if self._load_unflushed(journal_state, is_last=False):
-                break
-            journal_state, self.end = journal_reader.read(self.path), self._find_end()
-        else:
-            self._load_unflushed(journal_state, is_last=True)
-        self.problems = list(dict.fromkeys(self.problems))  # Each attempt reported the same ones.
+        journal = journal_reader.decode(journal_files, self.end)
+        self.unflushed, self.stranded = journal.segments, journal.stranded
+        self.damage = [] if journal.loss else journal.damage
+        self.losses += filter(None, [journal.loss])
+        if self.unflushed:
+            self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
         self.has_segments |= bool(self.unflushed)
 
     @property
@@ -101,33 +106,32 @@ class StoredLog:
         """See `SegmentLog.segments`. Purged segments are skipped if `damage` is given, or else raise MovedOnError."""
         previous: SegmentEnd | None = None
         before = after_zxid  # If the next segment's prev_zxid is greater than this, there is a gap.
-        for key, stored in self._rows(after_zxid, damage):
-            if key > up_to_zxid:
+        is_after_damage = False
+        for first_zxid, stored in self._rows_and_unflushed(after_zxid, damage):
+            if first_zxid > up_to_zxid and (is_after_damage or before >= up_to_zxid):
                 return
             try:
-                segment = self._decoded(key, stored)
+                segment = self._decoded(first_zxid, stored) if isinstance(stored, bytes) else stored
             except DamageError as error:
                 if damage is None:
                     raise
                 damage.append(error)
-                previous, before = None, up_to_zxid
+                is_after_damage = True
                 continue
             try:
-                self._check(previous, before, segment)
+                if not is_after_damage:
+                    self._check(previous, before, segment)
             except DamageError as error:
-                if not self._is_dropped(before):
-                    if damage is None:
-                        raise
-                    damage.append(error)
-                elif damage is None:
-                    raise MovedOnError("a running server has dropped this part of the log", where=self.path) from error
+                self._skip(error, damage, has_moved_on=self._is_dropped(before))
+            if first_zxid > up_to_zxid:  # The range ends between two epochs.
+                return
             previous, before = SegmentEnd(segment.last_zxid, segment.crc), segment.last_zxid
+            is_after_damage = False
             if segment.last_zxid > after_zxid:
                 yield segment
-        for segment in self.unflushed:
-            # Skip those that a running server has flushed to the table since.
-            if max(after_zxid, before) < segment.last_zxid and segment.first_zxid <= up_to_zxid:
-                yield segment
+        if before < min(up_to_zxid, self.end.zxid) and not is_after_damage:
+            gap = segment_chain.damage(f"the segments after {before:#x} are missing", before + 1, self.path)
+            self._skip(gap, damage, has_moved_on=self._file.newest().txnid != self._txnid)
 
     def segment_at(self, zxid: int) -> Segment | None:
         for segment in reversed(self.unflushed):
@@ -137,6 +141,25 @@ class StoredLog:
         return None if row is None else self._decoded(self._zxid(row[0]), row[1])
 
     # --- internals --------------------------------------------------------------------------------
+
+    def _skip(self, gap: DamageError, damage: list[DamageError] | None, *, has_moved_on: bool) -> None:
+        if damage is None and has_moved_on:
+            raise MovedOnError("a running server has dropped this part of the log", where=self.path) from gap
+        if damage is None:
+            raise gap
+        if not has_moved_on:
+            damage.append(gap)
+
+    def _rows_and_unflushed(
+        self, after_zxid: int, damage: list[DamageError] | None
+    ) -> Iterator[tuple[int, bytes | Segment]]:
+        """Like `_rows`, up to where the journal takes over. The table may have got those segments too."""
+        if not self.unflushed or after_zxid < self.unflushed[0].prev_zxid:
+            for first_zxid, stored in self._rows(after_zxid, damage):
+                if self.unflushed and first_zxid >= self.unflushed[0].first_zxid:
+                    break
+                yield first_zxid, stored
+        yield from ((segment.first_zxid, segment) for segment in self.unflushed if segment.last_zxid > after_zxid)
 
     def _rows(self, after_zxid: int, damage: list[DamageError] | None) -> Iterator[tuple[int, bytes]]:
         """Yield (first zxid, row) for the segments that hold zxids after `after_zxid`, resuming after MovedOnError.
@@ -200,7 +223,7 @@ class StoredLog:
         try:
             newest = self.segment_at((1 << 63) - 1)
         except DamageError as error:
-            self.problems.append(str(error))
+            self.losses.append(error)
             end = self.start
             damage: list[DamageError] = []
             for segment in self.segments(self.start.zxid, (1 << 63) - 1, damage=damage):
@@ -209,21 +232,6 @@ class StoredLog:
                 end = SegmentEnd(segment.last_zxid, segment.crc)
             return end
         return self.start if newest is None else SegmentEnd(newest.last_zxid, newest.crc)
-
-    def _load_unflushed(self, journal_state: journal_reader.JournalFiles, *, is_last: bool) -> bool:
-        """Load the segments that are only in the journal, or return False if the journal looks corrupt.
-
-        A running server may have been writing to it, so only a failure on the last attempt counts as damage.
-        """
-        found = journal_reader.decode(journal_state, self.end)
-        problems = [found.loss.problem] if found.loss else list(map(str, found.damage))
-        if problems and not is_last:
-            return False
-        self.problems += problems
-        self.unflushed = found.segments
-        if self.unflushed:
-            self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
-        return True
 
     def _zxid(self, key: bytes) -> int:
         if len(key) != row_chunks.KEY_BYTES:
@@ -245,6 +253,30 @@ class StoredLog:
             raise segment_chain.missing(before, segment, self.path)
         if previous is not None:
             segment_chain.check(previous, segment, self.path)
+
+
+class JournalAlone:
+    """The `SegmentLog` that is left if the table is unreadable: the journal's segments that continue `start`."""
+
+    epochs = Epochs(0, 0)
+    ensemble_id = None
+
+    def __init__(self, path: Path, start: SegmentEnd) -> None:
+        journal = journal_reader.decode(journal_reader.read(path), start)
+        self.unflushed, self.stranded = journal.segments, journal.stranded
+        self.start = start
+        self.end = max([start, *(SegmentEnd(segment.last_zxid, segment.crc) for segment in self.unflushed)])
+
+    def segments(
+        self, after_zxid: int, up_to_zxid: int, *, damage: list[DamageError] | None = None
+    ) -> Iterator[Segment]:
+        return (each for each in self.unflushed if each.last_zxid > after_zxid and each.first_zxid <= up_to_zxid)
+
+    def segment_at(self, zxid: int) -> Segment | None:
+        return next((segment for segment in reversed(self.unflushed) if segment.first_zxid <= zxid), None)
+
+    def close(self) -> None:
+        """Do nothing, because no file is open."""
 
 
 def _row_holding(table: Table, zxid: int) -> tuple[bytes, bytes] | None:

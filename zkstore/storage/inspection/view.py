@@ -9,6 +9,7 @@ no older image.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextvars import copy_context
 from itertools import chain
@@ -42,6 +43,8 @@ class View:
         base: the underlying image, which is the newest usable one.
         overlay: the changes since `base`.
         damage: the errors found so far. The list grows while znodes are read.
+        is_checked: whether all znodes have been read and compared with the digest.
+        after_range: called after each range of znodes. It may raise, before the reader takes the range for complete.
 
     Raises StorageError if no image is usable.
     """
@@ -50,6 +53,8 @@ class View:
         self, bases: Sequence[Opener], log: SegmentLog | None, zxid: int, damage: list[DamageError] | None = None
     ) -> None:
         self.damage: list[DamageError] = [] if damage is None else damage
+        self.is_checked = False
+        self.after_range: Callable[[], None] = lambda: None
         self._bases = list(bases)
         self._log = log
         self._context = copy_context()  # Later reads are under the same memory guard as the first.
@@ -81,6 +86,11 @@ class View:
                 owner = record[end + 44 : end + 52]  # ephemeral_owner, in the Stat that follows the data
                 ephemerals += owner != b"\0\0\0\0\0\0\0\0"
         return TreeCounts(znodes, data_bytes, ephemerals)
+
+    def check(self) -> None:
+        """Prove what was read of a part of the tree. In an LMDB file, only the tree's digest protects a value."""
+        if not self.is_checked and isinstance(self.base, StoredImage):
+            deque(self.slices(), maxlen=0)
 
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None if it does not exist. Raises DamageError if it cannot be read."""
@@ -182,6 +192,8 @@ class View:
             digest += sum(session_digest(number, session) for number, session in self.sessions.items())
             if digest & DIGEST_MASK != self.digest:
                 self.damage.append(_wrong_digest(digest & DIGEST_MASK, self))
+        self.is_checked |= is_whole
+        self.after_range()
 
     def _merged(
         self, start: bytes, stop: bytes | None, leaves: int, damage: list[DamageError] | None
@@ -202,8 +214,8 @@ class View:
         if at < end and (rest := [(path, record) for path in paths[at:end] if (record := records[path]) is not None]):
             yield rest
 
-    def _overwritten_error(self, error: MovedOnError) -> StorageError:
-        return StorageError(
+    def _overwritten_error(self, error: MovedOnError) -> MovedOnError:
+        return MovedOnError(
             f"the running server has replaced this while it was read, and no snapshot is left that leads to"
             f" {self.zxid:#x}; the output so far is correct for that zxid",
             where=error.where,
@@ -237,10 +249,15 @@ class View:
         for number, opener in enumerate(self._bases):
             try:
                 image = opener()
+                if image.mark.zxid < zxid and not self.damage:  # Nothing would tell that the tree is too old.
+                    image.close()
+                    continue
                 self._bases = self._bases[number:]
                 return image, Overlay(image, None, image.mark.zxid)
             except (DamageError, MovedOnError):
                 continue
+        if not self.damage:
+            raise replaced_error(zxid)
         raise StorageError(
             f"no checkpoint or snapshot can be read that leads to {zxid:#x}"
             + "".join(f". {error}" for error in self.damage[:3])
@@ -273,6 +290,11 @@ class View:
                 return None
             return image, overlay
         return None
+
+
+def replaced_error(zxid: int) -> MovedOnError:
+    """Return the error for a tree that went out of reach after its source was opened."""
+    return MovedOnError(f"the running server has just purged what leads to {zxid:#x}", advice="Try again")
 
 
 def _wrong_digest(digest: int, view: View) -> DamageError:

@@ -8,9 +8,11 @@ from typing import NamedTuple
 from zkstore.apache import conversion
 from zkstore.errors import StorageError
 from zkstore.storage.backup.apache import layout, recovery
+from zkstore.storage.backup.apache.by_content import zxid_in_name
 from zkstore.storage.backup.apache.layout import ApacheFiles
 from zkstore.storage.backup.apache.recovery import Recovery
 from zkstore.storage.backup.new_directory import NewDirectory, create_data_directory, require_empty
+from zkstore.storage.inspection.report import Kind
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.tree_image import Progress, gc_paused
 
@@ -48,6 +50,13 @@ def import_directory(
             where=source,
             advice="Stop the server that uses this directory, or name a copy of it",
         )
+    report = recovered.report
+    for name in files.unread:
+        if (zxid_in_name(Path(name)) or 0) > recovered.zxid:
+            report.add(Kind.MISSING, f"{name} is newer than all that was read, but ZooKeeper writes no such name")
+    # A server that dies during a snapshot leaves an unreadable one, and the logs have made up for it.
+    report.accepted = {Kind.REDUNDANT} if up_to_zxid is None else {Kind.REDUNDANT, Kind.MISSING}
+    report.advice = f"Name a complete copy, or give --up-to {recovered.zxid:#x} to do without what came after"
     return _land(files, recovered, target, progress, gives_up_later=up_to_zxid is not None)
 
 
@@ -65,6 +74,8 @@ def import_snapshot(
 def _land(
     files: ApacheFiles, recovered: Recovery, target: Path, progress: Progress, *, gives_up_later: bool
 ) -> ImportResult:
+    recovered.report.accepted.add(Kind.UNVERIFIED)  # Unless digests are ignored, recovery has raised for that.
+    recovered.report.require()
     settled = conversion.clean_up(recovered.tree, recovered.zxid)
     epochs = Epochs(files.accepted_epoch or 0, files.current_epoch or 0)
     sessions = conversion.sessions(recovered.tree)

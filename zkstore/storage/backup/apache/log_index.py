@@ -21,6 +21,7 @@ from zkstore.storage.backup.apache.log_reader import REPEATED
 from zkstore.storage.backup.apache.snapshot_reader import check_version
 from zkstore.storage.backup.apache.streams import FIELD_BYTES_MAX
 from zkstore.storage.durable_files import to_storage_error
+from zkstore.storage.inspection.report import Kind, Report
 from zkstore.storage.tree_image import Progress
 
 _FILE_HEADER_BYTES: Final = 16
@@ -62,16 +63,12 @@ class LogIndex:
     """The txns of some uncompressed logs, each once and in order. Raises OSError and StorageError.
 
     Attributes:
-        problems: messages about corrupt entries.
-        warnings: messages about torn and repeated entries.
-        cuts: the warnings about files that end within an entry. A crash leaves preallocated zeros there.
+        report: names corrupt entries and cut files, and warns of torn and repeated entries.
     """
 
     def __init__(self, files: list[Path], progress: Progress) -> None:
         self.blocks: list[Block] = []
-        self.problems: list[str] = []
-        self.warnings: list[str] = []
-        self.cuts: list[str] = []
+        self.report = Report()
         found: list[Block] = []
         done, total = 0, sum(file.stat().st_size for file in files)
         for file in files:
@@ -82,9 +79,9 @@ class LogIndex:
         last_zxid = 0
         for block in sorted(found, key=attrgetter("first_zxid")):
             # Apache 3.9 logs an unparsable request as an error txn without a zxid of its own.
-            is_news = block.first_zxid <= last_zxid and REPEATED not in self.warnings
+            is_news = block.first_zxid <= last_zxid and REPEATED not in self.report.warnings
             if is_news and header_of(block.bodies()[0]).kind != ERROR:
-                self.warnings.append(REPEATED)
+                self.report.warn(REPEATED)
             if block.last_zxid > last_zxid:
                 self.blocks.append(block._replace(first_zxid=max(block.first_zxid, last_zxid + 1)))
                 last_zxid = block.last_zxid
@@ -119,7 +116,7 @@ class LogIndex:
         with file.open("rb") as content:
             header = content.read(_FILE_HEADER_BYTES)
             if len(header) < _FILE_HEADER_BYTES:
-                self.warnings.append(f"{file.name} is cut short within its header")
+                self.report.warn(f"{file.name} is cut short within its header")
                 return
             check_version(int.from_bytes(header[4:8]), file)
             at: int | None = _FILE_HEADER_BYTES
@@ -140,14 +137,18 @@ class LogIndex:
             return None
         if following is not None or (any(head) and any(trailer)):
             until = "its end" if following is None else f"byte {following}"
-            self.problems.append(f"{file.name} is corrupt from byte {at} to {until}; the txns there are left out")
+            self.report.add(
+                Kind.MISSING, f"{file.name} is corrupt from byte {at} to {until}; the txns there are left out"
+            )
         elif any(head):
-            self.warnings.append(
+            text = (
                 f"{file.name} is {'torn' if trailer else 'cut short'} within the entry at byte {at};"
                 " that txn, and any that followed it in this file, are left out"
             )
-            if not trailer:
-                self.cuts.append(self.warnings[-1])
+            if trailer:  # A crash leaves preallocated zeros there.
+                self.report.warn(text)
+            else:
+                self.report.add(Kind.MISSING, text)
         return following
 
 

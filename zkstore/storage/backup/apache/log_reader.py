@@ -27,6 +27,7 @@ from zkstore.storage.backup.apache.layout import ApacheFile
 from zkstore.storage.backup.apache.snapshot_reader import check_version
 from zkstore.storage.backup.apache.streams import FIELD_BYTES_MAX
 from zkstore.storage.durable_files import to_storage_error
+from zkstore.storage.inspection.report import Kind, Report
 
 MAGIC: Final = 0x5A4B4C47
 _FILE_HEADER: Final = Struct(">iiq")
@@ -53,12 +54,14 @@ class LogReader:
     Attributes:
         ending: after `entries` has finished, a message if the file did not end cleanly, and otherwise None.
         stopped_at: the offset at which the txns end, if more data follows it, and otherwise None.
+        is_cut: whether the file ends within an entry. A crash leaves preallocated zeros there.
     """
 
     def __init__(self, file: ApacheFile) -> None:
         self.file = file
         self.ending: str | None = None
         self.stopped_at: int | None = None
+        self.is_cut = False
         self._zxid = 0
 
     def entries(self) -> Iterator[Entry]:
@@ -94,6 +97,7 @@ class LogReader:
             head = read(_ENTRY_HEADER.size)
             if len(head) < _ENTRY_HEADER.size:
                 if any(head):
+                    self.is_cut = True
                     self._end_early(offset, has_more=False)
                 return
             checksum, length = _ENTRY_HEADER.unpack(head)
@@ -106,6 +110,7 @@ class LogReader:
                 raise self._damage(offset, f"an entry cannot have {length} bytes")
             body, trailer = read(length), read(1)
             if trailer != _TRAILER:
+                self.is_cut = not trailer
                 is_filled = trailer not in (b"", b"\0")
                 self._end_early(offset, has_more=is_filled or _holds_entry(body) or _has_more(content))
                 return
@@ -181,12 +186,14 @@ class LogSequence:
     Attributes:
         last_zxid: the newest zxid yielded so far.
         notes: after `entries` has finished, messages about anomalies in the files.
+        report: names a file that is cut short, unless the next txn shows that none is missing.
     """
 
     def __init__(self, logs: Sequence[ApacheFile], start_zxid: int, up_to_zxid: int | None) -> None:
         """Txns after `up_to_zxid` are ignored."""
         self.last_zxid = start_zxid
         self.notes: list[str] = []
+        self.report = Report()
         self._logs = logs
         self._start_zxid = start_zxid
         self._up_to_zxid = up_to_zxid
@@ -215,6 +222,8 @@ class LogSequence:
             if reader.stopped_at is not None and file == logs[-1]:
                 message = "an entry is damaged or missing, and there is more after it"
                 raise log_damage(file, reader.stopped_at, message, self.last_zxid)
+            if reader.is_cut and self.last_zxid + 1 not in (log.zxid for log in logs if log != file):
+                self.report.add(Kind.MISSING, f"this log is cut short after {self.last_zxid:#x}", file.path)
             if reader.ending is not None:
                 self.notes.append(f"{file.path.name} {reader.ending}")
 

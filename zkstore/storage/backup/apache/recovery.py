@@ -23,6 +23,7 @@ from zkstore.storage.backup.apache import snapshot_reader
 from zkstore.storage.backup.apache.layout import ApacheFile, ApacheFiles
 from zkstore.storage.backup.apache.log_reader import LogReader, LogSequence, log_damage
 from zkstore.storage.backup.apache.snapshot_reader import LoadedSnapshot, SnapshotDigest
+from zkstore.storage.inspection.report import Kind, Report
 from zkstore.storage.tree_image import Progress, gc_paused
 
 _CREATES: Final = (txns.CREATE, txns.CREATE2, txns.CREATE_CONTAINER, txns.CREATE_TTL)
@@ -39,6 +40,7 @@ class Recovery:
         logs: the logs from which at least one txn was replayed.
         txns: the number of txns replayed.
         notes: messages about anomalies, and about anything that was skipped.
+        report: what could not be read or proved.
     """
 
     tree: ApacheTree
@@ -47,6 +49,7 @@ class Recovery:
     logs: list[ApacheFile] = field(default_factory=list)
     txns: int = 0
     notes: list[str] = field(default_factory=list)
+    report: Report = field(default_factory=Report)
 
 
 def recover(
@@ -64,6 +67,8 @@ def recover(
             recovery.notes.append(f"there is nothing between {last_zxid:#x} and {up_to_zxid:#x}")
     else:
         _check_nothing_lost(recovery, skipped)
+    for _, error in skipped:
+        recovery.report.add(Kind.REDUNDANT, error.problem)
     return recovery
 
 
@@ -78,7 +83,10 @@ def recover_snapshot(file: Path, progress: Progress, *, ignores_digests: bool = 
             " it is, as Apache's command `restore` does",
         )
     zxid = max(tree.newest_zxid(), 0 if digest is None else digest.zxid)
-    return Recovery(tree, zxid, ApacheFile(zxid, file))
+    recovery = Recovery(tree, zxid, ApacheFile(zxid, file))
+    if digest is not None and digest.digest != tree.wrapped_digest:
+        recovery.report.add(Kind.UNVERIFIED, "the tree fails the digest of this snapshot", file)
+    return recovery
 
 
 def _load_snapshot(
@@ -195,6 +203,7 @@ def _replay(
         if recovery.txns % _PROGRESS_TXNS == 0:
             progress(f"{file.path.name}: {recovery.txns:,} txns replayed")
     recovery.notes += sequence.notes
+    recovery.report.include(sequence.report)
     digest_check.end()
     return recovery.zxid
 
@@ -230,9 +239,15 @@ class _DigestCheck:
     def end(self) -> None:
         """Raise StorageError if the tree does not match the files. Call this after the last txn."""
         snapshot_digest = self._snapshot_digest
-        if self._is_exact or self._ignores:
+        if self._ignores and self._last_mismatch is not None:
+            self._recovery.report.add(Kind.UNVERIFIED, _digest_mismatch(*self._last_mismatch).problem)
+        if self._is_exact:
             return
         held_zxid = self._recovery.tree.newest_zxid() if snapshot_digest is None else snapshot_digest.zxid
+        if self._ignores:
+            if self._recovery.zxid < held_zxid:
+                self._recovery.report.add(Kind.UNVERIFIED, f"the tree has only some of the txns up to {held_zxid:#x}")
+            return
         if self._recovery.zxid < held_zxid:
             raise StorageError(
                 f"this snapshot holds some of the txns up to {held_zxid:#x}, and the logs end at"
@@ -248,7 +263,7 @@ class _DigestCheck:
     def _compare(self, file: ApacheFile | None, zxid: int, recorded: int) -> None:
         actual = self._recovery.tree.wrapped_digest
         if actual == recorded:
-            self._is_exact = True
+            self._is_exact, self._last_mismatch = True, None
         elif self._is_exact and not self._ignores:
             raise _digest_mismatch(file, zxid, recorded, actual)
         else:

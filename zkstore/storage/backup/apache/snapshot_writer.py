@@ -15,6 +15,7 @@ from zlib import adler32
 from zkstore.apache.conversion import password_of
 from zkstore.apache.tree import OPEN_ACL_KEY, RawStat, is_ttl, node_digest
 from zkstore.apache.txns import DIGEST_VERSION
+from zkstore.errors import DamageError
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import ROOT
@@ -25,7 +26,7 @@ from zkstore.model.zxid import epoch_of
 from zkstore.protocol import jute
 from zkstore.storage.backup.apache.layout import VERSION_DIRECTORY
 from zkstore.storage.backup.apache.snapshot_reader import FORMAT_VERSION, MAGIC
-from zkstore.storage.backup.atomic_files import atomic_write
+from zkstore.storage.backup.atomic_files import atomic_write, flush_for_reading_back
 from zkstore.storage.backup.content import TreeContent, verified_znodes, znode_count
 from zkstore.storage.backup.new_directory import require_empty
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
@@ -73,13 +74,13 @@ def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[s
 
     Raises DirectoryUnusableError if `out` is not empty, and StorageError. A failure leaves nothing behind.
     """
-    require_empty(out)
     was_there = out.exists()
     home = out / VERSION_DIRECTORY
     hidden = out / f".{VERSION_DIRECTORY}.draft"
-    shutil.rmtree(hidden, ignore_errors=True)
-    make_directory(hidden)
+    shutil.rmtree(hidden, ignore_errors=True)  # A killed export leaves it behind.
+    require_empty(out)
     try:
+        make_directory(hidden)
         epoch = epoch_of(content.zxid)
         current = max(epochs.current, epoch)
         replace_file(hidden / "currentEpoch", b"%d" % current)
@@ -121,6 +122,14 @@ def _write_snapshot(content: TreeContent, path: Path, progress: Callable[[str], 
             seal = jute.int64(checksum) + jute.buffer(ROOT)
             checksum = adler32(seal, checksum)
             file.write(ending + seal)
+        with flush_for_reading_back(file).open("rb") as written:
+            actual = 1
+            while piece := written.read(_PIECE_BYTES):
+                actual = adler32(piece, actual)
+        if actual != checksum:
+            raise DamageError(
+                "this file reads back differently than it was written", where=path, advice="Check the disk"
+            )
     return totals
 
 

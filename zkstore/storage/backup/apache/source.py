@@ -18,8 +18,9 @@ from zkstore.storage.backup.apache.by_content import FoundFiles, zxid_in_name
 from zkstore.storage.backup.apache.log_index import Block, LogIndex
 from zkstore.storage.backup.apache.past_trees import ConvertedImage, PastTree
 from zkstore.storage.backup.apache.translated_log import TranslatedLog
-from zkstore.storage.inspection.checking import CheckResult, Finding
+from zkstore.storage.inspection.checking import CheckResult
 from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.storage.inspection.report import Kind
 from zkstore.storage.inspection.source import Source
 from zkstore.storage.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.storage.inspection.view import View
@@ -55,7 +56,8 @@ class ApacheSource(Source):
         self._progress = progress
         self._index = index = LogIndex(files.logs, progress)
         self._bodies = lru_cache(1)(Block.bodies)
-        self._unread = files.unread
+        index.report.where = path
+        info.report.include(index.report)
         self._loaded: dict[_Base, PastTree] = {}
         self._latest: dict[int, ConvertedImage] = {}
         bases = [self._base_of(file, is_alone=count == 1) for file in files.snapshots]
@@ -66,7 +68,11 @@ class ApacheSource(Source):
         starts = [_Base(block.first_zxid - 1, None) for block in index.blocks[:1]]
         self._bases = sorted(bases or starts, key=attrgetter("zxid"))
         if not self._bases:
-            reasons = ["there is no snapshot here, and no txn", *index.problems, *index.warnings]
+            reasons = [
+                "there is no snapshot here, and no txn",
+                *(each.message for each in index.report.findings),
+                *index.report.warnings,
+            ]
             raise StorageError(". ".join(reasons), where=path)
         info.start = SegmentEnd(min(base.zxid for base in bases + starts), 0)
         info.end = SegmentEnd(max([self._bases[-1].zxid, *(block.last_zxid for block in index.blocks[-1:])]), 0)
@@ -75,17 +81,19 @@ class ApacheSource(Source):
         self._describe_files(files)
         self._describe_history()
         if kind == "data directory" and not files.logs:
-            self._warn("there is no log, so later writes are missing. If there is a dataLogDir, give --log-directory")
+            self.report.warn(
+                "there is no log, so later writes are missing. If there is a dataLogDir, give --log-directory"
+            )
 
     def view(self, zxid: int | None = None) -> View:
-        """See `Source.view`. What is uncertain about the tree goes to `info.warnings`."""
+        """See `Source.view`. What is uncertain about the tree goes to the report."""
         image = self._image(self._wanted(zxid))
         return View([lambda: image], None, image.mark.zxid, self.damage)
 
     def whole_view(self, zxid: int | None = None) -> View:
         if lacks := self._image(self._wanted(zxid)).lacks:
             raise DamageError(lacks[0], advice="Try an earlier --at, or the data directory of another server")
-        return self.view(zxid)
+        return super().whole_view(zxid)
 
     def origins(self, wanted: Collection[int] | None = None, up_to_zxid: int | None = None) -> OriginNotes:
         """Return no origins, because Apache logs none."""
@@ -120,7 +128,7 @@ class ApacheSource(Source):
     def check(self) -> CheckResult:
         """Check all checksums and txns, and that each snapshot and the txns after it give the digest in the log."""
         info, index = self.info, self._index
-        messages, znodes = [*index.cuts, *self._unread], 0
+        znodes = 0
         txns = sum(1 for _ in self._counted(self.txns()))
         ends = [*(base.zxid for base in self._bases[1:]), info.end.zxid]
         for base, end in zip(self._bases if info.has_whole_tree else (), ends, strict=False):
@@ -129,15 +137,11 @@ class ApacheSource(Source):
                 end = gaps[-1][0]
             past = self._replayed(base, end)
             znodes += len(past.tree.nodes)
-            if past.lacks or not past.is_fuzzy:
-                messages += past.doubts()
+            self._report_doubts(past)
             if base is self._bases[-1]:
                 self._warn_of(past)
             del past
-        messages = list(dict.fromkeys([*info.problems, *messages, *map(str, self.damage)]))
-        info.warnings[:] = [warning for warning in info.warnings if warning not in messages]
-        findings = [Finding(str(info.path), None, message) for message in messages]
-        return CheckResult(0, len(info.snapshot_files), znodes, len(index.blocks), txns, 0, findings)
+        return CheckResult(0, len(info.snapshot_files), znodes, len(index.blocks), txns, 0, self.report)
 
     # --- opening ------------------------------------------------------------------------------------
 
@@ -157,8 +161,8 @@ class ApacheSource(Source):
 
     def _describe_files(self, files: FoundFiles) -> None:
         info, index = self.info, self._index
-        info.problems += index.problems
-        self._warn(*files.unread, *index.warnings)
+        for message in files.unread:
+            self.report.add(Kind.MISSING, message)
         info.snapshot_files = [(zxid, file.name, file.stat().st_size) for zxid, file in self._bases if file]
         info.log_file_bytes = sum(file.stat().st_size for file in files.logs)
         info.log_used_bytes = sum(block.size_bytes for block in index.blocks)
@@ -170,7 +174,7 @@ class ApacheSource(Source):
                 )
                 info.epochs = None if accepted is None or current is None else Epochs(accepted, current)
             except StorageError as error:
-                info.problems.append(error.problem)
+                self.report.add(Kind.REDUNDANT, error.problem)
 
     def _describe_history(self) -> None:
         info, index = self.info, self._index
@@ -183,9 +187,9 @@ class ApacheSource(Source):
             info.first_time_ms = header_of(index.blocks[0].bodies()[0]).time_ms
             info.last_time_ms = header_of(index.blocks[-1].bodies()[-1]).time_ms
             for before, after in index.gaps(info.start.zxid, info.end.zxid):
-                self._warn(f"the logs have a gap: the txns between {before:#x} and {after:#x} are missing")
+                self.report.warn(f"the logs have a gap: the txns between {before:#x} and {after:#x} are missing")
                 if 0 < epoch_of(before) < epoch_of(after):  # A member that is sent a snapshot keeps its old log whole.
-                    self._warn(
+                    self.report.warn(
                         f"the leader changed within that gap, so the last txns up to {before:#x} may never have been"
                         " committed. Compare the log of another member"
                     )
@@ -204,7 +208,7 @@ class ApacheSource(Source):
                 past = self._best_tree(zxid)
                 if self._warn_of(past):
                     past.make_presentable()
-                    self._warn(*past.lacks)
+                    self.report.warn(*past.lacks)
                 self._progress(f"sorting {len(past.tree.nodes):,} znodes")
                 self._latest[zxid] = ConvertedImage(past)
         return self._latest[zxid]
@@ -227,13 +231,15 @@ class ApacheSource(Source):
             if best is None or (best.lacks and not past.lacks):
                 best = past
         if best is None:
-            raise DamageError(". ".join(["no tree can be read", *self.info.problems[:3]]), where=self.info.path)
+            reasons = [finding.message for finding in self.report.findings[:3]]
+            raise DamageError(". ".join(["no tree can be read", *reasons]), where=self.info.path)
         return best
 
     def _replayed(self, base: _Base, zxid: int) -> PastTree:
         if base.file is not None:
             past = self._loaded.pop(base, None) or past_trees.from_snapshot(base.file, base.zxid, self._progress)
-            self.info.problems += [lack for lack in past.lacks if lack not in self.info.problems]
+            for lack in past.lacks:
+                self.report.add(Kind.REDUNDANT, lack)
         elif self.info.has_whole_tree:
             past = PastTree("the empty tree", recovery.first_tree(), 0)
         else:
@@ -252,12 +258,15 @@ class ApacheSource(Source):
     def _warn_of(self, past: PastTree) -> bool:
         """Warn of all that is odd about a tree, and return whether it is doubtful."""
         doubts = past.doubts()
-        self._warn(*doubts)
+        self.report.warn(*doubts)
+        self._report_doubts(past)
         if self.info.has_whole_tree and (orphans := past.tree.orphans()):
             more = f" and {len(orphans) - 1:,} more" if len(orphans) > 1 else ""
-            self._warn(f"ephemeral without a session at {past.zxid:#x}: {text_of(orphans[0])}{more}")
+            self.report.warn(f"ephemeral without a session at {past.zxid:#x}: {text_of(orphans[0])}{more}")
         return bool(doubts)
 
-    def _warn(self, *messages: str) -> None:
-        info = self.info
-        info.warnings += [each for each in messages if each not in info.warnings and each not in info.problems]
+    def _report_doubts(self, past: PastTree) -> None:
+        """A fuzzy snapshot is an ordinary file, and so is a log without its snapshot."""
+        if self.info.has_whole_tree and (past.lacks or not past.is_fuzzy):
+            for doubt in past.doubts():
+                self.report.add(Kind.DAMAGED if past.lacks else Kind.UNVERIFIED, doubt)

@@ -1,0 +1,115 @@
+"""Ends every command that reads stored data: its exit code and its last line come from the report of its sources.
+
+A command returns neither itself. It includes each source's report in the one that it is given, and it fails if it has
+included none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from zkstore.cli.common import credentials, terminal
+from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
+from zkstore.storage.inspection.report import Finding, Kind, Report, UnprovedError
+
+_SHOWN_MAX: Final = 20
+_LISTED_MAX: Final = 1000
+_MEANINGS: Final = {
+    Kind.MISSING: "acknowledged writes may be missing",
+    Kind.DAMAGED: "the source is damaged",
+    Kind.STALE: "the member may be behind its ensemble",
+    Kind.UNVERIFIED: "the tree is unverified",
+    Kind.REDUNDANT: "a file of the source is damaged or missing",
+}
+
+
+class Result(NamedTuple):
+    """What a command has done. Without `text` and `value`, it has used stdout itself, and the rest goes to stderr.
+
+    Attributes:
+        text: printed whatever the report says.
+        value: printed as JSON instead of `text` and `claim`, with the field `findings` added.
+        claim: the last line, which is printed only if the report has no failures.
+        code: the exit code in that case.
+        done: how the last line begins if there are findings, such as "the backup was made".
+        lists_findings: the findings are the command's output, so they go to stdout.
+    """
+
+    text: str | None = None
+    value: dict[str, Any] | None = None
+    claim: str = ""
+    code: int = 0
+    done: str = "this is what could be read"
+    lists_findings: bool = False
+
+
+def conclude(command: str, work: Callable[[Report], Result], *, failure_code: int = 1, stopped: str = "") -> int:
+    """Run a command, print how it went, and return its exit code. `stopped` is what it says after Ctrl-C."""
+    report = Report()
+    try:
+        result = work(report)
+    except KeyboardInterrupt:
+        if not stopped:
+            raise
+        terminal.print_error(f"zkstore {command}: {stopped}")
+        return failure_code
+    except UnprovedError as error:
+        if error.report not in report.parts:
+            report.include(error.report)
+        _print_report(command, report, said=_reason(report))
+        terminal.print_error(f"zkstore {command}: failed, because {_reason(report)}")
+        return failure_code
+    except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
+        _print_report(command, report, said=str(error))
+        for line in (f"zkstore {command}: {credentials.explain(error)}", *getattr(error, "__notes__", ())):
+            terminal.print_error(line)
+        return failure_code
+    if not report.parts:
+        report.add(Kind.UNVERIFIED, "no source has reported what it could read")
+    _print_result(command, report, result)
+    return failure_code if report.failures else result.code
+
+
+def _print_result(command: str, report: Report, result: Result) -> None:
+    findings = report.findings
+    has_text = result.value is None and result.text is not None
+    if has_text and result.lists_findings and findings:
+        terminal.print_warnings(command, report.warnings)
+        lines = [f"{number}. {message}" for number, message in enumerate(_messages(findings, _LISTED_MAX), 1)]
+        terminal.print_text("\n".join(["Damage found:", *lines]))
+    else:
+        _print_report(command, report, said=_reason(report) if findings and not has_text else "")
+    if result.value is not None:
+        value = {"findings": [finding._asdict() for finding in findings[:_LISTED_MAX]], "warnings": report.warnings}
+        terminal.print_json(result.value | value, indent=2, is_ascii=True)
+    elif result.text:
+        terminal.print_text(result.text)
+    say = terminal.print_text if has_text else terminal.print_error
+    if result.claim and result.value is None and not report.failures:
+        say(result.claim + (f"; see {terminal.counted(len(report.warnings), 'warning')}" if report.warnings else ""))
+    if findings:
+        prefix = "" if has_text else f"zkstore {command}: {'' if report.failures else 'warning: '}"
+        say(f"{prefix}{result.done}, but {_reason(report)}")
+
+
+def _print_report(command: str, report: Report, said: str) -> None:
+    """Print the warnings, and the findings that are not `said` in the last line."""
+    terminal.print_warnings(command, report.warnings)
+    findings = [finding for finding in report.findings if finding.message not in said]
+    for message in _messages(findings, _SHOWN_MAX):
+        terminal.print_error(f"zkstore {command}: {'' if report.failures else 'warning: '}{message}")
+
+
+def _messages(findings: list[Finding], count_max: int) -> list[str]:
+    more = [f"and {len(findings) - count_max:,} more"] if len(findings) > count_max else []
+    return [*(finding.message for finding in findings[:count_max]), *more]
+
+
+def _reason(report: Report) -> str:
+    """Sum the report up in one line, for those who see only the last one."""
+    failures = report.failures
+    worst, *others = failures or report.findings
+    more = f" (and {len(others):,} more)" if others else ""
+    advice = [each.advice for each in (report, *report.parts) if failures and each.advice]
+    return ". ".join([f"{_MEANINGS[worst.kind]}: {worst.message}{more}", *advice])

@@ -1,0 +1,134 @@
+"""What a source of data could not read or prove. Every kind of source says it in this form.
+
+A reader succeeds only if the report has no findings, except for the kinds that its user has accepted. What an ordinary
+crash or a running server leaves in the files is no finding, but at most a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import StrEnum
+from pathlib import Path
+from typing import NamedTuple
+
+from zkstore.errors import DamageError, StorageError
+from zkstore.storage.segment_chain import ADVICE
+
+
+class Kind(StrEnum):
+    """What a finding means for the data, worst first. The values appear in JSON."""
+
+    MISSING = "missing"
+    """Acknowledged writes are missing, or may be: the end of the log is not proved."""
+    DAMAGED = "damaged"
+    """Data that was read fails its check, or was skipped."""
+    STALE = "stale"
+    """A running member may be behind its ensemble."""
+    UNVERIFIED = "unverified"
+    """The tree can be read, but nothing proves that it is right."""
+    REDUNDANT = "redundant"
+    """A file is damaged, but the tree can be proved without that part."""
+
+
+class Finding(NamedTuple):
+    """One thing that could not be read or proved.
+
+    Attributes:
+        where: the file, directory or server.
+        zxid: the first untrusted zxid, if it is known.
+        message: a description that also names the location.
+    """
+
+    where: str
+    zxid: int | None
+    message: str
+    kind: Kind = Kind.DAMAGED
+
+
+class UnprovedError(DamageError):
+    """Stops a reader whose report has failures."""
+
+    def __init__(self, report: Report) -> None:
+        super().__init__(report.failures[0].message)
+        self.report = report
+
+
+class Report:
+    """The findings about one source, or about all sources of a command. It grows during reads.
+
+    Attributes:
+        where: the source.
+        damage: the readers of pages and segments put here what they skip.
+        accepted: the kinds of findings that do not make a reader fail. They are still shown.
+        advice: what to do if there are failures.
+        parts: the reports that this one includes.
+    """
+
+    def __init__(self, where: Path | str = "") -> None:
+        self.where = where
+        self.damage: list[DamageError] = []
+        self.accepted: set[Kind] = set()
+        self.advice = ""
+        self.parts: list[Report] = []
+        self._findings: list[Finding] = []
+        self._warnings: dict[str, None] = {}
+
+    def add(self, kind: Kind, problem: StorageError | str, where: Path | None = None) -> None:
+        """Add a finding. Pass `where` if the problem may not name its location."""
+        self._findings.append(self._finding(kind, problem, where))
+
+    def warn(self, *messages: str) -> None:
+        """Add what a user should know, although the files are as their server has left them."""
+        self._warnings.update(dict.fromkeys(messages))
+
+    def include(self, other: Report) -> None:
+        """Count the findings and warnings of another report as this one's, also its future ones."""
+        self.parts.append(other)
+
+    @property
+    def findings(self) -> list[Finding]:
+        """Each finding once, worst first."""
+        by_message: dict[str, Finding] = {}
+        for finding in sorted(self._all_findings(), key=lambda each: list(Kind).index(each.kind)):
+            by_message.setdefault(finding.message, finding)
+        return list(by_message.values())
+
+    @property
+    def failures(self) -> list[Finding]:
+        """The findings that are not accepted. One problem may count as two kinds; then both must be accepted."""
+        refused = {each.message for each in self._own_findings() if each.kind not in self.accepted}
+        refused.update(each.message for part in self.parts for each in part.failures if each.kind not in self.accepted)
+        return [finding for finding in self.findings if finding.message in refused]
+
+    @property
+    def warnings(self) -> list[str]:
+        """Each warning once, unless it has become a finding."""
+        found = {finding.message for finding in self._all_findings()}
+        messages = dict.fromkeys([*self._warnings, *(each for part in self.parts for each in part.warnings)])
+        return [message for message in messages if message not in found]
+
+    def has(self, kind: Kind) -> bool:
+        """Return whether there is a finding of this kind."""
+        return any(finding.kind is kind for finding in self._all_findings())
+
+    def require(self) -> None:
+        """Raise UnprovedError if there are failures. Call this before you write what you have read."""
+        if self.failures:
+            raise UnprovedError(self)
+
+    def _own_findings(self) -> Iterator[Finding]:
+        yield from self._findings
+        for error in self.damage:
+            yield self._finding(Kind.DAMAGED, error, None)
+
+    def _all_findings(self) -> Iterator[Finding]:
+        yield from self._own_findings()
+        for part in self.parts:
+            yield from part.findings
+
+    def _finding(self, kind: Kind, problem: StorageError | str, where: Path | None) -> Finding:
+        error = StorageError(problem) if isinstance(problem, str) else problem
+        text = error.problem if error.advice == ADVICE else str(error)  # That advice is for a start.
+        message = text if error.where is not None or where is None else f"{where}: {text}"
+        zxid = error.zxid if isinstance(error, DamageError) else None
+        return Finding(str(error.where or where or self.where), zxid, message, kind)
