@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO
 
+import msgpack
 import pytest
 
 from tests.storage.histories import History, create, flip, flip_in_file
@@ -184,6 +185,15 @@ def test_a_repair_uses_the_journal_of_a_log_whose_table_is_gone(run: Run) -> Non
     shutil.copytree("data", "crashed")
     Path("crashed/log/data.mdb").unlink()
     assert run("verify crashed --repair-to new")[0] == 1
+    assert run("inspect new ls /")[1].split() == NAMES
+
+
+@pytest.mark.parametrize("zxid", [0x100000004, 0x900000001])
+def test_a_checkpoint_with_a_wrong_zxid_does_not_pass_for_the_newest_tree(run: Run, zxid: int) -> None:
+    file = shutil.copytree("data", Path("crashed")) / "tree/data.mdb"
+    file.write_bytes(file.read_bytes().replace(msgpack.packb(0x100000001), msgpack.packb(zxid)))
+    assert "but the log shows 0x100000001" in run("backup crashed copy")[2]
+    assert run("verify crashed --repair-to new")[0] == 0
     assert run("inspect new ls /")[1].split() == NAMES
 
 

@@ -6,6 +6,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +25,7 @@ from zkstore.storage.inspection.stored_image import EmptyImage, StoredImage, Unf
 from zkstore.storage.inspection.stored_log import JournalAlone, StoredLog
 from zkstore.storage.inspection.view import Opener
 from zkstore.storage.lock import holder_of
+from zkstore.storage.recovery import is_install_unfinished
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import Snapshots
 
@@ -82,6 +85,8 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         report.add(Kind.REDUNDANT, info.unfinished)
     if table is not None and info.store_id and table.store_id is not None and table.store_id.hex() != info.store_id:
         report.add(Kind.MISSING, "this log belongs to another data directory", layout.log)
+    if table is not None:
+        _check_checkpoint_zxid(table, images, info)
     log = _journal_alone(layout, info) if table is None else _unless_restarted(table, images, info)
     if log is None and not images:
         reasons = [*map(str, losses), *(finding.message for finding in report.findings)]
@@ -190,6 +195,9 @@ def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]
             continue
         if kind == "checkpoint":
             info.checkpoint = image_info
+        elif image_info.zxid != int(place.name, 16):
+            info.report.add(Kind.REDUNDANT, "the content does not match the name", place)
+            continue
         else:
             info.snapshots.append(image_info)
         images.append((image_info.zxid, _opener(place, kind)))
@@ -245,6 +253,39 @@ def _opener(path: Path, kind: str) -> Opener:
     return opened
 
 
+def _crc_at(log: StoredLog, zxid: int) -> int | None:
+    """Return the CRC of the chain at this zxid, or None if no readable segment ends there or continues it."""
+    for segment in log.segments(max(zxid - 1, 0), log.end.zxid, damage=[]):
+        return {segment.prev_zxid: segment.prev_crc, segment.last_zxid: segment.crc}.get(zxid)
+    return None
+
+
+def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
+    """A mark has no checksum, and with a wrong zxid an old tree may pass for the newest. Its CRC shows its place."""
+    stated = info.checkpoint
+    if (
+        stated is None
+        or not stated.crc
+        or log.start == (stated.zxid, stated.crc)
+        or _crc_at(log, stated.zxid) == stated.crc
+    ):
+        return
+    segments = log.segments(0, log.end.zxid, damage=[])
+    ends = chain.from_iterable(((each.prev_zxid, each.prev_crc), (each.last_zxid, each.crc)) for each in segments)
+    zxid = next((zxid for zxid, crc in ends if crc == stated.crc), stated.zxid)
+    if zxid == stated.zxid:
+        return
+
+    def corrected() -> TreeImage:
+        image = _opened(stated.path, stated.kind)
+        if image.mark.crc == stated.crc:
+            image.mark = image.mark._replace(zxid=zxid)
+        return image
+
+    info.report.add(Kind.REDUNDANT, f"it says that it is of {stated.zxid:#x}, but the log shows {zxid:#x}", stated.path)
+    info.checkpoint, images[0] = stated._replace(zxid=zxid), (zxid, corrected)
+
+
 def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> StoredLog | None:
     """Return the log, or None if the checkpoint has just been installed from elsewhere and so supersedes it."""
     checkpoint = info.checkpoint
@@ -254,10 +295,10 @@ def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], info: So
     image.close()
     if not image.mark.restarts_log:
         return log
-    first = next(log.segments(checkpoint.zxid, log.end.zxid, damage=[]), None)
-    if first is not None and (first.prev_zxid, first.prev_crc) == (checkpoint.zxid, checkpoint.crc):
+    if not is_install_unfinished(image.mark, log.start, log.end, partial(_crc_at, log)):
         info.start = SegmentEnd(checkpoint.zxid, checkpoint.crc)
-        info.report.add(Kind.REDUNDANT, "the log continues the checkpoint, but names another start", log.path)
+        kind = Kind.REDUNDANT if _crc_at(log, checkpoint.zxid) == checkpoint.crc else Kind.MISSING
+        info.report.add(kind, "the log and the checkpoint name different starts", log.path)
         return log
     log.close()
     info.report.warn(

@@ -18,6 +18,7 @@ from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal_reader, row_chunks, segment_chain
 from zkstore.storage.directory import check_format_version
+from zkstore.storage.lmdb_file import last_commit
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.tables import Table, tables
 from zkstore.storage.log import FORMAT_VERSION
@@ -82,6 +83,10 @@ class StoredLog:
         self.used_bytes = self._retrying(self._bytes_of)
         self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0
         self.losses += map(DamageError, self._file.problems)
+        try:
+            last_commit.check(self._file)
+        except DamageError as error:
+            self.losses.append(error)
         self.end = self.start
         self.end = self._find_end()
         journal = journal_reader.decode(journal_files, self.end)
