@@ -5,7 +5,7 @@ deadline       the time until which no server can have expired the session
 ping_thread    keeps the session alive while the event loop is blocked
 one_shot       a session on a blocking socket, for a program that runs one command and exits
 server_list    chooses the next server to try
-connection     one connection of a long-lived session; `tls_errors` explains its TLS failures
+connection     one connection of a session, with its requests in flight; `tls_errors` explains its TLS failures
 frames         framing and the handshake, which both kinds of session share, as they do `sasl_login`
 outage_log     logs lost and restored connections
 """

@@ -6,17 +6,26 @@ import os
 import random
 import re
 import socket
-from collections.abc import Awaitable, Callable
+import struct
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
 from zkstore.client import loops
 from zkstore.client.connect_string import Address
-from zkstore.client.session.frames import FrameBuffer
+from zkstore.client.loops import Latch, Loop, release
+from zkstore.client.session import sasl_login
+from zkstore.client.session.deadline import SessionLifetime
+from zkstore.client.session.frames import PING, FrameBuffer, Reply
 from zkstore.common.ipv6_zones import with_numeric_zone
-from zkstore.errors import ConnectionLossError, ZkStoreError
+from zkstore.errors import ConnectionLossError, UnimplementedError, ZkStoreError
 from zkstore.limits import RECEIVE_BYTES
+from zkstore.protocol import jute
+from zkstore.protocol.opcodes import XID_AUTH, XID_SET_WATCHES, Opcode
+from zkstore.protocol.records import AuthPacket, RequestHeader
 
 if TYPE_CHECKING:
     import ssl
@@ -24,11 +33,33 @@ if TYPE_CHECKING:
 StreamDialler = Callable[[Address], Awaitable[Any]]
 """Opens a trio or anyio byte stream to a server, or raises OSError."""
 
+Failure = Callable[[], Exception]
+"""Creates a new error for each failed request. One error object raised in many tasks would collect their tracebacks."""
 
 CLOSED_BY_SERVER: Final = "the server closed the connection"
 
 _NEXT_ADDRESS_AFTER_S: Final = 0.5
 _IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
+_UNIMPLEMENTED: Final = UnimplementedError.code
+_REQUEST_HEAD: Final = struct.Struct(">iii")
+
+_NEWER_OPCODES: Final = frozenset(
+    {
+        Opcode.CREATE2,
+        Opcode.CREATE_CONTAINER,
+        Opcode.CREATE_TTL,
+        Opcode.REMOVE_WATCHES,
+        Opcode.GET_EPHEMERALS,
+        Opcode.GET_ALL_CHILDREN_NUMBER,
+        Opcode.ADD_WATCH,
+        Opcode.WHO_AM_I,
+        Opcode.LIST_WITH_STAT_AND_DATA,
+        Opcode.GET_CHILDREN_RECURSIVE,
+    }
+)
+"""Opcodes that ZooKeeper 3.4 lacks. A server disconnects after an unknown one, so the first of each is sent alone."""
+_ALWAYS_PIPELINED: Final = frozenset({Opcode.REMOVE_WATCHES})
+"""These are exempt from being sent alone, because callers pipeline them with the read that sets the next watch."""
 
 
 async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
@@ -155,11 +186,131 @@ class ServerConnection:
         """Wait for bytes, and return the payloads of the frames that they complete, which may be none."""
         return self._received.add(await self.receive_bytes())
 
+    async def close_session(self) -> None:
+        """Close the connection's session, and ignore all other replies."""
+        xid = 0x7FFFFFFF  # In the log, a closeSession with the xid 0 is an expiry.
+        with suppress(ConnectionLossError):
+            await self.send(jute.buffer(RequestHeader(xid, Opcode.CLOSE_SESSION).encode()))
+            while not any(frame.startswith(jute.int32(xid)) for frame in await self.receive()):
+                pass
+
     async def aclose(self) -> None:
         """Close the stream forcefully, without a graceful shutdown."""
         with anyio.CancelScope() as scope:
             scope.cancel()
             await self._stream.aclose()
+
+
+class Call:
+    """One request, from when it is queued until its reply arrives."""
+
+    __slots__ = ("done", "failure", "frame", "life", "on_reply", "opcode", "pin", "reply", "sent_s", "since_s", "xid")
+
+    reply: Reply
+    sent_s: float
+
+    def __init__(
+        self, xid: int, opcode: int, body: bytes, done: Latch, on_reply: Callable[[int], None] | None = None
+    ) -> None:
+        self.xid = xid
+        self.opcode = opcode
+        self.frame = _REQUEST_HEAD.pack(len(body) + 8, xid, opcode) + body
+        self.done = done
+        self.on_reply = on_reply
+        self.pin: int | None = None  # if set, the number of the only connection on which it may be sent
+        self.life: SessionLifetime | None = None  # if set, the only session in which it may be sent
+        self.failure: Failure | None = None
+        self.since_s = float("-inf")  # when it was queued, if there was no connection then
+
+    def complete(self, code: int, body: jute.Reader) -> None:
+        self.reply = Reply(code, body)
+        if self.on_reply is not None:
+            self.on_reply(code)
+        if not self.done.done():
+            self.done.set_result(None)
+
+    def fail(self, failure: Failure) -> None:
+        self.failure = failure
+        release(self.done)
+
+
+class Connection:
+    """What a session has in flight on one connection, from its handshake on."""
+
+    def __init__(self, number: int, loop: Loop, unsupported: set[int], reconnect: Callable[[str], None]) -> None:
+        self.sent: deque[Call] = deque()
+        self.sent_identities: list[Call] = []
+        self.pings: list[float] = []  # the send times of the pings in flight
+        self.is_ping_due = False
+        self.sent_s = self.received_s = loop.now()
+        self.untried = _NEWER_OPCODES  # the newer opcodes that were not yet used on this connection
+        self.idle_sender: Latch | None = None
+        self._unsupported = unsupported  # the opcodes that this server has refused, also on earlier connections
+        self._number, self._loop, self._reconnect = number, loop, reconnect
+
+    def wake_sender(self) -> None:
+        sender, self.idle_sender = self.idle_sender, None
+        release(sender)
+
+    def ping(self) -> None:
+        self.is_ping_due, self.sent_s = True, self._loop.now()
+        self.wake_sender()
+
+    def preamble(self, identities: Iterable[tuple[str, bytes | None]], watches: Iterable[tuple[int, bytes]]) -> bytes:
+        """Return the frames that a new connection sends before any request: the client's identities and watches."""
+        frames = []
+        for scheme, credential in identities:
+            if scheme == sasl_login.SCHEME:
+                continue
+            call = Call(XID_AUTH, Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), self._loop.latch())
+            self.sent_identities.append(call)
+            frames.append(call.frame)
+        for opcode, body in watches:
+            frames.append(jute.buffer(RequestHeader(XID_SET_WATCHES, opcode).encode() + body))
+        return b"".join(frames)
+
+    def dequeue_frames(self, waiting: dict[Call, None]) -> bytes:
+        """Move the requests that can be sent now from `waiting` to those in flight, and return their frames."""
+        now_s, sent, untried, frames = self._loop.now(), self.sent, self.untried, []
+        calls = iter(list(waiting))
+        waiting.clear()
+        for call in calls:
+            if call.pin is not None and call.pin != self._number:
+                call.fail(
+                    lambda: ConnectionLossError("the connection was lost in the middle of a login or a mirror's update")
+                )
+            elif call.life is not None and call.life.failure is not None:
+                call.fail(call.life.failure)
+            elif call.opcode in untried and call.opcode in self._unsupported:
+                call.complete(_UNIMPLEMENTED, jute.Reader(b""))
+            elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
+                waiting.update(dict.fromkeys((call, *calls)))
+            elif not call.done.done():  # It is done if asyncio has cancelled the caller.
+                call.sent_s = now_s
+                (self.sent_identities if call.xid == XID_AUTH else sent).append(call)
+                frames.append(call.frame)
+        if self.is_ping_due and not frames:
+            self.pings.append(now_s)
+            frames.append(PING)
+        if frames:
+            self.sent_s, self.is_ping_due = now_s, False
+        return b"".join(frames)
+
+    def _must_wait(self, call: Call) -> bool:
+        return not (self.untried - _ALWAYS_PIPELINED).isdisjoint((call.opcode, self.sent[0].opcode))
+
+    def note_tried(self, opcode: int, code: int) -> None:
+        if code == _UNIMPLEMENTED:
+            self._unsupported.add(opcode)
+            self._reconnect(f"it does not know the request {Opcode(opcode).name}")
+        else:
+            self.untried = self.untried - {opcode}
+
+    def fail_sent(self, failure_of: Callable[[Call], Failure]) -> None:
+        for call in (*self.sent, *self.sent_identities):
+            call.fail(failure_of(call))
+        self.sent.clear()
+        self.sent_identities.clear()
 
 
 def _reason(error: Exception) -> str:

@@ -15,13 +15,13 @@ from __future__ import annotations
 import os
 import random
 import struct
-from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from contextvars import ContextVar
 from copy import copy
 from functools import partial
 from itertools import takewhile
+from math import inf
 from typing import Any, Final, Protocol
 
 import anyio
@@ -29,9 +29,16 @@ import anyio
 from zkstore.client import loops
 from zkstore.client.connect_string import Address
 from zkstore.client.loops import Latch, Loop, Mailbox, Task, release
-from zkstore.client.session import connection as connection_
 from zkstore.client.session import sasl_login
-from zkstore.client.session.connection import ServerConnection, StreamDialler
+from zkstore.client.session.connection import (
+    CLOSED_BY_SERVER,
+    Call,
+    Connection,
+    Failure,
+    ServerConnection,
+    StreamDialler,
+    plain_reason,
+)
 from zkstore.client.session.deadline import (
     MARGIN,
     NO_SESSION_CODES,
@@ -44,7 +51,6 @@ from zkstore.client.session.deadline import (
 )
 from zkstore.client.session.frames import (
     CLOSE_S_MAX,
-    PING,
     Heartbeat,
     PlannedRequest,
     Reply,
@@ -56,22 +62,14 @@ from zkstore.client.session.outage_log import OutageLog
 from zkstore.client.session.server_list import NO_ANSWER, KnownServer, ServerList, find_writable
 from zkstore.client.session.state import SessionState
 from zkstore.client.watch_table import WatchTable
-from zkstore.errors import (
-    AuthFailedError,
-    ClientError,
-    ConnectionLossError,
-    ProtocolError,
-    SessionLostError,
-    UnimplementedError,
-)
+from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, ProtocolError, SessionLostError
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.integers import hex_text
-from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.keeper import Feature
 from zkstore.protocol.mirror import XID_MIRROR
 from zkstore.protocol.opcodes import WRITES, XID_AUTH, XID_NOTIFICATION, XID_PING, XID_SET_WATCHES, Opcode
-from zkstore.protocol.records import AuthPacket, ConnectRequest, ConnectResponse, RequestHeader, SaslPacket
+from zkstore.protocol.records import ConnectRequest, ConnectResponse, SaslPacket
 from zkstore.protocol.responses import WatcherEvent
 
 FIRST_CONNECTION_S: Final = 1.0
@@ -84,42 +82,16 @@ a busy loop.
 """
 
 _EARLY_S: Final = 1e-6
-_IDLE_S: Final = float("inf")
 _FOREVER_MS: Final = 1e15
-_LONG_AGO_S: Final = float("-inf")
 _DEADLINE_POLL_S: Final = 0.1
 """How often the deadline is checked while it is relied on, because a loop's timers stop while the machine sleeps.
 
 Other sessions check with their next ping: a thousand threads that woke this often would starve each other of the GIL.
 """
 
-_Failure = Callable[[], Exception]
-"""Creates a new error for each failed request. One error object raised in many tasks would collect their tracebacks."""
-
-_AUTH_FAILED: Final = AuthFailedError.code
-_UNIMPLEMENTED: Final = UnimplementedError.code
 _AUTH: Final = int(Opcode.AUTH)
 _MULTI: Final = int(Opcode.MULTI)
-_REQUEST_HEAD: Final = struct.Struct(">iii")
 _REPLY_HEAD: Final = struct.Struct(">iqi")
-
-_NEWER_OPCODES: Final = frozenset(
-    {
-        Opcode.CREATE2,
-        Opcode.CREATE_CONTAINER,
-        Opcode.CREATE_TTL,
-        Opcode.REMOVE_WATCHES,
-        Opcode.GET_EPHEMERALS,
-        Opcode.GET_ALL_CHILDREN_NUMBER,
-        Opcode.ADD_WATCH,
-        Opcode.WHO_AM_I,
-        Opcode.LIST_WITH_STAT_AND_DATA,
-        Opcode.GET_CHILDREN_RECURSIVE,
-    }
-)
-"""Opcodes that ZooKeeper 3.4 lacks. A server disconnects after an unknown one, so the first of each is sent alone."""
-_ALWAYS_PIPELINED: Final = frozenset({Opcode.REMOVE_WATCHES})
-"""These are exempt from being sent alone, because callers pipeline them with the read that sets the next watch."""
 
 _is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
 
@@ -132,51 +104,6 @@ class StreamReceiver(Protocol):
 
     def lose(self) -> None:
         """Handle the loss of the connection."""
-
-
-class _Call:
-    """One request, from when it is queued until its reply arrives."""
-
-    __slots__ = (
-        "connection",
-        "done",
-        "failure",
-        "frame",
-        "life",
-        "on_reply",
-        "opcode",
-        "reply",
-        "sent_s",
-        "since_s",
-        "xid",
-    )
-
-    reply: Reply
-    sent_s: float
-
-    def __init__(
-        self, xid: int, opcode: int, body: bytes, done: Latch, on_reply: Callable[[int], None] | None = None
-    ) -> None:
-        self.xid = xid
-        self.opcode = opcode
-        self.frame = _REQUEST_HEAD.pack(len(body) + 8, xid, opcode) + body
-        self.done = done
-        self.on_reply = on_reply
-        self.connection: int | None = None  # if set, the only connection on which it may be sent
-        self.life: SessionLifetime | None = None  # if set, the only session in which it may be sent
-        self.failure: _Failure | None = None
-        self.since_s = _LONG_AGO_S  # when it was queued, if there was no connection then
-
-    def complete(self, code: int, body: Reader) -> None:
-        self.reply = Reply(code, body)
-        if self.on_reply is not None:
-            self.on_reply(code)
-        if not self.done.done():
-            self.done.set_result(None)
-
-    def fail(self, failure: _Failure) -> None:
-        self.failure = failure
-        release(self.done)
 
 
 class Session:
@@ -232,23 +159,17 @@ class Session:
         self._seen_writable = False
         # the handshake for an abandoned session that a server may still have
         self._abandoned: ConnectRequest | None = None
-        self._last_server: KnownServer | None = None  # the server of the last connection
+        self._connection: Connection | None = None  # the last one, which is lost if `server` is None
         self._next: KnownServer | None = None  # a server to try next, out of turn
-        self._untried = _NEWER_OPCODES  # the newer opcodes that were not yet used on this connection
-        self._unsupported: set[tuple[KnownServer | None, int]] = set()
+        self._unsupported: dict[KnownServer, set[int]] = {}
         self._xid = 0
-        self._waiting: dict[_Call, None] = {}  # an ordered set, since a cancelled call is removed from anywhere in it
-        self._sent: deque[_Call] = deque()
-        self._sent_identities: list[_Call] = []
-        self._pings: list[float] = []  # the send times of the pings in flight
-        self._is_ping_due = False
-        self._probe: _Call | None = None
-        self._probed_s = self._sent_s = self._received_s = self._wake_at_s = 0.0
-        self._lost_s = _LONG_AGO_S  # when the last connection ended
-        self._sender: Latch | None = None
+        self._waiting: dict[Call, None] = {}  # an ordered set, since a cancelled call is removed from anywhere in it
+        self._probe: Call | None = None
+        self._probed_s = self._wake_at_s = 0.0
+        self._lost_s = -inf  # when the last connection ended
         self._timer: Latch | None = None
         self._connection_scope: anyio.CancelScope | None = None
-        self._ended: _Failure | None = None
+        self._ended: Failure | None = None
         self._tasks: list[Task] = []
         self._listeners: list[Any] = []  # the sending ends of the channels from `states`
 
@@ -351,7 +272,7 @@ class Session:
         ConnectionLossError, SessionLostError or AuthFailedError if there will be no reply.
         """
         call = self._enqueue(opcode, body, on_reply, life)
-        call.connection = connection
+        call.pin = connection
         try:
             await call.done
         except BaseException:
@@ -366,7 +287,7 @@ class Session:
     ) -> list[Reply]:
         calls = [self._enqueue(opcode, body, on_reply, life) for opcode, body, on_reply in requests]
         for call in calls:
-            call.connection = connection
+            call.pin = connection
         try:
             for call in calls:
                 await call.done
@@ -380,7 +301,7 @@ class Session:
 
     def _enqueue(
         self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None, life: SessionLifetime | None
-    ) -> _Call:
+    ) -> Call:
         if self._ended is not None:
             raise self._ended()
         if self._pid != os.getpid() or not self._loop.is_current():
@@ -393,20 +314,16 @@ class Session:
             xid = XID_AUTH
         else:
             xid = self._xid = self._xid % 0x7FFFFFFE + 1
-        call = _Call(xid, opcode, body, self._loop.latch(), on_reply)
+        call = Call(xid, opcode, body, self._loop.latch(), on_reply)
         call.life = life
         self._waiting[call] = None
-        if self._sender is not None:
-            self._wake_sender()
+        if self._connection is not None and self._connection.idle_sender is not None:
+            self._connection.wake_sender()
         if self.server is None and not self.waits:
             call.since_s = self._loop.now()
             if len(self._waiting) == 1:
                 release(self._timer)
         return call
-
-    def _wake_sender(self) -> None:
-        sender, self._sender = self._sender, None
-        release(sender)
 
     async def wait_for_session(self, *, is_patient: bool = True) -> SessionLifetime:
         """Wait for a live session, and return it. From the first call on, the deadline is enforced."""
@@ -427,7 +344,7 @@ class Session:
     @property
     def is_idle(self) -> bool:
         """Whether no request is queued or in flight."""
-        return not self._waiting and not self._sent
+        return not self._waiting and not (self._connection and self._connection.sent)
 
     async def probe(self, life: SessionLifetime) -> None:
         """Send a write that changes nothing, to confirm the session with the leader."""
@@ -465,7 +382,7 @@ class Session:
         if loops.wants_trio():
             import trio
 
-            sender, receiver = trio.open_memory_channel[SessionState](float("inf"))
+            sender, receiver = trio.open_memory_channel[SessionState](inf)
         else:
             sender = receiver = Mailbox[SessionState]()  # type: ignore[assignment]
         sender.send_nowait(self.state)
@@ -535,12 +452,12 @@ class Session:
     def _end_closed(self) -> None:
         self._end(SessionState.CLOSED, lambda: SessionLostError("the client is closed"))
 
-    def _give_up(self, state: SessionState, failure: _Failure) -> None:
+    def _give_up(self, state: SessionState, failure: Failure) -> None:
         if self._ended is None and not self._is_opening:
             self._log.ended(failure())
         self._end(state, failure)
 
-    def _end(self, state: SessionState, failure: _Failure) -> None:
+    def _end(self, state: SessionState, failure: Failure) -> None:
         """End the client permanently, with all of its requests, watches and tasks."""
         if self._ended is not None:
             return
@@ -552,8 +469,9 @@ class Session:
         for task in self._tasks:
             task.cancel()
 
-    def _end_life(self, state: SessionState, failure: _Failure) -> None:
-        self._fail_sent(lambda _: failure)
+    def _end_life(self, state: SessionState, failure: Failure) -> None:
+        if self._connection is not None:
+            self._connection.fail_sent(lambda _: failure)
         for call in self._waiting:
             call.fail(failure)
         self._waiting.clear()
@@ -561,12 +479,6 @@ class Session:
         self._set_state(state)
         if self.life is not None:
             self.life.end(failure)
-
-    def _fail_sent(self, failure_of: Callable[[_Call], _Failure]) -> None:
-        for call in (*self._sent, *self._sent_identities):
-            call.fail(failure_of(call))
-        self._sent.clear()
-        self._sent_identities.clear()
 
     def _expire(self, how: str, *, may_live: bool) -> None:
         """Handle the end of the session. A client that renews sessions continues, and any other ends."""
@@ -625,8 +537,9 @@ class Session:
             self._note_lateness(loop.now() - self._wake_at_s)
 
     def _note_lateness(self, late_s: float) -> None:
-        if self._renews is not None or self._has_ping_thread:  # Our own stall does not count as the server's silence.
-            self._received_s = min(self._received_s + max(late_s, 0), self._loop.now())
+        if self._connection is not None and (self._renews is not None or self._has_ping_thread):
+            # Our own stall does not count as the server's silence.
+            self._connection.received_s = min(self._connection.received_s + max(late_s, 0), self._loop.now())
         if self.life is not None and late_s > self.timeout_ms / 1000 / 4 and not self._has_ping_thread:
             log().warning(
                 "the event loop stood still for at least %.1f s, and the session's timeout is %.1f s. Move blocking "
@@ -643,18 +556,18 @@ class Session:
             times.append(life.deadline.at_s)
             if life.deadline.reliers:
                 times.append(now_s + _DEADLINE_POLL_S)
-        return max(_EARLY_S, min(times, default=now_s + _IDLE_S) - now_s)
+        return max(_EARLY_S, min(times, default=inf) - now_s)
 
     def _timers(self) -> list[tuple[float, Callable[[], None]]]:
         """Return the pending timers as (time, action) pairs."""
-        if self.server is None or self.life is None:
+        if self.server is None or self.life is None or (connection := self._connection) is None:
             if self.waits or not self._waiting:
                 return []
             return [(self._overdue_s(next(iter(self._waiting))), self._fail_overdue)]
         heartbeat, deadline = Heartbeat.of(self.timeout_ms), self.life.deadline
         probe_s = deadline.timeout_s * PROBE
         timers: list[tuple[float, Callable[[], None]]] = [
-            (self._received_s + heartbeat.silence_s_max, lambda: self._disconnect(heartbeat.too_silent()))
+            (connection.received_s + heartbeat.silence_s_max, lambda: self._disconnect(heartbeat.too_silent()))
         ]
         if deadline.reliers and self.state is SessionState.CONNECTED:
             if self._probe is None or self._probe.done.done():
@@ -666,10 +579,10 @@ class Session:
                 )
         # With recipes, ping more often, so that a new lock starts with most of the timeout left.
         ping_s = min(heartbeat.ping_s, 1.1 * probe_s) if self._has_leases else heartbeat.ping_s
-        timers.append((self._sent_s + ping_s, self._send_ping))
+        timers.append((connection.sent_s + ping_s, connection.ping))
         return timers
 
-    def _overdue_s(self, call: _Call) -> float:
+    def _overdue_s(self, call: Call) -> float:
         return max(call.since_s, self._lost_s) + self._connect_timeout_ms / 1000
 
     def _fail_overdue(self) -> None:
@@ -677,10 +590,6 @@ class Session:
         for call in list(takewhile(lambda call: self._overdue_s(call) <= now_s, self._waiting)):
             del self._waiting[call]
             call.fail(self._no_connection)
-
-    def _send_ping(self) -> None:
-        self._is_ping_due, self._sent_s = True, self._loop.now()
-        self._wake_sender()
 
     def _send_probe(self) -> None:
         def on_probe_reply(_code: int) -> None:
@@ -765,16 +674,16 @@ class Session:
                     self._next = server
                     self._expire("has expired", may_live=False)
                     return True
-                self._connection_scope.deadline = float("inf")
-                self._on_connected(server, response, sent_s)
+                self._connection_scope.deadline = inf
+                established = self._on_connected(server, response, sent_s)
                 if relay is not None:
                     relay.life = self.life
-                await self._run_connection(connection, rest)
+                await self._run_connection(established, connection, rest)
         except AuthFailedError as error:
             self._give_up(SessionState.AUTH_FAILED, partial(copy, error))
         except (OSError, ConnectionLossError, ProtocolError) as error:
-            reason = connection_.plain_reason((relay and relay.error) or error)
-            if reason == connection_.CLOSED_BY_SERVER:
+            reason = plain_reason((relay and relay.error) or error)
+            if reason == CLOSED_BY_SERVER:
                 reason += "; it may have no quorum, be behind, expect TLS or be full"
         finally:
             self._connection_scope = None
@@ -792,11 +701,8 @@ class Session:
         life, seen_zxid = self.life, self.last_zxid
         if life is None or life.failure is not None or life.time_left_s or not seen_zxid or not self._seen_writable:
             return
-        connection = ServerConnection(await dial(address))
-        try:
+        async with aclosing(ServerConnection(await dial(address))) as connection:
             response, _ = await shake_hands(connection, self._connect_request(seen_zxid=0))
-        finally:
-            await connection.aclose()
         # Once may be a coincidence: the server may have started serving between the two handshakes.
         was_behind, self._was_behind = self._was_behind, True
         if life.failure is None and (response.timeout_ms <= 0 or was_behind):
@@ -815,7 +721,7 @@ class Session:
             self._abandoned = None
             if response.timeout_ms > 0:
                 await sasl_login.log_in_first(connection, self._identities, address.host)
-                await _close_on(connection)
+                await connection.close_session()
         except ConnectionLossError:
             if not self._read_only:
                 raise
@@ -830,17 +736,17 @@ class Session:
         zxid = self.last_zxid if seen_zxid is None else seen_zxid
         return ConnectRequest(0, zxid, self._requested_timeout_ms, known, password, self._read_only)
 
-    def _on_connected(self, server: KnownServer, response: ConnectResponse, sent_s: float) -> None:
+    def _on_connected(self, server: KnownServer, response: ConnectResponse, sent_s: float) -> Connection:
         life, timeout_s = self.life, response.timeout_ms / 1000
         self.server, self.timeout_ms, self.session_id = server.address, response.timeout_ms, response.session_id
-        self._last_server, self._is_moving, self._was_behind = server, False, False
+        self._is_moving = self._was_behind = False
         self.connections += 1
         self.features = None
         self._password = response.password or b""
         self._seen_writable = self._seen_writable or not response.read_only
-        self._untried, self._pings, self._is_ping_due = _NEWER_OPCODES, [], False
-        self._sent_s = self._received_s = self._loop.now()
-        self._probed_s = self._sent_s if self._probe in self._waiting else float("-inf")
+        unsupported = self._unsupported.setdefault(server, set())
+        self._connection = Connection(self.connections, self._loop, unsupported, partial(self._move, server))
+        self._probed_s = self._connection.sent_s if self._probe in self._waiting else -inf
         if life is not None and life.failure is None and life.session_id == self.session_id:
             life.deadline.on_handshake(sent_s, timeout_s)
         else:
@@ -852,30 +758,31 @@ class Session:
         )
         self._set_state(SessionState.CONNECTED_READ_ONLY if response.read_only else SessionState.CONNECTED)
         release(self._timer)
+        return self._connection
 
-    async def _run_connection(self, connection: ServerConnection, frames: list[bytes]) -> None:
+    async def _run_connection(self, connection: Connection, stream: ServerConnection, frames: list[bytes]) -> None:
         """Send and receive until the connection is lost."""
         server, is_loop_ending = self.server, False
-        helpers = [self.spawn(partial(self._send_requests, connection))]
+        helpers = [self.spawn(partial(self._send_requests, connection, stream))]
         if self.state is SessionState.CONNECTED_READ_ONLY:
             helpers.append(self.spawn(self._look_for_writable))
         try:
             while True:
-                self._handle_frames(frames)
-                frames = await connection.receive()
+                self._handle_frames(connection, frames)
+                frames = await stream.receive()
         except (ConnectionLossError, ProtocolError) as error:
             self._loss_reason = str(error)
         except anyio.get_cancelled_exc_class():
             # The loop is shutting down and cancels all its tasks, so no other task can close the session.
             is_loop_ending = self.server is not None and self._ended is None
-            if is_loop_ending and not connection.is_within_frame:
+            if is_loop_ending and not stream.is_within_frame:
                 self._end_closed()
                 with anyio.move_on_after(CLOSE_S_MAX, shield=True), suppress(ProtocolError):
-                    await _close_on(connection)
+                    await stream.close_session()
             raise
         finally:
             lost = f"lost the connection to {server}: {self._loss_reason}"
-            self._fail_sent(lambda call: partial(connection_loss_error, call.frame, lost))
+            connection.fail_sent(lambda call: partial(connection_loss_error, call.frame, lost))
             self._note_no_server()
             if self.state.is_connected:
                 if not self._is_moving and not self._is_closing and not is_loop_ending:
@@ -890,77 +797,34 @@ class Session:
         better = await find_writable(self._servers)
         self._move(better, f"{better} accepts writes")
 
-    def _move(self, server: KnownServer | None, why: str) -> None:
+    def _move(self, server: KnownServer, why: str) -> None:
         self._next, self._is_moving = server, True
         self._disconnect(why)
 
-    # --- sending ----------------------------------------------------------------------------------
+    # --- sending and receiving --------------------------------------------------------------------
 
-    async def _send_requests(self, connection: ServerConnection) -> None:
+    async def _send_requests(self, connection: Connection, stream: ServerConnection) -> None:
         try:
-            data = b"" if self.server is None else self._preamble()
+            if self.server and (
+                data := connection.preamble(self._identities, self.watches.set_watches(self.last_zxid))
+            ):
+                await stream.send(data)
             while True:
-                if data:
-                    await connection.send(data)
-                data = self._dequeue_frames() if self._waiting or self._is_ping_due else b""
-                if not data:
-                    self._sender = latch = self._loop.latch()
-                    await latch
+                if self._waiting or connection.is_ping_due:
+                    self.check_deadline()
+                    if self.server is not None and (data := connection.dequeue_frames(self._waiting)):
+                        await stream.send(data)
+                        continue
+                connection.idle_sender = latch = self._loop.latch()
+                await latch
         except ConnectionLossError as error:
             self._disconnect(str(error))
 
-    def _preamble(self) -> bytes:
-        """Return the frames that a new connection sends before any request: the client's identities and watches."""
-        frames = []
-        for scheme, credential in self._identities:
-            if scheme == sasl_login.SCHEME:
-                continue
-            call = _Call(XID_AUTH, _AUTH, AuthPacket(0, scheme, credential).encode(), self._loop.latch())
-            self._sent_identities.append(call)
-            frames.append(call.frame)
-        for opcode, body in self.watches.set_watches(self.last_zxid):
-            frames.append(jute.buffer(RequestHeader(XID_SET_WATCHES, opcode).encode() + body))
-        return b"".join(frames)
-
-    def _dequeue_frames(self) -> bytes:
-        """Move the requests that can be sent now from the queue to those in flight, and return their frames."""
-        self.check_deadline()
-        if self.server is None:
-            return b""
-        now_s, sent, untried, frames = self._loop.now(), self._sent, self._untried, []
-        calls, self._waiting = iter(self._waiting), {}
-        for call in calls:
-            if call.connection is not None and call.connection != self.connections:
-                call.fail(
-                    lambda: ConnectionLossError("the connection was lost in the middle of a login or a mirror's update")
-                )
-            elif call.life is not None and call.life.failure is not None:
-                call.fail(call.life.failure)
-            elif call.opcode in untried and (self._last_server, call.opcode) in self._unsupported:
-                call.complete(_UNIMPLEMENTED, Reader(b""))
-            elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
-                self._waiting = dict.fromkeys((call, *calls))
-            elif not call.done.done():  # It is done if asyncio has cancelled the caller.
-                call.sent_s = now_s
-                (self._sent_identities if call.xid == XID_AUTH else sent).append(call)
-                frames.append(call.frame)
-        if self._is_ping_due and not frames:
-            self._pings.append(now_s)
-            frames.append(PING)
-        if frames:
-            self._sent_s, self._is_ping_due = now_s, False
-        return b"".join(frames)
-
-    def _must_wait(self, call: _Call) -> bool:
-        return not (self._untried - _ALWAYS_PIPELINED).isdisjoint((call.opcode, self._sent[0].opcode))
-
-    # --- receiving --------------------------------------------------------------------------------
-
-    def _handle_frames(self, frames: list[bytes]) -> None:
+    def _handle_frames(self, connection: Connection, frames: list[bytes]) -> None:
         """Process frames from the server: watch events, and replies to the oldest requests in flight."""
         self.check_deadline()  # Check first, because no reply may revive a session that is past its deadline.
-        now_s = self._received_s = self._loop.now()
-        sent, answered_sent_s, written_s = self._sent, None, None
+        now_s = connection.received_s = self._loop.now()
+        sent, answered_sent_s, written_s = connection.sent, None, None
         for frame in frames:
             if self.server is None or self._ended is not None:
                 return
@@ -969,9 +833,9 @@ class Session:
             xid, zxid, code = _REPLY_HEAD.unpack_from(frame)
             body = Reader(frame, _REPLY_HEAD.size)
             if xid == XID_PING:
-                answered_sent_s = self._pings.pop(0) if self._pings else answered_sent_s
+                answered_sent_s = connection.pings.pop(0) if connection.pings else answered_sent_s
             elif xid < 0 and xid in (XID_NOTIFICATION, XID_AUTH, XID_SET_WATCHES):
-                self._handle_special_xid(xid, zxid, code, body)
+                self._handle_special_xid(connection, xid, zxid, code, body)
             elif xid == XID_MIRROR:
                 if (follower := self.stream_receivers.get(body.int32())) is not None:
                     follower.take(zxid, frame[_REPLY_HEAD.size :])
@@ -985,11 +849,11 @@ class Session:
                     answered_sent_s = call.sent_s
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):
                     written_s = call.sent_s
-                if call.opcode in self._untried:
-                    self._note_tried(call.opcode, code)
+                if call.opcode in connection.untried:
+                    connection.note_tried(call.opcode, code)
                 call.complete(code, body)
         if self._waiting and not sent:
-            self._wake_sender()
+            connection.wake_sender()
         if self._former_zxid and self.last_zxid:
             if self.last_zxid < self._former_zxid and self.state is SessionState.CONNECTED:
                 self._log.went_back(self._former_zxid, self.last_zxid)
@@ -999,26 +863,19 @@ class Session:
             if written_s is not None:
                 self.life.deadline.on_commit(written_s, now_s)
 
-    def _note_tried(self, opcode: int, code: int) -> None:
-        if code == _UNIMPLEMENTED:
-            self._unsupported.add((self._last_server, opcode))
-            self._move(self._last_server, f"it does not know the request {Opcode(opcode).name}")
-        else:
-            self._untried = self._untried - {opcode}
-
-    def _handle_special_xid(self, xid: int, zxid: int, code: int, body: Reader) -> None:
+    def _handle_special_xid(self, connection: Connection, xid: int, zxid: int, code: int, body: Reader) -> None:
         if xid == XID_NOTIFICATION:
             self.watches.fire(WatcherEvent.decode(body), zxid)
         elif xid == XID_SET_WATCHES:
             if code != 0:
                 raise ProtocolError(f"the server refused to set our watches again (code {code})")
             self.watches.on_set_watches_reply()
-        elif not self._sent_identities:
+        elif not connection.sent_identities:
             raise ProtocolError("a reply to an auth packet that was not sent")
-        elif code == _AUTH_FAILED:
+        elif code == AuthFailedError.code:
             self._give_up(SessionState.AUTH_FAILED, auth_rejected_error)
         else:
-            self._sent_identities.pop(0).complete(code, body)
+            connection.sent_identities.pop(0).complete(code, body)
 
     def _set_state(self, state: SessionState) -> None:
         if state is self.state:
@@ -1029,15 +886,6 @@ class Session:
         self._listeners = list(filter(_has_receiver, self._listeners))
         for listener in self._listeners:
             listener.send_nowait(state)
-
-
-async def _close_on(connection: ServerConnection) -> None:
-    """Close the connection's session, and ignore all other replies."""
-    xid = 0x7FFFFFFF  # In the log, a closeSession with the xid 0 is an expiry.
-    with suppress(ConnectionLossError):
-        await connection.send(jute.buffer(RequestHeader(xid, Opcode.CLOSE_SESSION).encode()))
-        while not any(frame.startswith(jute.int32(xid)) for frame in await connection.receive()):
-            pass
 
 
 def _has_receiver(sender: Any) -> bool:
