@@ -123,6 +123,11 @@ class ServerProcess(_ForkedProcess):
         self.send(signal.SIGTERM)
         return self.wait()
 
+    def kill(self) -> None:
+        """Send SIGKILL and wait, if it was ever started."""
+        if self.starts:
+            super().kill()
+
     def close(self) -> None:
         """Whatever state it is in, leave no process behind."""
         if self.is_running:

@@ -15,7 +15,7 @@ from kazoo.retry import KazooRetry
 
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore.testing.ports import free_ports
+from tools.harness.servers.ensemble import ProcessEnsemble
 
 pytestmark = pytest.mark.heavy
 
@@ -24,21 +24,19 @@ SMALL_HISTORY = ("--history-bytes-max", "300000", "--checkpoint-txns", "200")
 Connect = Callable[..., KazooClient]
 
 
-class Ensemble:
+class Ensemble(ProcessEnsemble[ServerProcess]):
     """Three servers. Each keeps its ports from start to start."""
 
     def __init__(self, directory: Path, *flags: str) -> None:
-        ports = free_ports(6)
-        lines = "\n".join(f"server.{n}=127.0.0.1:{ports[n - 1]}:{ports[n + 2]}" for n in range(1, 4))
-        config = directory / "zoo.cfg"
-        config.write_text(f"tickTime=200\ninitLimit=25\nsyncLimit=10\n4lw.commands.whitelist=*\n{lines}\n")
-        self.servers = {
-            n: ServerProcess(directory / str(n), "--my-id", str(n), *flags, str(config)) for n in range(1, 4)
-        }
+        def make(server_id: int, lines: str) -> ServerProcess:
+            config = directory / "zoo.cfg"
+            config.write_text(f"tickTime=200\ninitLimit=25\nsyncLimit=10\n4lw.commands.whitelist=*\n{lines}")
+            return ServerProcess(directory / str(server_id), "--my-id", str(server_id), *flags, str(config))
+
+        super().__init__(3, make)
 
     def start(self) -> None:
-        for server in self.servers.values():
-            server.launch()
+        self.launch()
         for server in self.servers.values():
             server.wait_until_ready()
 
@@ -81,8 +79,7 @@ def make_ensemble(tmp_path: Path) -> Iterator[Callable[..., Ensemble]]:
 
     yield make
     for ensemble in made:
-        for server in ensemble.servers.values():
-            server.close()
+        ensemble.close()
 
 
 @pytest.fixture
@@ -348,8 +345,7 @@ def test_two_new_servers_of_three_begin_without_the_third(tmp_path: Path, connec
         reader.sync("/")
         assert reader.get("/kept")[0] == b"data"
     finally:
-        for server in ensemble.servers.values():
-            server.close()
+        ensemble.close()
 
 
 @pytest.mark.parametrize("number", [3, 1])

@@ -23,7 +23,7 @@ from tools.harness.real_runs.faults import KINDS, PROCESS_KINDS, inject
 from tools.harness.real_runs.loads import ClientLoad, hosts, prepare
 from tools.harness.real_runs.tree_comparison import SeenZnode
 from tools.harness.servers import apache_ensemble
-from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleMember, EnsembleUnderTest
+from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleUnderTest
 from tools.harness.servers.process import ServerProcess, records
 from tools.harness.servers.under_test import ServerUnderTestError, four_letter_word
 from zkstore.testing.ports import free_ports
@@ -241,7 +241,7 @@ async def _inject_into_ensemble(context: RunContext, rng: Random, for_s: float) 
     leader = await trio.to_thread.run_sync(context.ensemble.wait_until_serving)
     number = leader if rng.random() < 0.75 else (leader + 1) % SERVERS
     kind = rng.choice(PROCESS_KINDS)
-    await inject(EnsembleMember(context.ensemble, number), kind, for_s)
+    await inject(context.ensemble.member(number), kind, for_s)
     return f"{'leader' if number == leader else 'follower'} {KINDS[kind].word}"
 
 

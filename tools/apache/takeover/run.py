@@ -155,12 +155,12 @@ class TakeoverFault:
         if target == "command":
             command.send(signal.SIGKILL)
         elif kind is None:
-            self.ended = EnsembleMember(self._old, number)
+            self.ended = self._old.member(number)
             self.ended.send(signal.SIGKILL)
         elif target == "new":
-            await faults.inject(EnsembleMember(self._new, self._random.randrange(SERVERS)), kind, for_s)
+            await faults.inject(self._new.member(self._random.randrange(SERVERS)), kind, for_s)
         else:  # Restart it, as a service manager that knows nothing of the takeover would.
-            await faults.inject(EnsembleMember(self._old, number), kind, for_s)
+            await faults.inject(self._old.member(number), kind, for_s)
             command.note_pid(number)
 
     async def revive(self) -> None:

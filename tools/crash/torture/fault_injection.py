@@ -14,10 +14,11 @@ import trio
 
 from tools.crash.torture.actor import STOP, stall_file
 from tools.crash.torture.proxy import RandomProxy
-from tools.crash.torture.servers import TortureServers
+from tools.crash.torture.servers import modes_of, namespaces_of
 from tools.crash.torture.worker import clock_file
 from tools.harness.real_runs.faults import inject
 from tools.harness.servers import clock
+from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
 from tools.harness.servers.process import ServerProcess
 from zkstore.client import Client, connect
 from zkstore.errors import ClientError, NoNodeError
@@ -44,7 +45,7 @@ class FaultContext:
         breakable: the places at which an operator may delete a znode.
     """
 
-    cluster: TortureServers
+    cluster: EnsembleUnderTest
     worker: Worker
     for_s: float
     random: Random
@@ -52,7 +53,7 @@ class FaultContext:
     breakable: Sequence[str]
 
 
-def operator(cluster: TortureServers) -> Client:
+def operator(cluster: EnsembleUnderTest) -> Client:
     """Return a client that connects directly, without a proxy."""
     servers = ",".join(f"{host}:{port}" for host, port in (server.address for server in cluster.servers.values()))
     return connect(servers, connect_timeout_ms=30_000)
@@ -144,8 +145,8 @@ def _hit_server(kind: str) -> Callable[[FaultContext], Awaitable[bool]]:
 
 def _cut_off(mode: str) -> Callable[[FaultContext], Awaitable[bool]]:
     async def cut_off(context: FaultContext) -> bool:
-        network = context.cluster.namespaces
-        fitting = [one for one, found in (await context.cluster.modes()).items() if found == mode]
+        network = namespaces_of(context.cluster)
+        fitting = [one for one, found in (await modes_of(context.cluster)).items() if found == mode]
         if network is None or not fitting:
             return False
         isolated = context.random.choice(fitting)

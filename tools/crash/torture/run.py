@@ -22,10 +22,11 @@ from tools.crash.torture.evidence import Evidence, Journal, JournalEntry, Logged
 from tools.crash.torture.fault_injection import FAULTS, FaultContext, Worker, ephemerals_below, operator
 from tools.crash.torture.proxy import RandomProxy
 from tools.crash.torture.registry import RECIPES, recipe_at
-from tools.crash.torture.servers import TortureServers
+from tools.crash.torture.servers import logged_changes, namespaces_of, start_servers, wait_until_serving
 from tools.crash.torture.worker import STYLES, WorkerConfig, clock_file
 from tools.harness.command_line import Reporter
 from tools.harness.servers import clock
+from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
 from tools.harness.servers.fork_server import ForkServer
 from tools.harness.servers.process import ServerProcess
 from tools.harness.servers.under_test import ServerUnderTest
@@ -97,7 +98,7 @@ class TortureOutcome:
 def run(case: TortureCase, home: Path, tell: Reporter) -> TortureOutcome:
     """Run a case with all its files in `home`. Raise an error if the servers do not serve."""
     with ExitStack() as stack:
-        cluster = TortureServers(case.program, case.servers, case.timeout_ms, home, stack)
+        cluster = start_servers(case.program, case.servers, case.timeout_ms, home, stack)
         fork_server = stack.enter_context(closing(ForkServer(preloaded=_PRELOADED)))
         journal = stack.enter_context(closing(Journal(home / "journal")))
         torture = _Torture(case, home, cluster, fork_server, journal, tell)
@@ -105,7 +106,7 @@ def run(case: TortureCase, home: Path, tell: Reporter) -> TortureOutcome:
             trio.run(torture.play)
         except BaseExceptionGroup as group:
             raise group.exceptions[0] from None
-    _check(case.places, journal.notes, cluster.changes(), torture.outcome)
+    _check(case.places, journal.notes, logged_changes(cluster), torture.outcome)
     return torture.outcome
 
 
@@ -129,7 +130,7 @@ class _Torture:
         self,
         case: TortureCase,
         home: Path,
-        cluster: TortureServers,
+        cluster: EnsembleUnderTest,
         fork_server: ForkServer,
         journal: Journal,
         tell: Reporter,
@@ -138,7 +139,7 @@ class _Torture:
         self._random = Random(f"torture {case.seed}")
         self.outcome = TortureOutcome()
         self.outcome.left_out = [
-            kind for kind in case.faults if FAULTS[kind].needs_namespaces and not cluster.namespaces
+            kind for kind in case.faults if FAULTS[kind].needs_namespaces and not namespaces_of(cluster)
         ]
         self._kinds = self._shuffled([kind for kind in case.faults if kind not in self.outcome.left_out])
         seats: dict[int, dict[str, int]] = defaultdict(dict)
@@ -173,7 +174,7 @@ class _Torture:
         with ExitStack() as proxies:
             for one in self._workers:
                 proxies.enter_context(one.proxy)
-            await self._cluster.wait_until_serving()
+            await wait_until_serving(self._cluster)
             async with operator(self._cluster) as client:
                 for place in self._case.places:
                     await client.create(place)
@@ -222,7 +223,7 @@ class _Torture:
 
     async def _calm(self, turns: int) -> bool:
         """Wait until every actor has completed a turn and the total reaches `turns`. Return False if one is stuck."""
-        await self._cluster.wait_until_serving()
+        await wait_until_serving(self._cluster)
         return await self._wait_for_all("completed", time.monotonic(), turns)
 
     async def _wait_for_all(self, what: str, since_s: float, turns: int = 0) -> bool:

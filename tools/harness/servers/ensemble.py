@@ -1,11 +1,11 @@
-"""An ensemble of zkstore processes for fault tests: their addresses, their clocks, and the roles in their logs."""
+"""Starts ensembles of server processes. For fault tests, it also steps their clocks and reads roles from their logs."""
 
 from __future__ import annotations
 
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from tools.harness.servers import clock
 from tools.harness.servers.clock import ClockOffset
@@ -54,6 +54,59 @@ class ServerNetwork:
         """Return a server's line in zoo.cfg, without its role and client address."""
         ports = self.ports[server_id]
         return f"server.{server_id}={self.hosts[server_id]}:{ports.peer}:{ports.election}"
+
+
+class _Server(Protocol):
+    def launch(self) -> None: ...
+
+    def send(self, number: signal.Signals) -> None: ...
+
+    def kill(self) -> None: ...
+
+
+_S = TypeVar("_S", bound=_Server)
+
+
+class ProcessEnsemble(Generic[_S]):
+    """Server processes by id. As a context manager, it starts them and kills them at the end.
+
+    A single voter runs standalone, and the ids above `voters` are observers. Subclasses say what kind of server runs,
+    and how to query it: `make` gets a server's id and the `server.N` lines of its zoo.cfg.
+    """
+
+    def __init__(
+        self, voters: int, make: Callable[[int, str], _S], network: ServerNetwork | None = None, ids: Sequence[int] = ()
+    ) -> None:
+        self.voters = range(1, voters + 1)
+        self.network = network = network or ServerNetwork(ids or self.voters)
+        self.servers: dict[int, _S] = {}
+        lines = "".join(f"{network.line(voter)}\n" for voter in self.voters) if voters > 1 else ""
+        for server_id in ids or self.voters:
+            own_line = "" if server_id in self.voters else f"{network.line(server_id)}:observer\n"
+            self.servers[server_id] = make(server_id, lines + own_line)
+
+    def __enter__(self) -> Self:
+        self.launch()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def launch(self) -> None:
+        """Start all servers without waiting. If one cannot be started, none is left running."""
+        try:
+            for server in self.servers.values():
+                server.launch()
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Kill all servers, as close to simultaneously as possible."""
+        for server in self.servers.values():
+            server.send(signal.SIGKILL)
+        for server in self.servers.values():
+            server.kill()
 
 
 class RoleChange(NamedTuple):
@@ -117,6 +170,10 @@ class EnsembleServer(ServerProcess):
         self.is_expected_up = self.should_run = True
         self._first_role_us, self._has_leader = -1, False
 
+    def launch(self) -> None:
+        """Start the server with no failpoint armed."""
+        self.start()
+
     @property
     def serves(self) -> bool:
         """Whether the running process leads or follows, as of the last `follow_log`."""
@@ -158,8 +215,8 @@ class EnsembleServer(ServerProcess):
                 self._first_role_us = now_us
 
 
-class RealEnsemble:
-    """All servers of a recorded run, by id. A single voter runs standalone, and non-voters start as observers."""
+class RealEnsemble(ProcessEnsemble[EnsembleServer]):
+    """The servers of a recorded run, whose roles are read from their logs."""
 
     def __init__(
         self,
@@ -175,20 +232,15 @@ class RealEnsemble:
         kind: type[EnsembleServer] = EnsembleServer,
     ) -> None:
         """Create a server for each key of `flags`. Their data goes under `root`, unless `directories` is given."""
-        self.tick_ms = tick_ms
-        self.voters = range(1, voters + 1)
-        self.network = network = network or ServerNetwork(list(flags))
-        self.servers: dict[int, EnsembleServer] = {}
-        settings = f"tickTime={tick_ms}\n{settings}"
-        if voters > 1:
-            settings += "".join(f"{network.line(voter)}\n" for voter in self.voters)
-        for server_id, own_flags in flags.items():
-            own_line = "" if server_id in self.voters else f"{network.line(server_id)}:observer\n"
+
+        def make(server_id: int, lines: str) -> EnsembleServer:
             my_id = ["--my-id", str(server_id)] if voters > 1 else []
             directory = directories[server_id] if directories else root / str(server_id)
-            self.servers[server_id] = kind(
-                server_id, directory, root, settings + own_line, [*my_id, *own_flags], network, fork_server
-            )
+            config = f"tickTime={tick_ms}\n{settings}{lines}"
+            return kind(server_id, directory, root, config, [*my_id, *flags[server_id]], self.network, fork_server)
+
+        self.tick_ms = tick_ms
+        super().__init__(voters, make, network, list(flags))
 
     def line(self, server_id: int, role: str) -> str:
         """Return a server's line for a reconfig request."""
@@ -218,8 +270,5 @@ class RealEnsemble:
         return [server for server in self.servers.values() if server.is_expected_up and not server.is_running]
 
     def kill(self) -> None:
-        """Kill all servers, as close to simultaneously as possible."""
-        for server in self.servers.values():
-            server.send(signal.SIGKILL)
-        for server in self.servers.values():
-            server.kill()
+        """Kill all servers."""
+        self.close()

@@ -1,4 +1,4 @@
-"""A three-server ensemble of zkstore or Apache ZooKeeper, which a benchmark can start, query and signal."""
+"""An ensemble of zkstore or Apache ZooKeeper, which a benchmark or a fault test can start, query and signal."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ import signal
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple
 
 from tools.harness import load
 from tools.harness.load_requests import create_request
+from tools.harness.servers.ensemble import ProcessEnsemble, ServerNetwork
 from tools.harness.servers.under_test import (
     PROBE_S,
     RESPONSE_TIMEOUT_S,
@@ -21,7 +22,6 @@ from tools.harness.servers.under_test import (
     ServerUnderTestError,
     four_letter_word,
 )
-from zkstore.testing.ports import free_ports
 
 SERVERS = 3
 SERVING_S_MAX = 120.0
@@ -33,94 +33,135 @@ WRITE_S_MAX = 0.7
 TRY_AGAIN_S = 0.005
 
 
-class EnsembleUnderTest:
-    """Three servers, numbered from 0. As a context manager, it starts them and kills them at the end."""
+class EnsembleMember:
+    """One server of the ensemble, with the methods that fault injection needs."""
 
-    def __init__(self, program: ServerUnderTest, home: Path, settings: dict[str, str] | None = None) -> None:
+    def __init__(
+        self, server_id: int, program: ServerUnderTest, home: Path, network: ServerNetwork, settings: dict[str, str]
+    ) -> None:
+        self.address = network.hosts[server_id], network.ports[server_id].client
+        self.directory = home / str(server_id) / "data"
+        self.running: RunningServer | None = None
+        self._server_id = server_id
+        self._program = replace(program, command=[*network.prefix(server_id), *program.command])
+        self._settings = {"clientPortAddress": self.address[0], **settings}
+
+    def start(self) -> None:
+        """Start the server on its existing data, without waiting."""
+        self.directory.mkdir(parents=True, exist_ok=True)
+        if f"server.{self._server_id}" in self._settings:
+            (self.directory / "myid").write_text(f"{self._server_id}\n")
+        self.running = RunningServer(
+            self._program, self.directory.parent, port=self.address[1], settings=self._settings
+        )
+
+    launch = start
+
+    def send(self, number: signal.Signals) -> None:
+        """Send a signal, if there is a process."""
+        if self.running is not None:
+            self.running.kill(number)
+
+    def wait(self) -> None:
+        """Wait for the server to exit after it was signalled."""
+        running, self.running = self.running, None
+        if running is not None:
+            running.stop()
+
+    def kill(self) -> None:
+        """Send SIGKILL, and wait."""
+        self.send(signal.SIGKILL)
+        self.wait()
+
+
+class EnsembleUnderTest(ProcessEnsemble[EnsembleMember]):
+    """Servers of any program, which are queried by four-letter words. A server's `number` is its id minus 1."""
+
+    def __init__(
+        self,
+        program: ServerUnderTest,
+        home: Path,
+        settings: dict[str, str] | None = None,
+        *,
+        count: int = SERVERS,
+        network: ServerNetwork | None = None,
+    ) -> None:
+        def make(server_id: int, lines: str) -> EnsembleMember:
+            members = dict(line.split("=") for line in lines.splitlines())
+            config = {"initLimit": "10", "syncLimit": "5", **program.settings, **members, **(settings or {})}
+            return EnsembleMember(server_id, program, home, self.network, config)
+
         self.program = program
-        self._home = home
-        ports = free_ports(3 * SERVERS)
-        self._ports, self._peers, elections = (ports[kind::3] for kind in range(3))
-        members = {
-            f"server.{number}": f"127.0.0.1:{peer}:{election}"
-            for number, peer, election in zip(range(1, SERVERS + 1), self._peers, elections, strict=True)
-        }
-        self._settings = {"initLimit": "10", "syncLimit": "5", **program.settings, **members, **(settings or {})}
-        self._servers: dict[int, RunningServer] = {}
+        super().__init__(count, make, network)
 
-    def __enter__(self) -> EnsembleUnderTest:
-        for number in range(SERVERS):
-            self.start(number)
-        return self
+    def member(self, number: int) -> EnsembleMember:
+        """Return one server."""
+        return self.servers[number + 1]
 
-    def __exit__(self, *_: object) -> None:
-        for server in self._servers.values():
-            server.kill(signal.SIGKILL)
-        for number in list(self._servers):
-            self.wait_for_exit(number)
+    @property
+    def _running(self) -> dict[int, RunningServer]:
+        return {number: one.running for number, one in enumerate(self.servers.values()) if one.running}
 
     @property
     def addresses(self) -> list[load.Address]:
         """The client addresses of all servers."""
-        return [("127.0.0.1", port) for port in self._ports]
+        return [server.address for server in self.servers.values()]
 
     @property
     def tls_addresses(self) -> list[load.Address]:
         """The TLS addresses of the started servers, if the program has a key store."""
-        return [address for server in self._servers.values() for address in server.tls_addresses]
+        return [address for server in self._running.values() for address in server.tls_addresses]
 
     @property
     def quorum_addresses(self) -> list[load.Address]:
         """The addresses of the servers' quorum ports."""
-        return [("127.0.0.1", port) for port in self._peers]
+        return [(self.network.hosts[one], self.network.ports[one].peer) for one in self.servers]
 
     def data_dir(self, number: int) -> Path:
         """Return a server's data directory."""
-        return self._home / str(number + 1) / "data"
+        return self.member(number).directory
 
     def start(self, number: int) -> None:
         """Start one server on its existing data."""
-        data_dir = self.data_dir(number)
-        data_dir.mkdir(parents=True, exist_ok=True)
-        (data_dir / "myid").write_text(f"{number + 1}\n")
-        port = self._ports[number]
-        self._servers[number] = RunningServer(self.program, data_dir.parent, port=port, settings=self._settings)
+        self.member(number).start()
 
     def kill(self, number: int, signal_number: signal.Signals) -> None:
         """Send a signal to one server. Call `wait_for_exit` before restarting it."""
-        self._servers[number].kill(signal_number)
+        self._running[number].kill(signal_number)
 
     def pid(self, number: int) -> int:
         """Return the pid of a started server."""
-        return self._servers[number].pid
+        return self._running[number].pid
 
     def wait_for_exit(self, number: int) -> None:
         """Wait for a server to exit after it was signalled."""
-        self._servers.pop(number).stop()
+        self.member(number).wait()
 
     def leader(self) -> int | None:
         """Return the number of the server that reports itself as leader, or None."""
-        return next((number for number in range(SERVERS) if self.srvr_field(number, "Mode") == "leader"), None)
+        return next(
+            (number for number in range(len(self.servers)) if self.srvr_field(number, "Mode") == "leader"), None
+        )
 
     def memory(self) -> Memory:
-        """Return the total memory of the three servers."""
-        all_of_them = [server.memory() for server in self._servers.values()]
+        """Return the total memory of the started servers."""
+        all_of_them = [server.memory() for server in self._running.values()]
         return Memory(sum(one.resident_mib for one in all_of_them), sum(one.anonymous_mib for one in all_of_them))
 
     def wait_until_serving(self) -> int:
-        """Wait for one leader and two followers, and return the leader's number."""
+        """Wait for one leader that all others follow, and return the leader's number."""
         give_up_s = time.monotonic() + SERVING_S_MAX
         while time.monotonic() < give_up_s:
-            modes = [self.srvr_field(number, "Mode") for number in range(SERVERS)]
-            if modes.count("leader") == 1 and modes.count("follower") == SERVERS - 1:
+            modes = [self.srvr_field(number, "Mode") for number in range(len(self.servers))]
+            if modes.count("leader") == 1 and modes.count("follower") == len(modes) - 1:
                 return modes.index("leader")
             time.sleep(POLL_INTERVAL_S)
-        raise ServerUnderTestError(f"three servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s")
+        raise ServerUnderTestError(f"the servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s")
 
     def wait_until_idle(self) -> None:
         """Wait until all servers have finished their background work."""
         with ThreadPoolExecutor(SERVERS) as pool:
-            list(pool.map(RunningServer.wait_until_idle, self._servers.values()))
+            list(pool.map(RunningServer.wait_until_idle, self._running.values()))
 
     def wait_for_learners(self, count: int) -> None:
         """Wait until exactly so many servers are connected to the leader."""
@@ -146,22 +187,6 @@ class EnsembleUnderTest:
                     return
             time.sleep(TRY_AGAIN_S)
         raise ServerUnderTestError(f"{self.program.name} takes no write {SERVING_S_MAX:.0f} s after its leader is gone")
-
-
-class EnsembleMember(NamedTuple):
-    """One server of the ensemble, with the methods that fault injection needs."""
-
-    ensemble: EnsembleUnderTest
-    number: int
-
-    def send(self, number: signal.Signals) -> None:
-        self.ensemble.kill(self.number, number)
-
-    def wait(self) -> None:
-        self.ensemble.wait_for_exit(self.number)
-
-    def start(self) -> None:
-        self.ensemble.start(self.number)
 
 
 def srvr_line(address: load.Address, name: str, timeout_s: float = RESPONSE_TIMEOUT_S) -> str | None:
