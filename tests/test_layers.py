@@ -44,11 +44,6 @@ def test_every_package_belongs_to_a_layer() -> None:
     assert packages - {"testing"} <= ranked
 
 
-def test_the_readme_of_tools_lists_every_launcher() -> None:
-    listed = set(re.findall(r"tools/(\w+\.py)", (ROOT / "tools/README.md").read_text()))
-    assert listed == {path.name for path in (ROOT / "tools").glob("[!_]*.py")}
-
-
 def test_every_folder_has_an_init_file() -> None:
     missing = {path.parent for path in PACKAGE.rglob("*.py") if not path.with_name("__init__.py").exists()}
     assert not missing, "each of these needs an __init__.py that says what belongs there"

@@ -2,10 +2,10 @@
 
 This is only a command line for `nemesis.parallel_runs`. To test a disk, use `zkstore crash-test`.
 
-    python tools/crash_test.py                                          one server, kill -9, one minute
-    python tools/crash_test.py --minutes 10 --parallel 2                two independent servers in parallel
-    python tools/crash_test.py --servers 3 --faults kill,pause,partition --minutes 5
-    python tools/crash_test.py --faults all --json report.json --picture timeline.svg
+    python -m tools test-crashes                                          one server, kill -9, one minute
+    python -m tools test-crashes --minutes 10 --parallel 2                two independent servers in parallel
+    python -m tools test-crashes --servers 3 --faults kill,pause,partition --minutes 5
+    python -m tools test-crashes --faults all --json report.json --picture timeline.svg
 
 Every request and reply is recorded, and a server's log is read whenever its process ends. The final check requires that
 no acknowledged write is missing, that every read matches the tree at its zxid, and that sessions, watches and
@@ -78,7 +78,7 @@ def main(arguments: Sequence[str]) -> int:
         print("crash_test: interrupted before any run finished, so there is no result", file=sys.stderr)
         return _INTERRUPTED
     found = report.summary(records, first.kinds, time.monotonic() - began_s)
-    print("\n".join(report.text(found, "crash_test.py")))
+    print("\n".join(report.text(found, "test-crashes")))
     if options.json:
         options.json.write_text(json.dumps({"summary": found, "runs": records}, indent=1) + "\n")
     if options.picture:
@@ -89,7 +89,7 @@ def main(arguments: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Crash real servers under a recorded load, and check that nothing is lost.",
-        epilog="example: python tools/crash_test.py --servers 3 --faults kill,pause --minutes 5 --picture timeline.svg",
+        epilog="example: python -m tools test-crashes --servers 3 --faults kill,pause --picture timeline.svg",
     )
     parser.add_argument(
         "--servers", type=int, choices=(1, 3, 5, 7), default=1, help="ensemble size (default 1: standalone)"

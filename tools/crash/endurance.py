@@ -1,7 +1,7 @@
 """Writes to a server for a long time, and reports its latency, disk use and memory use minute by minute.
 
-    python tools/endurance.py --minutes 20
-    python tools/endurance.py --minutes 20 --rate 3000 --size 1000 --history 512M
+    python -m tools test-endurance --minutes 20
+    python -m tools test-endurance --minutes 20 --rate 3000 --size 1000 --history 512M
 
 The tool starts its own server in a temporary directory. Each connection creates, sets and deletes its own znodes, at
 full speed or at a given rate. With a rate, latency counts from when a request was due, so that a stalled server is also
@@ -268,7 +268,7 @@ def main(arguments: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Write for a long time, and check that latency, memory and disk use stay flat.",
-        epilog="example: python tools/endurance.py --minutes 20 --rate 3000",
+        epilog="example: python -m tools test-endurance --minutes 20 --rate 3000",
     )
     parser.add_argument("--minutes", type=float, default=20.0, metavar="M", help="duration (default 20)")
     parser.add_argument(

@@ -1,9 +1,9 @@
 """Upgrades three servers from a release to this checkout and back, one by one, and reports how long writes stalled.
 
-    python tools/upgrades.py
-    python tools/upgrades.py --seeds 20 --first-seed 100 --rounds 12
+    python -m tools test-upgrades
+    python -m tools test-upgrades --seeds 20 --first-seed 100 --rounds 12
 
-A seed chooses the order of the servers in each round, and the clients' load. The history is checked as in `nemesis.py`.
+A seed chooses the order of the servers in each round, and the clients' load. The checks are those of `test-ensemble`.
 The times are meaningful only on an otherwise idle machine.
 
 Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
@@ -45,7 +45,7 @@ def main(arguments: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Upgrade and downgrade real servers one by one, while clients write.",
-        epilog="example: python tools/upgrades.py --seeds 20",
+        epilog="example: python -m tools test-upgrades --seeds 20",
     )
     parser.add_argument("--seeds", type=int, default=6, metavar="N", help="number of seeds (default 6)")
     parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="the first seed (default 0)")

@@ -1,8 +1,8 @@
 """Fuzz the server with bytes that a client could send.
 
-    python tools/fuzz_wire.py --seconds 600
-    python tools/fuzz_wire.py --seconds 600 --corpus DIR
-    python tools/fuzz_wire.py INPUT ...
+    python -m tools fuzz-requests --seconds 600
+    python -m tools fuzz-requests --seconds 600 --corpus DIR
+    python -m tools fuzz-requests INPUT ...
 
 The targets are every record's decoder and client connections to a replica (`targets.py`). If atheris is installed
 (`pip install atheris`), fuzzing is coverage-guided, and runs in Python alone unless ZKSTORE_COMPILED=true. Otherwise
@@ -48,7 +48,7 @@ def main(arguments: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Fuzz the server with bytes that a client could send.",
-        epilog="example: python tools/fuzz_wire.py --seconds 600 --corpus /tmp/corpus",
+        epilog="example: python -m tools fuzz-requests --seconds 600 --corpus /tmp/corpus",
     )
     parser.add_argument("inputs", nargs="*", type=Path, metavar="INPUT", help="replay these inputs instead of fuzzing")
     parser.add_argument("--seconds", type=int, default=60, help="how long to fuzz (default 60)")

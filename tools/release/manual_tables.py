@@ -1,6 +1,6 @@
 """Writes the manual's tables of settings, metrics, alerts, commands and differences, and the client's reference.
 
-    python -m tools.release.manual_tables
+    python -m tools update-manual
 
 A page marks each part with `<!-- generated: NAME -->` and `<!-- end -->`. Run this after you change one of the sources;
 a test fails while a page is out of date.
@@ -8,6 +8,7 @@ a test fails while a page is out of date.
 
 from __future__ import annotations
 
+import argparse
 import re
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
@@ -33,7 +34,8 @@ def refreshed(source: str) -> str:
     return _GENERATED.sub(lambda part: f"{part[1]}\n\n{_PARTS[part[2]]()}\n\n<!-- end -->", source)
 
 
-def main() -> None:
+def main(arguments: Sequence[str] = ()) -> None:
+    argparse.ArgumentParser(description="Refreshes the generated parts of the manual.").parse_args(arguments)
     for topic in (manual.INDEX, *manual.TOPICS):
         source = manual.source(topic)
         if (text := refreshed(source)) != source:

@@ -1,6 +1,6 @@
 """Writes the samples of a queue whose sequence numbers have passed 2147483647 to data/samples/overflowed.
 
-    python tools/overflow_samples.py
+    python -m tools record-overflow
 
 tests/released/test_overflowed.py opens all of them, and checks that the first release refuses them.
 """
@@ -31,7 +31,7 @@ _LINES: Final = (
 def main(arguments: Sequence[str]) -> int:
     """Regenerate the samples, replacing the existing ones."""
     if arguments:
-        print("usage: python -m tools.overflow_samples")
+        print("usage: python -m tools record-overflow")
         return 0 if "--help" in arguments else 2
     shutil.rmtree(OVERFLOWED, ignore_errors=True)
     OVERFLOWED.mkdir()

@@ -1,6 +1,6 @@
 """Writes sample data directories and backups of the current code to data/samples/released/NAME.
 
-    python tools/release_samples.py NAME
+    python -m tools record-release NAME
 
 Run this once for each release, on its commit. tests/released opens all samples with every later version.
 """
@@ -30,7 +30,7 @@ SUPER_DIGEST = "super:lK75jTNcA+U9vtVEw5vB51mj/w4="
 def main(arguments: Sequence[str]) -> int:
     """Write all samples. Return 2 if the name is missing or its samples already exist."""
     if len(arguments) != 1 or arguments[0].startswith("-"):
-        print("usage: python -m tools.release_samples NAME")
+        print("usage: python -m tools record-release NAME")
         return 0 if "--help" in arguments else 2
     kept = SAMPLES / arguments[0]
     if kept.exists():

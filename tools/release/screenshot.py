@@ -1,4 +1,4 @@
-"""Takes the README's screenshot of the web UI: tools/picture.py [FILE]
+"""Takes the README's screenshot of the web UI: python -m tools take-screenshot [FILE]
 
 This needs Debian's `chromium`. The data is made up here, so the screenshot shows nothing private.
 """

@@ -1,6 +1,6 @@
 """Lists zkstore's public surface: commands, flags, settings, public Python names, and the fields of --json output.
 
-    python tools/surface.py data/samples/released/82d0f0f/stopped.tar.gz
+    python -m tools list-public-names data/samples/released/82d0f0f/stopped.tar.gz
 
 prints it as JSON, and `missing` compares two such lists. To find the fields, it runs the commands on a copy of a sample
 data directory, a tar archive made by `tools.release.samples`.

@@ -1,12 +1,10 @@
 """Model-check the safety of consensus: try every interleaving of three servers from a given start state.
 
-    python tools/explore.py                      all scenarios
-    python tools/explore.py "new leader"         one scenario, exhaustively
-    python tools/explore.py --states 1000000     all scenarios, each up to this many states
-    python tools/explore.py --walks 1000         long random walks instead, with seeds from --seed
-    python tools/explore.py --takeovers 1000     random walks through a takeover from an Apache ensemble
-
-In the source root, `python -m tools.explore` does the same.
+    python -m tools explore-consensus                      all scenarios
+    python -m tools explore-consensus "new leader"         one scenario, exhaustively
+    python -m tools explore-consensus --states 1000000     all scenarios, each up to this many states
+    python -m tools explore-consensus --walks 1000         long random walks instead, with seeds from --seed
+    python -m tools explore-consensus --takeovers 1000     random walks through a takeover from an Apache ensemble
 
 Exits with 1 if an invariant is violated, and prints the trace that leads there.
 """
@@ -32,7 +30,7 @@ _SERVER_STATES_MAX = 100_000
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the model checker, print the results, and return the exit code."""
-    parser = argparse.ArgumentParser(prog="explore", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     names = "\n".join(f"  {name}: {scenario.what}" for name, scenario in SCENARIOS.items())
     parser.add_argument("scenario", nargs="*", metavar="SCENARIO", help=f"one or more of\n{names}")
     parser.add_argument("--states", type=int, help="states per scenario (default: 200000; no limit if one is named)")

@@ -1,13 +1,13 @@
 """Run servers and clients through simulated faults, one seed after another, and report the results.
 
-    python tools/simulate.py --seeds 300
-    python tools/simulate.py --minutes 30 --first-seed 100000 --jobs 8
-    python tools/simulate.py --recipes --seeds 300
-    python tools/simulate.py --disks --seeds 300
-    python tools/simulate.py --slips --seeds 300
-    python tools/simulate.py --lasting --seeds 300
-    python tools/simulate.py --seed 4711 --trace
-    python tools/simulate.py --replay failure.json --trace
+    python -m tools simulate --seeds 300
+    python -m tools simulate --minutes 30 --first-seed 100000 --jobs 8
+    python -m tools simulate --recipes --seeds 300
+    python -m tools simulate --disks --seeds 300
+    python -m tools simulate --slips --seeds 300
+    python -m tools simulate --lasting --seeds 300
+    python -m tools simulate --seed 4711 --trace
+    python -m tools simulate --replay failure.json --trace
 
 A seed determines the servers, disks, networks, clocks, clients and fault plan. A failing case is shrunk for as long as
 it fails in the same way. It is then saved for `--replay`, and printed with its trace. With `--recipes`, real clients
@@ -174,7 +174,7 @@ class Progress:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Run the servers, with their clients, through simulated failures.",
-        epilog="example: python tools/simulate.py --seeds 300",
+        epilog="example: python -m tools simulate --seeds 300",
     )
     amount = parser.add_mutually_exclusive_group()
     amount.add_argument("--seeds", type=int, default=100, metavar="N", help="run this many seeds (default 100)")

@@ -1,7 +1,7 @@
 """The manual: one Markdown page for each topic. `zkstore manual` shows them.
 
 Tables between `<!-- generated: NAME -->` and `<!-- end -->` come from the code. Do not edit them; run
-`python -m tools.release.manual_tables`.
+`python -m tools update-manual`.
 """
 
 from __future__ import annotations

@@ -57,7 +57,7 @@ def run_all(seeds: range, run: Run) -> Tally:
         for outcome in outcomes:
             assert isinstance(outcome, Outcome), str(outcome)
             seed = outcome.case.seed
-            assert not outcome.violations, f"tools/simulate.py --seed {seed}: {outcome.violations[0]}"
+            assert not outcome.violations, f"python -m tools simulate --seed {seed}: {outcome.violations[0]}"
             tally.add(outcome)
     assert tally.runs == len(seeds)
     return tally
@@ -66,7 +66,7 @@ def run_all(seeds: range, run: Run) -> Tally:
 @pytest.mark.parametrize(("run", "seeds"), [(first_run, (*REPEATED, FULL, 1_001)), (run_bare, range(1_000, 1_004))])
 def test_nothing_is_violated_in_a_few_runs(run: Callable[[int], Outcome], seeds: Iterable[int]) -> None:
     for seed in seeds:
-        assert run(seed).violations == (), f"tools/simulate.py --seed {seed}"
+        assert run(seed).violations == (), f"python -m tools simulate --seed {seed}"
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
         if all(tally.checks[name] for name in (*RULES, *VERSIONS)):
             break
         outcome = run_serving(seed)
-        assert not outcome.violations, f"tools/simulate.py --seed {seed}: {outcome.violations[0]}"
+        assert not outcome.violations, f"python -m tools simulate --seed {seed}: {outcome.violations[0]}"
         tally.add(outcome)
     only_agreement = run_all(range(max(12, runs // 3)), run_bare)
     assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []

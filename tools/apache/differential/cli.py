@@ -1,9 +1,9 @@
 """Sends the same random requests to Apache ZooKeeper and to zkstore, and reports where their replies differ.
 
-    python tools/differential.py
-    python tools/differential.py --seed 7 --scripts 1000 --steps 200
-    python tools/differential.py --seed 7 --scripts 1 --only 0,12,13
-    python tools/differential.py --list
+    python -m tools compare-replies
+    python -m tools compare-replies --seed 7 --scripts 1000 --steps 200
+    python -m tools compare-replies --seed 7 --scripts 1 --only 0,12,13
+    python -m tools compare-replies --list
 
 A seed determines each script: connects, valid and invalid requests, watches and reconnects. Both servers get the same
 bytes in lockstep. Replies, Stats, zxids, watch events and their order are compared. A script that shows a difference is
@@ -86,7 +86,7 @@ def reduced(pair: Pair, seed: int, count: int, script: Sequence[Step], indexes: 
     kept = shrink(indexes, lambda kept: play(kept) is not None)
     difference = play(kept)
     again = f"--seed {seed} --scripts 1 --steps {count} --only {','.join(map(str, kept))}"
-    lines = [f"seed {seed} differs; again: python tools/differential.py {again}"]
+    lines = [f"seed {seed} differs; again: python -m tools compare-replies {again}"]
     lines += [f"  {describe(script[index])}" for index in kept]
     if difference is None:
         return "\n".join([*lines, "  the difference did not recur: it depends on timing, or on earlier scripts"])

@@ -1,7 +1,7 @@
 """Runs `zkstore observe` against three Apache servers under load and faults, and compares its data with theirs.
 
-    python tools/observing.py --seconds 60
-    python tools/observing.py --seconds 1800 --seed 7 --version-command "java -cp LIBRARIES org.apache...QuorumPeerMain"
+    python -m tools test-observer --seconds 60
+    python -m tools test-observer --seconds 1800 --version-command "java -cp LIBRARIES org.apache...QuorumPeerMain"
 
 A seed chooses the faults. They hit the observer and one Apache server at a time, usually the leader. After about 20 s
 of faults the load pauses. Each znode must then be equal on all servers, and each committed txn must be in the
@@ -65,7 +65,7 @@ def _counted(counts: dict[str, int]) -> str:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Observe an Apache ZooKeeper ensemble under load and faults, and compare.",
-        epilog="example: python tools/observing.py --seconds 60",
+        epilog="example: python -m tools test-observer --seconds 60",
     )
     parser.add_argument("--seconds", type=float, default=60, metavar="S", help="duration of the faults (default 60)")
     parser.add_argument("--seed", type=int, default=0, metavar="S", help="seed of the faults and the load (default 0)")

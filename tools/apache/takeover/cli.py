@@ -1,7 +1,7 @@
 """Repeatedly lets three zkstore servers take over from three Apache servers, while clients use all six.
 
-    python tools/takeovers.py --rounds 10
-    python tools/takeovers.py --rounds 100 --seed 7 --version-command "java -cp LIBRARIES org.apache...QuorumPeerMain"
+    python -m tools test-takeover --rounds 10
+    python -m tools test-takeover --rounds 100 --version-command "java -cp LIBRARIES org.apache...QuorumPeerMain"
 
 Every second round injects a fault at a random time: the command, a new server, the old leader or an old voter is
 killed, or a new server is paused. Some old servers are restarted at once, as a service manager would do. Afterwards
@@ -124,7 +124,7 @@ def summary(rounds: Sequence[TakeoverRound]) -> str:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Take over from an Apache ZooKeeper ensemble under load and faults, and check for losses.",
-        epilog="example: python tools/takeovers.py --rounds 10",
+        epilog="example: python -m tools test-takeover --rounds 10",
     )
     parser.add_argument(
         "--rounds", type=int, default=4, metavar="N", help="number of rounds; odd ones inject a fault (default 4)"

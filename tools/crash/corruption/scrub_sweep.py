@@ -1,6 +1,6 @@
 """Flips one bit in a file of an open store, scrubs it, and checks what a start after a crash finds.
 
-    python tools/scrub_sweep.py --flips 5000 --seed 7
+    python -m tools test-scrub --flips 5000 --seed 7
 
 The server's own scrubber and checkpoints run on a real store. Most bytes of a file are values or unused, so most flips
 are aimed at LMDB's meta pages, page headers, nodes and keys. Exits with 0 if all trials passed, and 1 otherwise.
@@ -181,7 +181,7 @@ def main(arguments: Sequence[str]) -> int:
     """Run the trials and print the results. Return 1 if any failed."""
     parser = argparse.ArgumentParser(
         description="Flip bits under an open store, scrub it, and check the next start.",
-        epilog="example: python tools/scrub_sweep.py --flips 5000 --seed 7",
+        epilog="example: python -m tools test-scrub --flips 5000 --seed 7",
     )
     parser.add_argument("--flips", type=int, default=1_000, metavar="N", help="trials (default 1000)")
     parser.add_argument("--seed", type=int, default=0, help="seed of the first trial (default 0)")

@@ -1,8 +1,8 @@
 """Triggers every failpoint in real servers under recorded clients, and checks the resulting history.
 
-    python tools/failpoint_sweep.py
-    python tools/failpoint_sweep.py log.append checkpoint.finish --action crash
-    python tools/failpoint_sweep.py --json --output kept > report.json
+    python -m tools test-failpoints
+    python -m tools test-failpoints log.append checkpoint.finish --action crash
+    python -m tools test-failpoints --json --output kept > report.json
 
 For each failpoint and action, servers run under load with the failpoint armed. After it fires, servers that exited are
 restarted without repair, and the recorded history is checked. A failpoint that is never reached fails the sweep.
@@ -102,7 +102,7 @@ def _one(
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Trigger every failpoint in real servers, and check that nothing is lost.",
-        epilog="example: python tools/failpoint_sweep.py log.append --action crash",
+        epilog="example: python -m tools test-failpoints log.append --action crash",
     )
     parser.add_argument("words", nargs="*", metavar="WORD", help="only failpoints with one of these in their names")
     parser.add_argument("--action", default="", help="only actions with this prefix: crash, delay, fail")

@@ -9,7 +9,7 @@
     timeline         computes recovery times, outages and throughput from the history
     run              one whole run, whose data is kept if it fails
     rolling_upgrade  a run that upgrades and downgrades the servers one by one
-    parallel_runs    parallel runs, for `tools/crash_test.py`
+    parallel_runs    parallel runs, for `python -m tools test-crashes`
     report           the text, JSON and SVG reports
 
 It covers what the simulator cannot: processes that die between any two instructions, the operating system's network and

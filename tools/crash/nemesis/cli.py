@@ -1,9 +1,9 @@
 """Injects seeded faults into real servers under recorded clients, and checks the recorded history.
 
-    python tools/nemesis.py --minutes 1
-    python tools/nemesis.py --minutes 20 --servers 5 --first-seed 100
-    python tools/nemesis.py --seed 7 --kinds kill,pause
-    python tools/nemesis.py --replay nemesis-7.json
+    python -m tools test-ensemble --minutes 1
+    python -m tools test-ensemble --minutes 20 --servers 5 --first-seed 100
+    python -m tools test-ensemble --seed 7 --kinds kill,pause
+    python -m tools test-ensemble --replay nemesis-7.json
 
 A seed determines the clients and the faults, which are printed as they happen. Timing depends on the machine, so a seed
 does not reproduce a run exactly. Each seed gets new servers, --seconds of faults, and about half a minute to recover.
@@ -59,14 +59,14 @@ def main(arguments: Sequence[str]) -> int:
         print(json.dumps(records))
     else:
         found = report.summary(records, runs[0].outcome.case.kinds, time.monotonic() - began_s)
-        print("\n".join(report.text(found, "nemesis.py")))
+        print("\n".join(report.text(found, "test-ensemble")))
     return 1 if any(kept.outcome.problems for kept in runs) else 0
 
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Inject faults into real servers, and check the clients' history.",
-        epilog="example: python tools/nemesis.py --minutes 5",
+        epilog="example: python -m tools test-ensemble --minutes 5",
     )
     amount = parser.add_mutually_exclusive_group()
     amount.add_argument("--minutes", type=float, metavar="M", help="run seeds for this long, at least one (default 1)")

@@ -110,7 +110,7 @@ def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[s
         if found["hit_again_before_recovery"]:
             yield f"\n{found['hit_again_before_recovery']:,} more were hit again before they had recovered."
     for kept, case in zip(found["kept"], found["cases"], strict=True):
-        yield f"\ndata and logs are kept in {kept}; to try again: python tools/{program} --replay {case}"
+        yield f"\ndata and logs are kept in {kept}; to try again: python -m tools {program} --replay {case}"
 
 
 # --- the picture ----------------------------------------------------------------------------------

@@ -1,9 +1,9 @@
 """Simulates power cuts throughout a store's work, and checks that it recovers everything that it acknowledged.
 
-    python tools/power_cuts.py --images 20000
-    python tools/power_cuts.py --images 100000 --seed 100 --jobs 2
-    python tools/power_cuts.py --loads "appends,installs" --images 5000
-    python tools/power_cuts.py --replay power-cut-appends-3-1
+    python -m tools test-power-cuts --images 20000
+    python -m tools test-power-cuts --images 100000 --seed 100 --jobs 2
+    python -m tools test-power-cuts --loads "appends,installs" --images 5000
+    python -m tools test-power-cuts --replay power-cut-appends-3-1
 
 The tool records every write and sync that a load makes to real LMDB files. It then builds the disk images that a power
 cut can leave, starts the store on each, and compares the result with what had been acknowledged by then.
@@ -54,7 +54,7 @@ def main(arguments: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Simulate power cuts, and check that the store recovers all acknowledged writes.",
-        epilog="example: python tools/power_cuts.py --images 20000 --jobs 2",
+        epilog="example: python -m tools test-power-cuts --images 20000 --jobs 2",
     )
     parser.add_argument(
         "--images", type=_positive, default=10_000, metavar="N", help="minimum number of disk images (default 10000)"

@@ -35,5 +35,5 @@ To add a recipe, subclass `Recipe` in a file beside `locks`, and give it a row i
 Write `await done(...)`, `async with entered(...)` and `async for ... in each(...)` around the client's calls, and
 `actor.sleep` for waiting. The same lines then run with the blocking client in a thread. Try it with
 
-    python tools/torture.py --recipes counter --turns 300
+    python -m tools test-recipes --recipes counter --turns 300
 """

@@ -1,8 +1,8 @@
 """Tests the client's recipes under faults, from worker processes that use asyncio, trio and threads on real servers.
 
-    python tools/torture.py --turns 10000
-    python tools/torture.py --apache --servers 1 --recipes lock,election --faults pause,kill
-    python tools/torture.py --kazoo
+    python -m tools test-recipes --turns 10000
+    python -m tools test-recipes --apache --servers 1 --recipes lock,election --faults pause,kill
+    python -m tools test-recipes --kazoo
 
 With --kazoo the workers use kazoo's lock, and violations are expected. A seed determines the faults and their order.
 Timing depends on the machine, so a seed does not reproduce a run exactly. After a failure the journal and the servers'
@@ -56,7 +56,7 @@ def main(arguments: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Check the guarantees of the client's recipes on real servers under faults.",
-        epilog="example: python tools/torture.py --turns 10000",
+        epilog="example: python -m tools test-recipes --turns 10000",
     )
     add = parser.add_argument
     add("--turns", type=_positive, default=1000, metavar="N", help="stop after this many turns (default 1000)")

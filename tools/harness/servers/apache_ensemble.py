@@ -1,6 +1,6 @@
 """Runs three Apache ZooKeeper servers on loopback, tuned for a small footprint and a fast start.
 
-    python tools/apaches.py
+    python -m tools start-apache
 
 runs them until Ctrl-C, and prints their addresses. In a program:
 

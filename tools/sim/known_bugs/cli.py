@@ -1,8 +1,8 @@
 """Put each known bug back into the simulated servers, and print the seed that finds it.
 
-    python tools/museum.py
-    python tools/museum.py --only "a snapshot holds more than its zxid says" --trace
-    python tools/museum.py --first-seed 10000
+    python -m tools find-known-bugs
+    python -m tools find-known-bugs --only "a snapshot holds more than its zxid says" --trace
+    python -m tools find-known-bugs --first-seed 10000
 
 Exits with 0 if every bug was found within its stated number of seeds, and with 1 otherwise.
 """
@@ -37,7 +37,7 @@ def main(arguments: Sequence[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Put known bugs back into the simulated servers, and check that the simulator finds them.",
-        epilog="example: python tools/museum.py --only snapshot",
+        epilog="example: python -m tools find-known-bugs --only snapshot",
     )
     parser.add_argument("--only", metavar="WORDS", help="run only the bugs with these words in their name")
     parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="the first seed (default 0)")

@@ -1,7 +1,7 @@
 """The files of a simulated disk as they rot, and their repair by the server's own rules (`storage.damage`).
 
 Segments are real bytes, and the production code has to notice a flipped bit in them. Any other file is just intact or
-rotten, and a check tells which; `tools/scrub_sweep.py` tests those checks on real files. There is one snapshot, a copy
+rotten, and a check tells which; `test-scrub` tests those checks on real files. There is one snapshot, a copy
 of the newest checkpoint.
 """
 

@@ -69,7 +69,7 @@ def test_a_difference_is_printed_with_the_command_that_reproduces_it(
 ) -> None:
     assert cli.compare(unequal_pair, range(3, 4), 200) == 1
     report = capsys.readouterr().out
-    assert "again: python tools/differential.py --seed 3 --scripts 1 --steps 200 --only " in report
+    assert "again: python -m tools compare-replies --seed 3 --scripts 1 --steps 200 --only " in report
     assert "sees from without TTL znodes:\n      reply to xid" in report
     assert "code -6\n" in report
     assert "1 of them with a difference" in report

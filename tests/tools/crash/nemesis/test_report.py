@@ -38,7 +38,7 @@ def record(*problems: str, lane: int = 1, took_ms: tuple[int, ...] = (100, 300, 
 
 
 def report(*records: dict[str, Any]) -> str:
-    return "\n".join(text(summary(records, ("kill",), 11.0), "nemesis.py"))
+    return "\n".join(text(summary(records, ("kill",), 11.0), "test-ensemble"))
 
 
 def test_the_statistics_of_all_runs_are_summed() -> None:
