@@ -25,7 +25,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.forgetting import placeholder
 from zkstore.model.paths import CONFIG, is_at_or_below
 from zkstore.model.record import acl_of, stat_of
-from zkstore.model.txns import MULTI, SET_ACL
+from zkstore.model.txns import MULTI, SET_ACL, CreateTxn
 from zkstore.protocol import mirror
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
@@ -137,13 +137,14 @@ class AclHistory:
         for segment in self._files.segments(self._read_to, gap.after_zxid):
             for zxid, txn in enumerate(segments_.fields(segment), segment.first_zxid):
                 for part in txn[4] if txn[0] == MULTI else (txn,):
-                    if part[0] == SET_ACL or (
-                        part[0] in CREATES and (part[6] is not None or part[4] in self._recorded)
-                    ):
+                    if part[0] == SET_ACL or (part[0] in CREATES and self._affects_acls(CreateTxn._make(part))):
                         self._record(zxid, part)
             self._read_to = segment.last_zxid
             if self._count > _RECORDED_ACLS_MAX:
                 raise StorageError("too many ACLs were set since the last snapshot")
+
+    def _affects_acls(self, create: CreateTxn) -> bool:
+        return create.acl is not None or create.path in self._recorded
 
     def _record(self, zxid: int, part: Sequence[Any]) -> None:
         self._recorded.setdefault(part[4], []).append((zxid, mirror_entries.acl_set_by(part)))

@@ -78,7 +78,7 @@ class ConsumerState:
 
     Attributes:
         turn: ensures that only one task of the client waits at the server.
-        had_company: whether other consumers were waiting, too.
+        had_others: whether other consumers were waiting, too.
         was_idle: whether it had to wait for its item to be put.
         line_length: how many consumers were waiting.
     """

@@ -275,7 +275,7 @@ class LiveWrapper(OpenableWrapper[A]):
     """Wraps a copy that is kept up to date. If it was open at a fork, it reopens in the child.
 
     Attributes:
-        _stand_in: what it shows while it waits for its first copy: the parent's last content, or else a default.
+        _fallback: what it shows while it waits for its first copy: the parent's last content, or else a default.
     """
 
     _keeps_client = False
