@@ -37,35 +37,8 @@ from zkstore.apache.tree import ApacheTree
 from zkstore.errors import ProtocolError
 from zkstore.model.txns import SetDataTxn, Txn
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.protocol import jute
+from zkstore.protocol import jute, messages
 from zkstore.protocol import segment as segments
-from zkstore.protocol.messages import (
-    COMMIT,
-    NEW_EPOCH,
-    NEW_LEADER,
-    PING,
-    PROPOSE,
-    TRUNCATE,
-    UP_TO_DATE,
-    Ack,
-    Commit,
-    EpochAck,
-    Forward,
-    Forwards,
-    Join,
-    LinkMessage,
-    NewEpoch,
-    NewLeader,
-    NewLeaderAck,
-    Ping,
-    Pong,
-    Position,
-    Propose,
-    Revalidate,
-    SyncRequest,
-    Truncate,
-    UpToDate,
-)
 from zkstore.replica.state import ReplicaState
 
 PACKET_BYTES_MAX: Final = 64 << 20
@@ -121,7 +94,7 @@ class LeaderAdapter:
         leader of an epoch must not discard this server's log.
         """
         self.to_leader: list[bytes] = []
-        self.to_learner: deque[LinkMessage] = deque()
+        self.to_learner: deque[messages.LinkMessage] = deque()
         self.epoch = 0
         self.members = b""
         self.arriving: ReceivedSnapshot | None = None
@@ -137,7 +110,7 @@ class LeaderAdapter:
         self._packets = PacketStream(PACKET_BYTES_MAX)
         self._snapshot: SnapshotStream | None = None
         self._held: deque[Packet] | None = None
-        self._join: Join | None = None
+        self._join: messages.Join | None = None
         self._position: tuple[int, int] = (0, 0)  # the end of the learner's log, including all that it was sent
         self._joined_zxid = 0
         self._has_joined = self._has_sent_new_leader = self._is_adopted = self._is_up_to_date = self._serves = False
@@ -264,7 +237,7 @@ class LeaderAdapter:
         """Pass a ping to the learner once it has the whole history, because it knows which sessions were active."""
         if self._has_sent_new_leader:
             self._pings.append(zxid)
-            self.to_learner.append(Ping(PING, 0, 0))
+            self.to_learner.append(messages.Ping(messages.PING, 0, 0))
         elif self._held is not None:
             self._keep_learner_alive()
             self._send(packets.PING, zxid, b"")
@@ -272,12 +245,12 @@ class LeaderAdapter:
     def _keep_learner_alive(self) -> None:
         """Ping the learner, so that it does not time out while a snapshot is being received."""
         self._pings.append(None)
-        self.to_learner.append(Ping(PING, 0, 0))
+        self.to_learner.append(messages.Ping(messages.PING, 0, 0))
 
     def _send_new_epoch(self) -> None:
         if self.epoch and self._join is not None:
             ensemble_id = self._join.ensemble_id or self._ensemble_id
-            self.to_learner.append(NewEpoch(NEW_EPOCH, self.epoch, ensemble_id))
+            self.to_learner.append(messages.NewEpoch(messages.NEW_EPOCH, self.epoch, ensemble_id))
 
     # --- txns -------------------------------------------------------------------------------------
 
@@ -357,13 +330,15 @@ class LeaderAdapter:
         self._position = segment.last_zxid, segment.crc
         self._uncommitted.sealed(segment.last_zxid)
         committed_zxid = self._uncommitted.take_committed() if self._serves else 0
-        self.to_learner.append(Propose(PROPOSE, segment.data, committed_zxid, self._requests.take_claims()))
+        self.to_learner.append(
+            messages.Propose(messages.PROPOSE, segment.data, committed_zxid, self._requests.take_claims())
+        )
         self._open, self._open_bytes = [], 0
 
     def _send_commit(self) -> None:
         """Tell the learner which of its segments are committed."""
         if self._serves and (zxid := self._uncommitted.take_committed()):
-            self.to_learner.append(Commit(COMMIT, zxid))
+            self.to_learner.append(messages.Commit(messages.COMMIT, zxid))
 
     # --- the end of synchronisation ---------------------------------------------------------------
 
@@ -378,7 +353,7 @@ class LeaderAdapter:
         """Send NewLeader once. It must precede the txns of the leader's own epoch."""
         if not self._has_sent_new_leader:
             self._has_sent_new_leader = True
-            self.to_learner.append(NewLeader(NEW_LEADER, self.epoch, *self._position))
+            self.to_learner.append(messages.NewLeader(messages.NEW_LEADER, self.epoch, *self._position))
 
     def _serve(self) -> None:
         """Send UpToDate, once the leader has sent UPTODATE and the learner has adopted the epoch."""
@@ -386,38 +361,38 @@ class LeaderAdapter:
             self._seal()
             self._serves = True
             committed_zxid = self._uncommitted.take_committed() or self._joined_zxid
-            self.to_learner.append(UpToDate(UP_TO_DATE, self.epoch, committed_zxid))
+            self.to_learner.append(messages.UpToDate(messages.UP_TO_DATE, self.epoch, committed_zxid))
 
     # --- from the learner -------------------------------------------------------------------------
 
-    def from_learner(self, message: LinkMessage) -> None:
+    def from_learner(self, message: messages.LinkMessage) -> None:
         """Process a message from the learner to its leader."""
         match message:
-            case Forward():
+            case messages.Forward():
                 self.to_leader.append(self._requests.forward(message).encode())
-            case Forwards():
+            case messages.Forwards():
                 self.to_leader += [self._requests.forward(forward).encode() for forward in message.forwards]
-            case Ack():
+            case messages.Ack():
                 self._uncommitted.durable_zxid = message.zxid
                 self._confirm(self._uncommitted.take_confirmed())
-            case Pong():
+            case messages.Pong():
                 self._pong(message)
-            case SyncRequest():
+            case messages.SyncRequest():
                 self.to_leader.append(self._requests.sync(message).encode())
-            case Revalidate():
+            case messages.Revalidate():
                 reply = self._requests.revalidate(message)
                 if isinstance(reply, Packet):
                     self.to_leader.append(reply.encode())
                 else:
                     self.to_learner.append(reply)
-            case Join():
+            case messages.Join():
                 self._join = message
                 self._send_new_epoch()
-            case EpochAck():
+            case messages.EpochAck():
                 self._on_position(message.last_zxid, message.last_crc)
-            case Position():
+            case messages.Position():
                 self._on_position(message.last_zxid, message.last_crc)
-            case NewLeaderAck():
+            case messages.NewLeaderAck():
                 self._is_adopted = True
                 self._serve()
             case _:
@@ -440,12 +415,12 @@ class LeaderAdapter:
                 self._dispatch(packet)
             self._seal()
         elif zxid > committed_zxid:
-            self.to_learner.append(Truncate(TRUNCATE, committed_zxid))
+            self.to_learner.append(messages.Truncate(messages.TRUNCATE, committed_zxid))
         else:
             self._has_joined = True
             self._send(packets.ACK_EPOCH, 0 if self._wants_all else zxid, jute.int32(packets.NO_EPOCH))
 
-    def _pong(self, message: Pong) -> None:
+    def _pong(self, message: messages.Pong) -> None:
         zxid = self._pings.popleft()
         if zxid is None:
             return

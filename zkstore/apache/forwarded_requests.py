@@ -21,18 +21,11 @@ from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import OriginNote
 from zkstore.model.txns import ErrorTxn
+from zkstore.protocol import records
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import REVALIDATED, SYNCED, Forward, Revalidate, Revalidated, Synced, SyncRequest
 from zkstore.protocol.multi import TERMINATOR, MultiRequest, encode_error
 from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import (
-    CreateRequest,
-    CreateTtlRequest,
-    DeleteRequest,
-    ReconfigRequest,
-    SetAclRequest,
-    SetDataRequest,
-)
 from zkstore.replica.clients.sessions import CREATE_SESSION_BODY
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.role import Claim
@@ -43,18 +36,18 @@ _NO_SESSION: Final = 0
 
 
 _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
-    Opcode.CREATE: CreateRequest.decode,
-    Opcode.CREATE2: CreateRequest.decode,
-    Opcode.CREATE_CONTAINER: CreateRequest.decode,
-    Opcode.CREATE_TTL: CreateTtlRequest.decode,
-    Opcode.DELETE: DeleteRequest.decode,
-    Opcode.SET_DATA: SetDataRequest.decode,
-    Opcode.SET_ACL: SetAclRequest.decode,
-    Opcode.RECONFIG: ReconfigRequest.decode,
+    Opcode.CREATE: records.CreateRequest.decode,
+    Opcode.CREATE2: records.CreateRequest.decode,
+    Opcode.CREATE_CONTAINER: records.CreateRequest.decode,
+    Opcode.CREATE_TTL: records.CreateTtlRequest.decode,
+    Opcode.DELETE: records.DeleteRequest.decode,
+    Opcode.SET_DATA: records.SetDataRequest.decode,
+    Opcode.SET_ACL: records.SetAclRequest.decode,
+    Opcode.RECONFIG: records.ReconfigRequest.decode,
     Opcode.MULTI: MultiRequest.decode,
 }
 
-REJECTED_DELETE: Final = DeleteRequest(b"/", -1).encode()
+REJECTED_DELETE: Final = records.DeleteRequest(b"/", -1).encode()
 """A delete that every leader rejects. It replaces a malformed request, so that a zxid is used and order is kept."""
 
 

@@ -11,31 +11,11 @@ from zkstore.apache.conversion import password_of
 from zkstore.apache.tree import ApacheTree
 from zkstore.apache.txns import Header
 from zkstore.errors import DamageError, PeerMessageError
+from zkstore.model import txns
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import INT32, unpack_int32
 from zkstore.model.paths import ROOT
 from zkstore.model.stat import COUNTER_MAX
-from zkstore.model.txns import (
-    CLOSE_SESSION,
-    CREATE,
-    CREATE_OVERFLOWING,
-    CREATE_SESSION,
-    DELETE,
-    ERROR,
-    MULTI,
-    SET_ACL,
-    SET_DATA,
-    Change,
-    CloseSessionTxn,
-    CreateSessionTxn,
-    CreateTxn,
-    DeleteTxn,
-    ErrorTxn,
-    MultiTxn,
-    SetAclTxn,
-    SetDataTxn,
-    Txn,
-)
 from zkstore.protocol.jute import Reader
 
 _SET_END: Final = Struct(">iiQ")
@@ -54,7 +34,7 @@ class Translated(NamedTuple):
     zxid: int
     session_id: int
     cxid: int
-    txn: Txn
+    txn: txns.Txn
     digest: int | None
     lists_paths: bool = True
 
@@ -80,7 +60,7 @@ def _plain_set(body: bytes) -> Translated | None:
     version, digest_version, digest = _SET_END.unpack_from(body, end)
     if digest_version != apache_txns.DIGEST_VERSION:
         return None
-    txn = SetDataTxn(SET_DATA, session_id, cxid, time_ms, body[path_at:path_end], body[data_at:end], version)
+    txn = txns.SetDataTxn(txns.SET_DATA, session_id, cxid, time_ms, body[path_at:path_end], body[data_at:end], version)
     return Translated(zxid, session_id, cxid, txn, digest)
 
 
@@ -94,11 +74,11 @@ def _translate(body: bytes) -> Translated:
     except DamageError as error:
         raise _undecodable(error) from error
     session_id, cxid, zxid, time_ms, kind = header
-    txn: Txn
+    txn: txns.Txn
     if collected.whole is not None:
         txn = collected.whole
     elif kind == apache_txns.MULTI:
-        txn = MultiTxn(MULTI, session_id, cxid, time_ms, tuple(collected.changes))
+        txn = txns.MultiTxn(txns.MULTI, session_id, cxid, time_ms, tuple(collected.changes))
     else:
         (txn,) = collected.changes
     return Translated(zxid, session_id, cxid, txn, digest, collected.lists_paths)
@@ -131,8 +111,8 @@ class _Collector:
     """
 
     def __init__(self, header: Header) -> None:
-        self.changes: list[Change] = []
-        self.whole: CreateSessionTxn | CloseSessionTxn | ErrorTxn | None = None
+        self.changes: list[txns.Change] = []
+        self.whole: txns.CreateSessionTxn | txns.CloseSessionTxn | txns.ErrorTxn | None = None
         self.lists_paths = True
         self._session_id, self._cxid, _, self._time_ms, _ = header
 
@@ -146,31 +126,35 @@ class _Collector:
         owner: int,
         parent_cversion: int,
     ) -> None:
-        kind = CREATE if parent_cversion & COUNTER_MAX else CREATE_OVERFLOWING
+        kind = txns.CREATE if parent_cversion & COUNTER_MAX else txns.CREATE_OVERFLOWING
         entries = None if acl is OPEN_ACL else acl
-        self.changes.append(CreateTxn(kind, self._session_id, self._cxid, time_ms, path, data, entries, owner))
+        self.changes.append(txns.CreateTxn(kind, self._session_id, self._cxid, time_ms, path, data, entries, owner))
 
     def delete(self, zxid: int, path: bytes) -> None:
-        self.changes.append(DeleteTxn(DELETE, self._session_id, self._cxid, self._time_ms, path or ROOT))
+        self.changes.append(txns.DeleteTxn(txns.DELETE, self._session_id, self._cxid, self._time_ms, path or ROOT))
 
     def set_data(self, zxid: int, time_ms: int, path: bytes, data: bytes | None, version: int) -> None:
-        self.changes.append(SetDataTxn(SET_DATA, self._session_id, self._cxid, time_ms, path or ROOT, data, version))
+        self.changes.append(
+            txns.SetDataTxn(txns.SET_DATA, self._session_id, self._cxid, time_ms, path or ROOT, data, version)
+        )
 
     def set_acl(self, path: bytes, acl: tuple[Acl, ...], aversion: int) -> None:
         self.changes.append(
-            SetAclTxn(SET_ACL, self._session_id, self._cxid, self._time_ms, path or ROOT, acl, aversion)
+            txns.SetAclTxn(txns.SET_ACL, self._session_id, self._cxid, self._time_ms, path or ROOT, acl, aversion)
         )
 
     def open_session(self, session_id: int, timeout_ms: int) -> None:
         password = password_of(session_id)
-        self.whole = CreateSessionTxn(CREATE_SESSION, session_id, self._cxid, self._time_ms, timeout_ms, password)
+        self.whole = txns.CreateSessionTxn(
+            txns.CREATE_SESSION, session_id, self._cxid, self._time_ms, timeout_ms, password
+        )
 
     def close_session(self, zxid: int, session_id: int, paths: Iterable[bytes] | None) -> None:
         self.lists_paths = paths is not None
-        self.whole = CloseSessionTxn(CLOSE_SESSION, session_id, self._cxid, self._time_ms, tuple(paths or ()))
+        self.whole = txns.CloseSessionTxn(txns.CLOSE_SESSION, session_id, self._cxid, self._time_ms, tuple(paths or ()))
 
     def refuse(self, code: int) -> None:
-        self.whole = ErrorTxn(ERROR, self._session_id, self._cxid, self._time_ms, code)
+        self.whole = txns.ErrorTxn(txns.ERROR, self._session_id, self._cxid, self._time_ms, code)
 
 
 def failed_codes(body: bytes) -> tuple[int, ...]:

@@ -5,25 +5,17 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from zkstore import errors
 from zkstore.client import arguments
-from zkstore.errors import (
-    ConnectionLossError,
-    NotReadOnlyError,
-    SessionExpiredError,
-    SessionLostError,
-    SessionMovedError,
-    SystemFailureError,
-    ThrottledOpError,
-)
 
 TRANSIENT_REJECTIONS: Final = (
-    NotReadOnlyError,
-    SessionExpiredError,
-    SessionMovedError,
-    SystemFailureError,
-    ThrottledOpError,
+    errors.NotReadOnlyError,
+    errors.SessionExpiredError,
+    errors.SessionMovedError,
+    errors.SystemFailureError,
+    errors.ThrottledOpError,
 )
-TRANSIENT_ERRORS: Final = (ConnectionLossError, SessionLostError, *TRANSIENT_REJECTIONS)
+TRANSIENT_ERRORS: Final = (errors.ConnectionLossError, errors.SessionLostError, *TRANSIENT_REJECTIONS)
 
 TRIES_MAX: Final = 10
 

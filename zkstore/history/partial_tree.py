@@ -21,23 +21,12 @@ from typing import Any, Final, NamedTuple
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import StorageError
 from zkstore.history.tree_at import TreeAt
-from zkstore.model import apply
+from zkstore.model import apply, txns
 from zkstore.model import paths as paths_
 from zkstore.model import record as records_
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.quota_paths import QUOTA_ROOT, STATS_NAME
 from zkstore.model.stat import Stat, wrap32
-from zkstore.model.txns import (
-    CLOSE_SESSION,
-    CREATE,
-    CREATE_OVERFLOWING,
-    DELETE,
-    MULTI,
-    SET_ACL,
-    SET_DATA,
-    Change,
-    CreateTxn,
-)
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage.inspection.overlay import partial_tree
@@ -316,24 +305,24 @@ class ZnodeTracer:
 
     def _record_txn(self, zxid: int, fields: tuple[Any, ...]) -> None:
         kind, path = fields[0], fields[4]
-        if kind == MULTI:
+        if kind == txns.MULTI:
             for part in path:
                 self._record_txn(zxid, part)
-        elif kind == CLOSE_SESSION:
+        elif kind == txns.CLOSE_SESSION:
             for each in path:
                 self._record_child_change(zxid, each, -1)
-        elif kind == CREATE:
+        elif kind == txns.CREATE:
             self._record_child_change(zxid, path, 1, fields)
-        elif kind == DELETE:
+        elif kind == txns.DELETE:
             self._record_child_change(zxid, path, -1)
         elif (
-            kind in {SET_DATA, SET_ACL}
+            kind in {txns.SET_DATA, txns.SET_ACL}
             and (incarnation := self._current.get(b"" if path == ROOT else path)) is not None
         ):
             txn: Any = segments_.txn(fields)
-            (incarnation.add_set_data if kind == SET_DATA else incarnation.add_set_acl)(zxid, txn)
+            (incarnation.add_set_data if kind == txns.SET_DATA else incarnation.add_set_acl)(zxid, txn)
             self.kept_bytes += _CHANGE_BYTES + len(fields[5] or b"")
-        elif kind == CREATE_OVERFLOWING:
+        elif kind == txns.CREATE_OVERFLOWING:
             raise LookupError("a sequence counter has overflowed")
 
     def _record_child_change(
@@ -358,22 +347,22 @@ class Incarnation:
 
     __slots__ = ("_acls", "_child_zxids", "_counts", "_sets", "_start", "begin_zxid", "names", "path")
 
-    def __init__(self, path: bytes, begin_zxid: int, start: bytes | CreateTxn | None, *, has_names: bool) -> None:
+    def __init__(self, path: bytes, begin_zxid: int, start: bytes | txns.CreateTxn | None, *, has_names: bool) -> None:
         """`start` is the initial record or the txn that created the znode, or None if the znode did not exist."""
         self.path = path
         self.begin_zxid = begin_zxid
         self.names: list[bytes] | None = [] if has_names else None
         self._start = start
-        self._sets: list[tuple[int, Change]] = []
-        self._acls: list[tuple[int, Change]] = []
+        self._sets: list[tuple[int, txns.Change]] = []
+        self._acls: list[tuple[int, txns.Change]] = []
         self._child_zxids = array("q")
         self._counts = array("q", (0,))
 
-    def add_set_data(self, zxid: int, txn: Change) -> None:
+    def add_set_data(self, zxid: int, txn: txns.Change) -> None:
         """Record a setData."""
         self._sets.append((zxid, txn))
 
-    def add_set_acl(self, zxid: int, txn: Change) -> None:
+    def add_set_acl(self, zxid: int, txn: txns.Change) -> None:
         """Record a setACL."""
         self._acls.append((zxid, txn))
 
@@ -418,7 +407,7 @@ class Incarnation:
         }
 
     def _initial_record(self) -> bytes | None:
-        if isinstance(self._start, CreateTxn):
+        if isinstance(self._start, txns.CreateTxn):
             tree = partial_tree({ROOT: _PLACEHOLDER, paths_.parent_of(self.path): _PLACEHOLDER}, {})
             self._start = apply.create(tree, self.begin_zxid, self._start)
         return self._start

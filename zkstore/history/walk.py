@@ -14,21 +14,11 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from zkstore.errors import StorageError
 from zkstore.history.access import HistoryAccess
 from zkstore.history.tree_at import RecordOf
+from zkstore.model import txns
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.record import acl_of
-from zkstore.model.txns import (
-    CloseSessionTxn,
-    CreateTxn,
-    DeleteTxn,
-    ReconfigTxn,
-    SetAclTxn,
-    SetDataTxn,
-    Txn,
-    parts_of,
-    paths_of,
-)
 from zkstore.model.watches import EventType
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
@@ -41,12 +31,12 @@ if TYPE_CHECKING:
 Event: TypeAlias = tuple[int, int, int, bytes]
 """(zxid, time in ms, event type, path)"""
 
-EVENT_TYPES: Final[dict[type[Txn], EventType]] = {
-    CreateTxn: EventType.NODE_CREATED,
-    SetDataTxn: EventType.NODE_DATA_CHANGED,
-    ReconfigTxn: EventType.NODE_DATA_CHANGED,
-    DeleteTxn: EventType.NODE_DELETED,
-    CloseSessionTxn: EventType.NODE_DELETED,
+EVENT_TYPES: Final[dict[type[txns.Txn], EventType]] = {
+    txns.CreateTxn: EventType.NODE_CREATED,
+    txns.SetDataTxn: EventType.NODE_DATA_CHANGED,
+    txns.ReconfigTxn: EventType.NODE_DATA_CHANGED,
+    txns.DeleteTxn: EventType.NODE_DELETED,
+    txns.CloseSessionTxn: EventType.NODE_DELETED,
 }
 
 _DENY_ALL: Final = (Acl(0, "world", "anyone"),)  # Stands in for an unknown ACL, and grants nothing.
@@ -54,26 +44,28 @@ _SCAN_BYTES_MAX: Final = 16 << 20  # Bounds how much log one request scans.
 _EVENT_BYTES: Final = 24  # The estimated size of an event, excluding its path.
 
 
-def touched(txn: Txn, top: bytes) -> list[tuple[Txn, bytes]]:
+def touched(txn: txns.Txn, top: bytes) -> list[tuple[txns.Txn, bytes]]:
     """Return (part of the txn, path) for each znode at or below `top` that the txn changes, in order."""
-    return [(part, path) for part in parts_of(txn) for path in paths_of(part) if is_at_or_below(path, top)]
+    return [(part, path) for part in txns.parts_of(txn) for path in txns.paths_of(part) if is_at_or_below(path, top)]
 
 
 def touched_paths(source: Source, top: bytes, after_zxid: int, end_zxid: int) -> set[bytes]:
     """Return the paths at or below `top` that changed between two zxids."""
-    return {path for _, txn in source.txns(after_zxid, end_zxid) for path in paths_of(txn) if is_at_or_below(path, top)}
+    return {
+        path for _, txn in source.txns(after_zxid, end_zxid) for path in txns.paths_of(txn) if is_at_or_below(path, top)
+    }
 
 
 def visible_changes(
-    zxid: int, changes: list[tuple[Txn, bytes]], event_filter: ForwardEventFilter | BackwardEventFilter | None
-) -> list[tuple[Txn, bytes]]:
+    zxid: int, changes: list[tuple[txns.Txn, bytes]], event_filter: ForwardEventFilter | BackwardEventFilter | None
+) -> list[tuple[txns.Txn, bytes]]:
     """Filter the result of `touched` down to the changes that a caller may see. Super needs no filter."""
     if event_filter is None or not changes:
         return changes
     if len(changes) == 1:
         return changes if event_filter.is_visible(zxid, changes[0][1]) else []
     # Changes that precede a create in the same txn belong to an earlier znode with that path.
-    created_at = {path: index for index, (part, path) in enumerate(changes) if isinstance(part, CreateTxn)}
+    created_at = {path: index for index, (part, path) in enumerate(changes) if isinstance(part, txns.CreateTxn)}
     paths = {path for path in {path for _, path in changes} if event_filter.is_visible(zxid, path)}
     return [each for index, each in enumerate(changes) if each[1] in paths and index >= created_at.get(each[1], 0)]
 
@@ -91,10 +83,10 @@ class ForwardEventFilter:
         self._before = before
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
-    def advance(self, txn: Txn) -> None:
+    def advance(self, txn: txns.Txn) -> None:
         """Record the ACLs that the next txn sets."""
-        for part in parts_of(txn):
-            if isinstance(part, CreateTxn | SetAclTxn):
+        for part in txns.parts_of(txn):
+            if isinstance(part, txns.CreateTxn | txns.SetAclTxn):
                 self._acls[part.path] = OPEN_ACL if part.acl is None else tuple(Acl(*entry) for entry in part.acl)
 
     def is_visible(self, zxid: int, path: bytes) -> bool:
@@ -160,7 +152,7 @@ class BackwardScan:
         self._passed: list[Segment] = []
         self.last = self._end + 1
 
-    def __iter__(self) -> Iterator[tuple[int, Txn]]:
+    def __iter__(self) -> Iterator[tuple[int, txns.Txn]]:
         count = 0
         for segment in self._source.segments_back(self._end):
             self._passed.append(segment)
@@ -192,10 +184,10 @@ class BackwardEventFilter:
         self._passed: set[bytes] = set()
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
-    def step_back(self, txn: Txn) -> None:
+    def step_back(self, txn: txns.Txn) -> None:
         """Step back over the current txn, and discard the ACLs that it set."""
-        for part in parts_of(txn):
-            if isinstance(part, SetAclTxn):
+        for part in txns.parts_of(txn):
+            if isinstance(part, txns.SetAclTxn):
                 self._acls.pop(part.path, None)
                 self._passed.add(part.path)
 
@@ -216,4 +208,4 @@ class BackwardEventFilter:
     @cached_property
     def _acls_set_later(self) -> set[bytes]:
         newer = self._trees.source().txns(self._end_zxid, self._trees.end_zxid)
-        return {part.path for _, txn in newer for part in parts_of(txn) if isinstance(part, SetAclTxn)}
+        return {part.path for _, txn in newer for part in txns.parts_of(txn) if isinstance(part, txns.SetAclTxn)}

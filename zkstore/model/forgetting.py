@@ -12,17 +12,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zkstore.model import record as records_
-from zkstore.model.txns import (
-    DELETE,
-    Change,
-    CloseSessionTxn,
-    CreateTxn,
-    DeleteTxn,
-    MultiTxn,
-    SetDataTxn,
-    Txn,
-    parts_of,
-)
+from zkstore.model import txns
 
 SCRATCH: Final = b"/zookeeper/forget-"
 """The prefix of scratch znodes, whose random data is erased along with the target. See `storage.rechaining`."""
@@ -87,7 +77,7 @@ class SupersededVersions:
         if data and data != placeholder(data):
             self._live[path] = (zxid, hash(data))
 
-    def scan(self, zxid: int, txn: Txn) -> None:
+    def scan(self, zxid: int, txn: txns.Txn) -> None:
         """Scan the next txn."""
         if zxid > self.as_of_zxid:
             return
@@ -95,15 +85,15 @@ class SupersededVersions:
             path = change.path
             if not self.wanted.covers(path):
                 continue
-            if path in self._newest or isinstance(change, CreateTxn):
+            if path in self._newest or isinstance(change, txns.CreateTxn):
                 live = self._live.pop(path, None)
             else:
                 live = (_BEFORE, 0)  # The version was written before the log starts.
             if live is not None:
                 self._end(path, live, zxid)
             self.last_zxid = zxid
-            self._newest[path] = None if isinstance(change, DeleteTxn) else (zxid, part)
-            if not isinstance(change, DeleteTxn) and change.data and change.data != placeholder(change.data):
+            self._newest[path] = None if isinstance(change, txns.DeleteTxn) else (zxid, part)
+            if not isinstance(change, txns.DeleteTxn) and change.data and change.data != placeholder(change.data):
                 self._live[path] = (zxid, hash(change.data))
 
     def finish(self) -> None:
@@ -132,14 +122,14 @@ class SupersededVersions:
         at = bisect_right(self._starts, zxid) - 1
         return at >= 0 and zxid < self._ranges[at][1]
 
-    def forget(self, zxid: int, txn: Txn) -> Txn:
+    def forget(self, zxid: int, txn: txns.Txn) -> txns.Txn:
         """Return the txn with superseded data replaced, or the same object if it has none."""
         if zxid > self.as_of_zxid or not self.any_found:
             return txn
-        if isinstance(txn, MultiTxn):
+        if isinstance(txn, txns.MultiTxn):
             changes = tuple(self._without(zxid, part, change) for part, change in enumerate(txn.changes))
             return txn if changes == txn.changes else txn._replace(changes=changes)
-        return self._without(zxid, 0, txn) if isinstance(txn, CreateTxn | SetDataTxn) else txn
+        return self._without(zxid, 0, txn) if isinstance(txn, txns.CreateTxn | txns.SetDataTxn) else txn
 
     def forget_record(self, path: bytes, record: bytes) -> bytes:
         """Return a stored record with superseded data replaced, or the same object if it has none."""
@@ -160,8 +150,12 @@ class SupersededVersions:
             self.scratches += is_scratch
             self._past.setdefault(path, set()).add(data)
 
-    def _without(self, zxid: int, part: int, change: Change) -> Change:
-        if not isinstance(change, CreateTxn | SetDataTxn) or not change.data or change.path not in self._newest:
+    def _without(self, zxid: int, part: int, change: txns.Change) -> txns.Change:
+        if (
+            not isinstance(change, txns.CreateTxn | txns.SetDataTxn)
+            or not change.data
+            or change.path not in self._newest
+        ):
             return change
         data = placeholder(change.data)
         return (
@@ -169,12 +163,12 @@ class SupersededVersions:
         )
 
 
-def _changes(txn: Txn) -> Iterator[tuple[int, CreateTxn | SetDataTxn | DeleteTxn]]:
+def _changes(txn: txns.Txn) -> Iterator[tuple[int, txns.CreateTxn | txns.SetDataTxn | txns.DeleteTxn]]:
     """Yield a txn's data changes in order, each with its index in the multi."""
-    if isinstance(txn, CloseSessionTxn):
+    if isinstance(txn, txns.CloseSessionTxn):
         for path in txn.paths:
-            yield 0, DeleteTxn(DELETE, txn.session_id, txn.cxid, txn.time_ms, path)
+            yield 0, txns.DeleteTxn(txns.DELETE, txn.session_id, txn.cxid, txn.time_ms, path)
         return
-    for part, change in enumerate(parts_of(txn)):
-        if isinstance(change, CreateTxn | SetDataTxn | DeleteTxn):
+    for part, change in enumerate(txns.parts_of(txn)):
+        if isinstance(change, txns.CreateTxn | txns.SetDataTxn | txns.DeleteTxn):
             yield part, change

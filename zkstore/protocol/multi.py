@@ -17,12 +17,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import KEEPER_READS, KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode, int_set
-from zkstore.protocol.records import (
-    CreateRequest,
-    CreateTtlRequest,
-    Operation,
-    decode_operation,
-)
+from zkstore.protocol.records import CreateRequest, CreateTtlRequest, Operation, decode_operation
 from zkstore.protocol.responses import (
     Children2Response,
     ChildrenResponse,

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from zkstore.model import record as records_
+from zkstore.model import record
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
@@ -44,7 +44,7 @@ class StorageApi:
             data = await self._app.read(lambda: reading.data(reader, path, ""), is_past=False)
             return Response(content=data, content_type="application/octet-stream")
         tree = reader.trees.current()
-        stat = records_.stat_of(reader.record(tree, path))
+        stat = record.stat_of(reader.record(tree, path))
         names = await self._app.read(lambda: tree.names(path), is_past=False)
         texts, stat_value = map(values.text, names), _stat_value(stat._asdict())
         if len(names) > _BUFFERED_NAMES_MAX:

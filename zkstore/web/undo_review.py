@@ -11,7 +11,7 @@ from zkstore.client.client import Client
 from zkstore.client.restoring import executor
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
 from zkstore.history.undo import Undo
-from zkstore.model import record as records_
+from zkstore.model import record
 from zkstore.model import zxid as zxids
 from zkstore.web import values
 
@@ -23,7 +23,7 @@ _ADVICE: Final = "Open the undo again to review it"
 
 def mark(undo: Undo) -> str:
     """Return a fingerprint of the writes and the znodes' versions, which identifies the plan that the user reviewed."""
-    versions = [(path, now and records_.stat_of(now)[:7]) for path, now, _ in undo.plan.written]
+    versions = [(path, now and record.stat_of(now)[:7]) for path, now, _ in undo.plan.written]
     return hashlib.sha256(repr((versions, undo.plan.steps)).encode()).hexdigest()[:32]
 
 

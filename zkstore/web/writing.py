@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import trio
 
+from zkstore import errors
 from zkstore.client.chroot import Chroot
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, pipelining, planner, subtrees
@@ -24,14 +25,6 @@ from zkstore.client.restoring.planner import RecordChange
 from zkstore.client.session.connection import dial_in_process
 from zkstore.client.session.state import SessionState
 from zkstore.client.transaction import create_operation, in_batches
-from zkstore.errors import (
-    BadVersionError,
-    ClientError,
-    NodeExistsError,
-    NoNodeError,
-    RequestTooLargeError,
-    ZkStoreError,
-)
 from zkstore.history.tree_at import TreeAt
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl, Identity, has_super
@@ -44,7 +37,7 @@ from zkstore.storage.backup import jsonlines_reader
 from zkstore.web.users import WebUser
 
 
-class ConflictError(ZkStoreError):
+class ConflictError(errors.ZkStoreError):
     """The tree differs from what the user saw when submitting the request."""
 
 
@@ -153,7 +146,7 @@ class UserSessions:
                         break
                     with trio.move_on_after(_IDLE_CHECK_S):
                         await forgotten.wait()
-        except ClientError:
+        except errors.ClientError:
             if own is None:
                 raise
         finally:
@@ -175,7 +168,7 @@ class UserSessions:
 
 def _check_size(path: str, body: bytes, bytes_max: int) -> None:
     if (size := _HEADER_BYTES + len(body)) > bytes_max:
-        raise RequestTooLargeError(path, size, bytes_max)
+        raise errors.RequestTooLargeError(path, size, bytes_max)
 
 
 def check_path_size(path: str, bytes_max: int) -> None:
@@ -207,7 +200,7 @@ async def require_same_znode(client: Client, path: str, czxid: int | None) -> No
     await client.sync()
     stat = await client.exists(path)
     if stat is not None and stat.czxid != czxid:
-        raise BadVersionError(path)
+        raise errors.BadVersionError(path)
 
 
 async def set_acl(
@@ -222,7 +215,7 @@ async def set_acl(
     async def set_one(each: str) -> bool:
         try:
             await client.set_acl(each, acl)
-        except NoNodeError:  # deleted concurrently
+        except errors.NoNodeError:  # deleted concurrently
             return False
         return True
 
@@ -260,7 +253,7 @@ async def subtree_paths(client: Client, tree: TreeAt, path: str) -> list[str]:
             continue
         try:
             names = await client.children(found[at])
-        except NoNodeError:
+        except errors.NoNodeError:
             if not at:
                 raise
             del found[at]  # deleted concurrently
@@ -277,7 +270,7 @@ def explain_missing_parent(path: str) -> Iterator[None]:
     """Name the missing parent when creating `path` fails. The server's error names only the new znode."""
     try:
         yield
-    except NoNodeError as error:
+    except errors.NoNodeError as error:
         if error.path != path:
             raise
         above = parent_of(path.encode()).decode()
@@ -302,7 +295,7 @@ async def copy(
         raise ConflictError(f"{living.decode()} is ephemeral: it cannot be moved")
     wanted, _ = subtrees.relocated(source.items(), path.encode(), target.encode())
     if not wanted:
-        raise NoNodeError(path)
+        raise errors.NoNodeError(path)
     there = await _read(client, tree, target)
     leaving = [RecordChange(each, record, None) for each, record in source.items()] if moves else []
     fresh = [RecordChange(each, None, record) for each, record in (there | wanted).items()]
@@ -318,14 +311,14 @@ async def copy(
     part, full = (wanted, there) if is_copied else (there, wanted)
     is_alike = all(each in full and planner.is_partly_restored(record, full[each]) for each, record in part.items())
     if not (can_be_cut_off and is_alike):
-        raise NodeExistsError(target)
+        raise errors.NodeExistsError(target)
     warnings: list[str] = []
     if not is_copied:  # finish the copy before deleting any source znode
         with explain_missing_parent(target):
             _, warnings = await _fill(client, there, wanted, bytes_max)
     try:
         await executor.execute(client, await trio.to_thread.run_sync(planner.plan, leaving), bytes_max=bytes_max)
-    except ZkStoreError as error:
+    except errors.ZkStoreError as error:
         error.add_note(f"{target} is complete, but {path} is not deleted yet")
         raise
     return len(fresh), warnings

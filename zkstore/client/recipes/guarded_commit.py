@@ -17,13 +17,7 @@ from typing import TYPE_CHECKING, Final
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.base import SENDS_MAX, delete_if_exists
 from zkstore.client.recipes.protected import children_or_empty, retry
-from zkstore.errors import (
-    ConnectionLossError,
-    NoAuthError,
-    NodeExistsError,
-    QuotaExceededError,
-    ZkStoreError,
-)
+from zkstore.errors import ConnectionLossError, NoAuthError, NodeExistsError, QuotaExceededError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.protocol.multi import Op, OpResponse, Result
 from zkstore.protocol.opcodes import CreateMode, Opcode

@@ -18,21 +18,12 @@ from typing import Final, TypeAlias
 
 import anyio.to_thread
 
-from zkstore import limits
+from zkstore import errors, limits
 from zkstore.client.client import Client
 from zkstore.client.restoring import pipelining, planner, subtrees
 from zkstore.client.restoring.planner import OPENING_PERMS, Plan, RecordChange, StepVerb, SubtreeWrite
-from zkstore.errors import (
-    ClientError,
-    ConnectionLossError,
-    NoAuthError,
-    NoNodeError,
-    RequestError,
-    RequestTooLargeError,
-    StorageError,
-)
 from zkstore.model import acl as acls
-from zkstore.model import record as records_
+from zkstore.model import record
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.paths import sequence_number_of, text_of
@@ -58,7 +49,7 @@ _FILLER_NAME: Final = "~zkstore"
 _NEEDS: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
 
 
-class ChangedSinceError(StorageError):
+class ChangedSinceError(errors.StorageError):
     """Another client has changed a znode since it was read."""
 
 
@@ -74,7 +65,7 @@ def check_request_sizes(plan: Plan, bytes_max: int) -> None:
         if step.verb in (StepVerb.CREATE, StepVerb.SET_ACL):
             size += _acl_bytes(step.acl) + (0 if step.ttl_ms is None else _TTL_BYTES)
         if size > bytes_max:
-            raise RequestTooLargeError(step.path, size, bytes_max)
+            raise errors.RequestTooLargeError(step.path, size, bytes_max)
 
 
 def is_atomic(plan: Plan, bytes_max: int) -> bool:
@@ -93,10 +84,10 @@ async def verify_unchanged(client: Client, changes: Sequence[RecordChange], advi
     async def compare(path: str) -> RecordChange:
         change, stat = by_path[path], await client.exists(path)
         _, now, then = change
-        why = _difference(stat, None if now is None else records_.stat_of(now))
+        why = _difference(stat, None if now is None else record.stat_of(now))
         if why is None:
-            return change if now is None or stat is None else change._replace(now=records_.with_stat(now, stat))
-        with suppress(NoAuthError):
+            return change if now is None or stat is None else change._replace(now=record.with_stat(now, stat))
+        with suppress(errors.NoAuthError):
             current = await subtrees.record(client, path)
             if current is None or then is None:
                 is_expected = current is then or (current is not None and now is not None and _is_opened(current, now))
@@ -129,8 +120,8 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
 
 def _is_opened(current: bytes, now: bytes, then: bytes | None = None) -> bool:
     """Return whether it is the same znode, with its old ACL (perhaps opened) and either its old or the wanted data."""
-    stat, old = records_.stat_of(current), records_.stat_of(now)
-    has_data = stat.version == old.version or (then is not None and records_.data_of(current) == records_.data_of(then))
+    stat, old = record.stat_of(current), record.stat_of(now)
+    has_data = stat.version == old.version or (then is not None and record.data_of(current) == record.data_of(then))
     return stat.czxid == old.czxid and has_data and planner.own_acl(current) == planner.own_acl(now)
 
 
@@ -153,7 +144,7 @@ async def execute(
         await run.write()
         warnings = await run.advance(advance_max)
         await run.close()
-    except (RequestError, ClientError) as error:
+    except (errors.RequestError, errors.ClientError) as error:
         await run.give_up(error)
         raise
     return warnings
@@ -204,7 +195,7 @@ class _Run:
             if now is None or planner.is_ephemeral(now):
                 self._creating_with[path], self._closing[path] = (*acl, entry), (acl, 0)
             elif may(acl, acls.ADMIN):
-                stat = await self._client.set_acl(path, (*acl, entry), version=records_.stat_of(now).aversion)
+                stat = await self._client.set_acl(path, (*acl, entry), version=record.stat_of(now).aversion)
                 self._opened[path] = acl, stat.aversion
                 if then is not None:
                     self._closing[path] = acl_of(then), stat.aversion
@@ -241,12 +232,12 @@ class _Run:
             steps = list(_filler_writes(behind))
             try:
                 steps = steps[: await self._commit(steps, together=2)]
-            except RequestError as error:
+            except errors.RequestError as error:
                 if error.path is None:
                     raise
                 path = error.path.rpartition("/")[0] or "/"
                 del behind[path]
-                if not isinstance(error, NoNodeError):  # The server deletes empty containers.
+                if not isinstance(error, errors.NoNodeError):  # The server deletes empty containers.
                     failures[path] = f"the server refused a child ({error.name}). Fix that, and run it again"
                 continue
             for step in steps[::2]:
@@ -273,12 +264,12 @@ class _Run:
         for path, (acl, version) in self._opened.items():
             try:
                 await self._set_acl(path, acl, version)
-            except RequestError:
+            except errors.RequestError:
                 continue  # It is restored already, or another client has changed it.
-            except ClientError:
+            except errors.ClientError:
                 is_open = True
                 break
-        if self._made or is_open or isinstance(error, ClientError):
+        if self._made or is_open or isinstance(error, errors.ClientError):
             total = len(self._plan.steps)
             note = f"some of the writes may be made already (at least {min(self._made, total):,} of {total:,})"
             error.__notes__ = [f"{note}. Run it again to finish"]
@@ -286,12 +277,12 @@ class _Run:
                 error.add_note("until then, some ACLs have one more entry, which lets you write")
 
     async def _stat(self, path: str) -> Stat | None:
-        with suppress(NoAuthError):
+        with suppress(errors.NoAuthError):
             return await self._client.exists(path)
         return None
 
     async def _set_acl(self, path: str, acl: tuple[Acl, ...], version: int | None) -> None:
-        with suppress(NoNodeError):  # The server may have deleted a container or a TTL znode.
+        with suppress(errors.NoNodeError):  # The server may have deleted a container or a TTL znode.
             await self._client.set_acl(path, acl, version=-1 if version is None else version)
 
     async def _commit(self, steps: Sequence[SubtreeWrite], *, together: int = 1) -> int:
@@ -312,13 +303,13 @@ class _Run:
             try:
                 await _send(self._client, part)
                 return len(part)
-            except ConnectionLossError as error:
+            except errors.ConnectionLossError as error:
                 if together == 1 and await self._was_applied(part):
                     return len(part)
                 size = sum(map(_bytes_of, part))
                 losses += len(part) == together
                 if losses == _LOSSES_MAX:
-                    raise ClientError(
+                    raise errors.ClientError(
                         f"the server closes the connection at the write of {part[0].path}, which has about {size:,}"
                         " bytes. Raise jute.maxbuffer at the server if it is below that"
                     ) from error

@@ -17,12 +17,7 @@ from typing import Final
 import trio
 
 from zkstore.client import Client
-from zkstore.errors import (
-    BadVersionError,
-    ConnectionLossError,
-    NoNodeError,
-    ZkStoreError,
-)
+from zkstore.errors import BadVersionError, ConnectionLossError, NoNodeError, ZkStoreError
 from zkstore.testing.durations import Times
 
 _WRITERS: Final = 8
