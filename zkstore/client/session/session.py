@@ -92,6 +92,7 @@ Other sessions check with their next ping: a thousand threads that woke this oft
 _AUTH: Final = int(Opcode.AUTH)
 _MULTI: Final = int(Opcode.MULTI)
 _REPLY_HEAD: Final = struct.Struct(">iqi")
+_REPLY_HEAD_BYTES: Final = _REPLY_HEAD.size
 
 _is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
 
@@ -317,8 +318,8 @@ class Session:
         call = Call(xid, opcode, body, self._loop.latch(), on_reply)
         call.life = life
         self._waiting[call] = None
-        if self._connection is not None and self._connection.idle_sender is not None:
-            self._connection.wake_sender()
+        if (connection := self._connection) is not None and connection.idle_sender is not None:
+            connection.wake_sender()
         if self.server is None and not self.waits:
             call.since_s = self._loop.now()
             if len(self._waiting) == 1:
@@ -828,17 +829,17 @@ class Session:
         for frame in frames:
             if self.server is None or self._ended is not None:
                 return
-            if len(frame) < _REPLY_HEAD.size:
+            if len(frame) < _REPLY_HEAD_BYTES:
                 raise ProtocolError(f"a reply of {len(frame)} bytes, which is too short for its header")
             xid, zxid, code = _REPLY_HEAD.unpack_from(frame)
-            body = Reader(frame, _REPLY_HEAD.size)
+            body = Reader(frame, _REPLY_HEAD_BYTES)
             if xid == XID_PING:
                 answered_sent_s = connection.pings.pop(0) if connection.pings else answered_sent_s
             elif xid < 0 and xid in (XID_NOTIFICATION, XID_AUTH, XID_SET_WATCHES):
                 self._handle_special_xid(connection, xid, zxid, code, body)
             elif xid == XID_MIRROR:
                 if (follower := self.stream_receivers.get(body.int32())) is not None:
-                    follower.take(zxid, frame[_REPLY_HEAD.size :])
+                    follower.take(zxid, frame[_REPLY_HEAD_BYTES:])
             elif not sent or sent[0].xid != xid:
                 raise ProtocolError(f"a reply to request {xid}, which is not the next one")
             else:
