@@ -44,6 +44,12 @@ def test_every_package_belongs_to_a_layer() -> None:
     assert packages - {"testing"} <= ranked
 
 
+def test_no_file_imports_a_test_file() -> None:
+    imports = re.compile(r"^ *(?:from|import) (?:tests\b|\.)[\w., ]*(?:\([^)]*)?\btest_", re.MULTILINE)
+    importers = [path for path in (ROOT / "tests").rglob("*.py") if imports.search(path.read_text())]
+    assert not importers, "move the code that they share to a module of its own"
+
+
 def test_every_folder_has_an_init_file() -> None:
     missing = {path.parent for path in PACKAGE.rglob("*.py") if not path.with_name("__init__.py").exists()}
     assert not missing, "each of these needs an __init__.py that says what belongs there"

@@ -8,13 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.admin.recorded_server import (
-    EXPIRY_MS,
-    FIRST,
-    EmptyServer,
-    MemberOfThree,
-    RecordedServer,
-)
+from tests.admin.asking import ask
+from tests.admin.recorded_server import EXPIRY_MS, FIRST, EmptyServer, MemberOfThree, RecordedServer
 from tests.admin.route_calls import ask as http_ask
 from zkstore.admin import java_format
 from zkstore.admin.four_letter_words import WORDS, FourLetterWords
@@ -26,16 +21,6 @@ from zkstore.version import ZOOKEEPER_VERSION
 
 def mntr(view: ServerView) -> dict[str, str]:
     return dict(line.split("\t", 1) for line in ask(b"mntr", view).splitlines())
-
-
-def ask(word: bytes, view: ServerView | None = None) -> str:
-    return answer(FourLetterWords(view or RecordedServer(), {"*"}), word)
-
-
-def answer(words: FourLetterWords, word: bytes) -> str:
-    said = words.run(word)
-    assert said is not None
-    return (said if isinstance(said, bytes) else b"".join(said)).decode()
 
 
 @pytest.fixture(autouse=True)

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.admin.test_four_letter_words import RecordedServer, ask
-from tests.replica.flow.test_turns import turn
+from tests.admin.asking import ask
+from tests.admin.recorded_server import RecordedServer
+from tests.replica.flow.turn_taking import turn
 from tests.replica.world import World
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.server.config.config import Config

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.server.cluster.test_apache_peers import Voter, voter  # noqa: F401
+from tests.server.cluster.apache_voter import Voter, voter  # noqa: F401
 from zkstore.cli import observe
 from zkstore.cli.serve import program as serve
 from zkstore.client import connect

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.consensus.harness import World
-from tests.consensus.peer.test_slow_disks import ensemble, recover, warnings, write
+from tests.consensus.peer.slow_disks import ensemble, recover, warnings, write
 from zkstore.consensus.learning.catch_up import CatchUpMeter
 from zkstore.consensus.progress import StallKind
 from zkstore.protocol import messages

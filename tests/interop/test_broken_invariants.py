@@ -11,8 +11,8 @@ from zlib import crc32
 import pytest
 
 from tests.interop.conftest import StartServer
+from tests.interop.ensemble import Ensemble
 from tests.interop.processes import ServerProcess, run_zkstore
-from tests.interop.test_ensemble import Ensemble
 from tools.harness.raw_client import RawClient, create, get_data
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store

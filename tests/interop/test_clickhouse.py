@@ -16,8 +16,8 @@ import pytest
 from tests.authority import Authority
 from tests.interop.clickhouse import Engine, QueryError, debian_server, engine
 from tests.interop.conftest import USUAL_FLAGS, StartServer
+from tests.interop.ensemble import Ensemble
 from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
-from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_MS, wait_until
 from zkstore import manual
 from zkstore.client import OPEN_ACL, connect_blocking, digest_acl

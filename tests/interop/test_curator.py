@@ -9,15 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.interop.conftest import Connect, Servers
+from tests.interop.curator import JARS
 from tests.interop.processes import ServerProcess
 from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 
 pytestmark = pytest.mark.heavy
 
-JARS = [
-    Path(f"/usr/share/java/{name}.jar")
-    for name in ("curator-client", "curator-framework", "curator-recipes", "guava", "slf4j-api", "zookeeper")
-]
 RECIPES = ["lock", "semaphore", "election", "counter", "shared count", "double barrier", "queue", "group", "cache"]
 
 

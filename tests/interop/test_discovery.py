@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.interop.test_curator import JARS
+from tests.interop.curator import JARS
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 from zkstore.client import Endpoint, Instance, connect_blocking

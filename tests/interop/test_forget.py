@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from tests.interop.processes import ServerProcess
-from tests.storage.test_forgetting import findings, holding
+from tests.storage.secret_search import findings, holding
 from tests.waiting import wait_until
 from zkstore.cli.main import main
 from zkstore.client import Client, connect

@@ -17,8 +17,8 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
 from tests.interop.conftest import Connect, StartServer
+from tests.interop.ensemble import Ensemble
 from tests.interop.processes import run_zkstore
-from tests.interop.test_ensemble import Ensemble
 from tests.waiting import wait_until
 from tools.harness.raw_client import RawClient, request
 from zkstore.client import History

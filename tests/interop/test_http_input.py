@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.interop import http_fuzz
+from tests.interop.ensemble import Ensemble
 from tests.interop.http_fuzz import DEEP_PATH, FuzzedRequest
 from tests.interop.processes import ServerProcess
-from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
 from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.errors import NoNodeError

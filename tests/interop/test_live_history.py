@@ -18,8 +18,8 @@ from kazoo.retry import KazooRetry
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.interop.conftest import Connect, StartServer
+from tests.interop.ensemble import Ensemble
 from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
-from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_S, until, wait_until
 from tools.harness.raw_client import RawClient, create, get_data, request
 from zkstore.client import Client, WatchEvent

@@ -9,8 +9,8 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.retry import KazooRetry
 
+from tests.interop.ensemble import Ensemble
 from tests.interop.processes import ServerProcess
-from tests.interop.test_ensemble import Ensemble
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.raw_client import RawClient, create, request, set_data
 from zkstore.errors import EphemeralOnLocalSessionError

@@ -6,7 +6,7 @@ import anyio
 import pytest
 from kazoo.protocol.connection import _CONNECTION_DROP
 
-from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Dialler, read_tree, run, take
+from tests.client.recipes.mirror_steps import CHANGED, CREATED, DELETED, Dialler, read_tree, run, take
 from tests.interop.conftest import Connect, Servers
 from tests.replica.keeper import frames
 from tests.waiting import DEADLINE_S, wait_until

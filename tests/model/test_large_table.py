@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from tests.model.test_tree import SESSION, changed, created, deleted, grow
+from tests.model.tree_changes import SESSION, changed, created, deleted, grow
 from zkstore import limits
 from zkstore.history.trees import TreeInMemory
 from zkstore.model.acl import Acl

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from tests.model.tree_changes import SESSION, changed, created, deleted, grow
 from zkstore.errors import DamageError
 from zkstore.model import apply
 from zkstore.model.acl import Acl
@@ -13,31 +14,12 @@ from zkstore.model.paths import parent_of
 from zkstore.model.record import CONTAINER_OWNER, digest_of, make
 from zkstore.model.stat import Stat
 from zkstore.model.tree import SessionRecord, Tree, session_digest
-from zkstore.model.txns import CREATE, DELETE, SET_DATA, CreateTxn, DeleteTxn, SetDataTxn, Txn
-
-SESSION = 0x0123456789ABCDEF
+from zkstore.model.txns import Txn
 
 
 @pytest.fixture
 def tree() -> Tree:
     return Tree.new()
-
-
-def grow(tree: Tree, *txns: Txn) -> Tree:
-    apply.apply_segment(tree, tree.zxid + 1, txns)
-    return tree
-
-
-def created(path: bytes, data: bytes | None = b"", owner: int = 0, acl: tuple[Acl, ...] | None = None) -> CreateTxn:
-    return CreateTxn(CREATE, SESSION, 1, 1_000, path, data, acl, owner)
-
-
-def changed(path: bytes, data: bytes, version: int = 1) -> SetDataTxn:
-    return SetDataTxn(SET_DATA, SESSION, 1, 2_000, path, data, version)
-
-
-def deleted(path: bytes) -> DeleteTxn:
-    return DeleteTxn(DELETE, SESSION, 1, 2_000, path)
 
 
 # --- the start ------------------------------------------------------------------------------------

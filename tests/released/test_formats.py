@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.released import reader
-from tests.released.test_samples import every_release, unpacked
+from tests.released.sample_files import every_release, unpacked
 from zkstore.model.txns import RECORDS
 from zkstore.storage import log
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import tarfile
 from base64 import b64decode
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from tests.released.sample_files import RELEASED, every_release, unpacked
 from tests.storage.backup.trees import check_znodes
 from tools.harness import old_releases
 from tools.harness.sample_tree import as_json, read_tree
@@ -21,16 +20,6 @@ from zkstore.model.record import data_of, stat_of
 from zkstore.storage.inspection.source import open_source
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Ensemble, Server
-
-RELEASED = [old_releases.SAMPLES / release for release in old_releases.RELEASES]
-every_release = pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.name)
-
-
-def unpacked(release: Path, name: str, home: Path) -> tuple[Path, dict[str, Any]]:
-    """Return an unpacked data directory, and what clients saw in it."""
-    with tarfile.open(release / f"{name}.tar.gz") as archive:
-        old_releases.unpack(archive, home)
-    return home / name, json.loads((release / f"{name}.json").read_text())
 
 
 def test_no_release_with_samples_is_left_out() -> None:

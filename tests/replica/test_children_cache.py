@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
-from tests.replica.flow.test_turns import TURN_NS, Frames, finish, plant, turn
+from tests.replica.flow.turn_taking import TURN_NS, Frames, finish, plant, turn
 from tests.replica.world import World
 from tests.trials import trials
 from zkstore import limits

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
-from tests.replica.flow.test_turns import Frames
+from tests.replica.flow.turn_taking import Frames
 from tests.replica.world import World
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
 from zkstore.model.watches import WatchKind

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import shutil
-import struct
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -14,8 +13,9 @@ import pytest
 import trio
 from pytest_trio import trio_fixture
 
+from tests.server.service_client import Client
 from tests.waiting import DEADLINE_S, until
-from tools.harness.raw_client import Reply, connect_request, create, get_data, request
+from tools.harness.raw_client import connect_request, create, get_data, request
 from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import DeleteRequest
@@ -36,35 +36,6 @@ Join = Callable[..., Awaitable["Client"]]
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
     return Config(data_dir=tmp_path / "data", client_host="127.0.0.1", client_port=0, tick_ms=2_000)
-
-
-class Client:
-    """One connection with a session."""
-
-    def __init__(self, stream: trio.SocketStream) -> None:
-        self._stream = stream
-        self._received = b""
-
-    async def frame(self) -> bytes:
-        while len(self._received) < 4 or len(self._received) < 4 + struct.unpack_from(">i", self._received)[0]:
-            data = await self._stream.receive_some(65536)
-            if not data:
-                raise EOFError
-            self._received += data
-        end = 4 + struct.unpack_from(">i", self._received)[0]
-        frame, self._received = self._received[4:end], self._received[end:]
-        return frame
-
-    async def say(self, sent: bytes) -> None:
-        await self._stream.send_all(sent)
-
-    async def close(self) -> None:
-        await self._stream.aclose()
-
-    async def ask(self, sent: bytes) -> Reply:
-        await self.say(sent)
-        frame = await self.frame()
-        return Reply(*struct.unpack_from(">iqi", frame), frame[16:])
 
 
 @asynccontextmanager

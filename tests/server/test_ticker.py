@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.server.test_service import Client
+from tests.server.service_client import Client
 from tools.harness.raw_client import connect_request, create, request
 from zkstore.protocol.opcodes import Opcode
 from zkstore.server import service

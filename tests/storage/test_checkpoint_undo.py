@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.storage.test_checkpoint import changed, loaded, record, write
+from tests.storage.checkpoint_steps import changed, loaded, record, write
 from zkstore.common import failpoints
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.model.tree import Tree

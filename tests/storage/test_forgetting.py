@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable
-from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -15,6 +14,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from tests.storage.histories import SESSION, History, create, delete, open_session, set_data, tree_at
+from tests.storage.secret_search import LONG_SECRET, PATH, SECRET, findings, holding, make, usual
 from tests.trials import trials
 from zkstore.common import failpoints
 from zkstore.errors import DiskFullError, StorageError
@@ -24,73 +24,17 @@ from zkstore.model.forgetting import ForgetTarget, placeholder
 from zkstore.model.txns import CLOSE_SESSION, MULTI, CloseSessionTxn, MultiTxn, Txn
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.forgetting import forget, forget_offline
-from zkstore.storage.inspection.checking import check, verify
-from zkstore.storage.inspection.source import open_source
 from zkstore.storage.lmdb_rewrite import rewrite_image
 from zkstore.storage.log import Log
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.thorough
 
-SECRET = b"hunter2!"
-LONG_SECRET = bytes(range(1, 251)) * 40
-PATH = b"/app/db"
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # Syncs cost nothing there.
 
 
 def forget_request(path: bytes = PATH, *, with_subtree: bool = False) -> ForgetRequest:
     return ForgetRequest(ForgetTarget(path, with_subtree), "a test", 1_700_000_000_000)
-
-
-def make(root: Path, *steps: Txn | str) -> History:
-    """Make a cleanly closed store with one segment per txn.
-
-    The steps "checkpoint" and "snapshot" write one, and "drop" purges the log before the oldest snapshot.
-    """
-    history, store = History(), Store.open(root)
-    store.recover()
-    for step in steps:
-        if step == "drop":
-            store.log.drop_before(store.snapshots.all()[0].zxid, at_most=1000)
-        elif isinstance(step, str):
-            history.checkpoint(store)
-            if step == "snapshot":
-                store.take_snapshot()
-        else:
-            store.append([history.add(step)])
-    store.close(ShutdownMarker(history.tree.zxid, history.tree.digest, 1))
-    return history
-
-
-def usual(root: Path) -> History:
-    """Make a store with a secret that is in a snapshot and was overwritten later, followed by other txns."""
-    return make(
-        root,
-        open_session(),
-        create(b"/app", b""),
-        create(PATH, b"first"),
-        set_data(PATH, SECRET, 1),
-        "snapshot",
-        set_data(PATH, LONG_SECRET, 2),
-        create(b"/other", SECRET[::-1]),
-        "snapshot",
-        set_data(PATH, b"clean", 3),
-        create(b"/more", b"more"),
-        "snapshot",
-        create(b"/end", b"end"),
-    )
-
-
-def holding(root: Path, secret: bytes) -> list[str]:
-    """Return the files that hold any part of the secret, however pages and sectors have split it."""
-    parts = [secret[at : at + 8] for at in range(0, len(secret) - 7, 100)]
-    found = []
-    for file in root.rglob("*"):
-        with suppress(FileNotFoundError, IsADirectoryError):  # A running server creates and removes small files.
-            content = file.read_bytes()
-            if any(part in content for part in parts):
-                found.append(str(file.relative_to(root)))
-    return found
 
 
 def trees(root: Path) -> dict[int, dict[bytes, bytes]]:
@@ -104,13 +48,6 @@ def trees(root: Path) -> dict[int, dict[bytes, bytes]]:
         found[segment.last_zxid] = dict(tree.records)
     store.close()
     return found
-
-
-def findings(root: Path) -> list[str]:
-    """Return the findings of both kinds of check."""
-    found = [finding.message for finding in verify(root).findings]
-    with open_source(root) as source:
-        return found + check(source, lambda _: None).findings
 
 
 def test_no_file_holds_what_was_forgotten_and_the_rest_of_history_stays(tmp_path: Path) -> None:

@@ -13,11 +13,11 @@ import trio
 
 from tests.waiting import DEADLINE_S, until
 from tests.web.in_process import OWNER, ApiCaller, live_web_ui
+from tests.web.users import ALICE
 from zkstore.admin.four_letter_words import word_handlers
 from zkstore.client import OPEN_ACL, Acl, Watch
 from zkstore.errors import AuthFailedError
 from zkstore.history import files
-from zkstore.model import acl as acls
 from zkstore.model.acl import Identity, x509_identities
 from zkstore.model.origins import Origin
 from zkstore.net.http.messages import HttpError, Request
@@ -29,8 +29,6 @@ from zkstore.server.view import ServerView
 from zkstore.web import factory, history, read_api, values
 
 pytestmark = pytest.mark.trio
-
-ALICE = (Acl(31, "digest", acls.digest_id(b"alice:pw")),)
 
 
 async def test_names_and_numbers_arrive_as_they_are(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ import trio
 
 from tests.waiting import DEADLINE_S
 from tests.web.in_process import OWNER, ApiCaller, live_web_ui
-from tests.web.test_read_api import ALICE
+from tests.web.users import ALICE
 from zkstore.client import Client
 from zkstore.client.restoring import executor
 from zkstore.model import acl as acls

@@ -14,7 +14,7 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.admin.metrics.names import DRAWN, FURTHER, OF_BEANS
-from tests.server.test_view import World
+from tests.server.view_world import World
 from tools.harness.raw_client import RawClient, connect_request, create, get_data, set_data
 from zkstore.admin.metrics.exposition import text
 from zkstore.admin.metrics.process import ProcessMetrics

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.admin.asking import answer
 from tests.admin.route_calls import ask
-from tests.admin.test_four_letter_words import answer
-from tests.server.test_view import World
+from tests.server.view_world import World
 from zkstore.admin.four_letter_words import FourLetterWords
 
 GAUGES = {

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.storage.test_forgetting import SECRET, findings, holding, usual
+from tests.storage.secret_search import SECRET, findings, holding, usual
 from zkstore.cli.forget import remote
 from zkstore.cli.main import main
 from zkstore.client import Client, connect

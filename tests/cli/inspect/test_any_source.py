@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from tests.storage.inspection.test_damage import run
+from tests.storage.inspection.command_line import run
 from tools.harness.fake_apache import formats as f
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore import manual

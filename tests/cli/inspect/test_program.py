@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.storage.histories import History, create
+from tests.storage.inspection.command_line import run
 from tests.storage.inspection.directories import EPOCH, OTHER_SESSION, START_MS, Made, make
-from tests.storage.inspection.test_damage import run
 from zkstore.cli.inspect.program import COMMANDS
 from zkstore.cli.main import main as zkstore
 from zkstore.storage.inspection import time_parsing

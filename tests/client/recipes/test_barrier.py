@@ -6,12 +6,10 @@ import anyio
 import pytest
 
 from tests.client.recipes.harness import Harness, cut, expire
-from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
-from tests.client.recipes.test_queue_delivery import assert_nothing_is_left
+from tests.client.recipes.queue_steps import assert_nothing_is_left
+from tests.client.recipes.running import both_loops, one_loop, port  # noqa: F401
 from tests.waiting import until
-from zkstore.client import (
-    BarrierBrokenError,
-)
+from zkstore.client import BarrierBrokenError
 from zkstore.errors import ConfigError
 
 

@@ -8,13 +8,8 @@ from collections.abc import Callable
 import pytest
 from kazoo.client import KazooClient
 
-from tests.client.recipes.test_lock import port  # noqa: F401
-from zkstore.client import (
-    BlockingHeld,
-    Client,
-    connect,
-    connect_blocking,
-)
+from tests.client.recipes.running import port  # noqa: F401
+from zkstore.client import BlockingHeld, Client, connect, connect_blocking
 from zkstore.errors import ConfigError
 
 

@@ -6,11 +6,9 @@ import anyio
 import pytest
 
 from tests.client.recipes.harness import Harness
-from tests.client.recipes.test_lock import both_loops, port  # noqa: F401
-from tests.client.recipes.test_queue_delivery import assert_nothing_is_left
-from zkstore.client import (
-    Client,
-)
+from tests.client.recipes.queue_steps import assert_nothing_is_left
+from tests.client.recipes.running import both_loops, port  # noqa: F401
+from zkstore.client import Client
 from zkstore.errors import ConfigError
 
 

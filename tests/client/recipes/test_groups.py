@@ -13,7 +13,7 @@ import anyio.lowlevel
 import pytest
 
 from tests.client.recipes.harness import Harness, cut, expire, opcodes, open_harness
-from tests.client.recipes.test_lock import both_loops, with_harness
+from tests.client.recipes.running import both_loops, with_harness
 from tests.waiting import until
 from zkstore.client import Acl, ChangeKind, Endpoint, Instance, Registration, connect, connect_blocking
 from zkstore.client.recipes.mirror import Changes

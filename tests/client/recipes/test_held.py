@@ -13,7 +13,7 @@ import anyio
 import pytest
 
 from tests.client.recipes.harness import Harness, expire, opcodes
-from tests.client.recipes.test_lock import both_loops, port, queue_up, until_watches, with_harness  # noqa: F401
+from tests.client.recipes.running import both_loops, port, queue_up, until_watches, with_harness  # noqa: F401
 from tests.waiting import until
 from zkstore.client import Acl, Held, connect_blocking
 from zkstore.client.recipes.body import new_body

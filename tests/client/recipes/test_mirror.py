@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -14,15 +14,16 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.client.recipes.mirror_steps import CHANGED, CREATED, DELETED, Dialler, read_tree, run, take
 from tests.interop.processes import run_zkstore
 from tests.storage.backup.apache_server import ApacheServer, require_apache
 from tests.trials import trials
 from tests.waiting import DEADLINE_S, until
-from zkstore.client import OPEN_ACL, Acl, Address, Change, ChangeKind, Client, Watch, Znode, connect, dial_tcp
+from zkstore.client import OPEN_ACL, Acl, ChangeKind, Client, Watch, Znode, connect
 from zkstore.client.recipes import mirror as mirror_
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.watch_table import PathWatch
-from zkstore.errors import MirrorOverflowError, NoAuthError, NoNodeError, RequestError, SessionLostError
+from zkstore.errors import MirrorOverflowError, NoAuthError, RequestError, SessionLostError
 from zkstore.history import mirror_replay
 from zkstore.model.acl import ALL, READ
 from zkstore.protocol.opcodes import Opcode
@@ -31,7 +32,6 @@ from zkstore.replica.clients import reads
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble, Server
 
-CREATED, CHANGED, DELETED = ChangeKind
 CLOSED = (Acl(ALL & ~READ, "world", "anyone"),)
 _names = count()
 
@@ -66,29 +66,6 @@ def address(request: pytest.FixtureRequest, kind: str, shared: Server) -> str:
     return str(request.getfixturevalue("apache")) if kind == "apache" else shared.address
 
 
-class Dialler:
-    """A dialler whose connections a test can cut and keep down."""
-
-    def __init__(self) -> None:
-        self._streams: list[Any] = []
-        self._is_up = anyio.Event()
-        self._is_up.set()
-
-    async def dial(self, address: Address) -> Any:
-        await self._is_up.wait()
-        self._streams.append(await dial_tcp(address))
-        return self._streams[-1]
-
-    async def cut(self) -> None:
-        if self._is_up.is_set():
-            self._is_up = anyio.Event()
-        while self._streams:
-            await self._streams.pop().aclose()
-
-    def mend(self) -> None:
-        self._is_up.set()
-
-
 @asynccontextmanager
 async def clients(address: str) -> AsyncIterator[tuple[Client, Client, Dialler]]:
     """Yield a writer and a reader below a unique chroot, and the reader's dialler."""
@@ -99,25 +76,6 @@ async def clients(address: str) -> AsyncIterator[tuple[Client, Client, Dialler]]
         async with connect(address + chroot) as writer, connect(address + chroot, dial=dialler.dial) as reader:
             yield writer, reader, dialler
             dialler.mend()
-
-
-async def read_tree(client: Client, path: str) -> dict[str, Znode]:
-    try:
-        found = {path: Znode(*await client.get(path))}
-    except (NoNodeError, NoAuthError):
-        return {}
-    for name in await client.children(path):
-        found |= await read_tree(client, f"{path.rstrip('/')}/{name}")
-    return found
-
-
-async def take(changes: AsyncIterator[Change], how_many: int) -> list[tuple[ChangeKind, str, bytes | None]]:
-    taken = [await anext(changes) for _ in range(how_many)]
-    return [(each.kind, each.path, each.znode.data) for each in taken]
-
-
-def run(main: Callable[[], Awaitable[None]], backend: str = "trio") -> None:
-    anyio.run(main, backend=backend)
 
 
 PATHS = st.sampled_from(["/m", "/m/a", "/m/b", "/m/a/x", "/m/a/y"])

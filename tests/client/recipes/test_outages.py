@@ -11,7 +11,7 @@ from typing import Any
 import anyio
 import pytest
 
-from tests.client.recipes.test_mirror import CHANGED, CREATED, DELETED, Dialler, read_tree, take
+from tests.client.recipes.mirror_steps import CHANGED, CREATED, DELETED, Dialler, read_tree, take
 from tests.storage.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import Client, connect, connect_blocking

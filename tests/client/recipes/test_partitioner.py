@@ -10,13 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.client.recipes.harness import Harness
-from tests.client.recipes.test_lock import both_loops, port  # noqa: F401
-from tests.client.recipes.test_queue_delivery import assert_nothing_is_left
+from tests.client.recipes.queue_steps import assert_nothing_is_left
+from tests.client.recipes.running import both_loops, port  # noqa: F401
 from tests.waiting import until
-from zkstore.client import (
-    Client,
-    Held,
-)
+from zkstore.client import Client, Held
 from zkstore.client.recipes.partitioner import rebalanced
 from zkstore.errors import ConfigError
 

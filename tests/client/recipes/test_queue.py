@@ -17,8 +17,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.client.recipes.harness import Harness, expire
-from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
-from tests.client.recipes.test_queue_delivery import assert_nothing_is_left, drain, fail_once
+from tests.client.recipes.queue_steps import assert_nothing_is_left, drain, fail_once
+from tests.client.recipes.running import both_loops, one_loop, port  # noqa: F401
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import OPEN_ACL, Client, DeadItem, LockLostError, Queue, Stat, connect_blocking
 from zkstore.client.recipes import queue as queue_

@@ -2,43 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from typing import Any
 
 import anyio
 import pytest
 
 from tests.client.recipes.harness import Harness, expire
-from tests.client.recipes.test_lock import both_loops, one_loop, port  # noqa: F401
-from tests.waiting import until
-from zkstore.client import (
-    Client,
-    LockLostError,
-    Queue,
-)
+from tests.client.recipes.queue_steps import assert_nothing_is_left, drain, fail_once
+from tests.client.recipes.running import both_loops, one_loop, port  # noqa: F401
+from zkstore.client import LockLostError
 from zkstore.errors import BadVersionError, ConnectionLossError, NoNodeError
-
-
-async def drain(queue: Queue) -> list[tuple[bytes, int]]:
-    found = []
-    with suppress(TimeoutError):
-        while True:
-            async with queue.take(timeout_ms=0) as item:
-                found.append((item.data, item.tries))
-    return found
-
-
-async def fail_once(queue: Queue) -> None:
-    with pytest.raises(ZeroDivisionError):
-        async with queue.take():
-            raise ZeroDivisionError
-
-
-async def assert_nothing_is_left(harness: Harness, client: Client) -> None:
-    async def is_clean() -> bool:
-        return not await client.ephemerals() and not await harness.watch_count()
-
-    await until(is_clean)
 
 
 @both_loops

@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.client.recipes.harness import Harness
-from tests.client.recipes.test_lock import with_harness
-from tests.client.recipes.test_queue_delivery import drain, fail_once
+from tests.client.recipes.queue_steps import drain, fail_once
+from tests.client.recipes.running import with_harness
 from tests.waiting import until
 from zkstore.cli.main import main as zkstore
 from zkstore.client import Held

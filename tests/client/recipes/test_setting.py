@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from tests.client.recipes.harness import Harness, expire
-from tests.client.recipes.test_lock import both_loops, with_harness
+from tests.client.recipes.running import both_loops, with_harness
 from tests.waiting import until
 from zkstore import manual
 from zkstore.client import Acl, InvalidSettingError, connect_blocking

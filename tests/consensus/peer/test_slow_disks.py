@@ -4,39 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.consensus.harness import Node, World, members, started
-from zkstore.consensus import effects as fx
+from tests.consensus.harness import Node, World, started
+from tests.consensus.peer.slow_disks import ensemble, recover, warnings, write
 from zkstore.consensus.leading.handover import OFFER_MS
 from zkstore.protocol import messages
-from zkstore.protocol.versions import DEFAULT_SUPPORT
-
-
-def ensemble(*voters: int, **settings: object) -> World:
-    """Return a world in which the last server leads, and followers get LeaderAcks."""
-    world = World(members(*(voters or (1, 2, 3))), **settings)
-    world.start()
-    for node in world.nodes.values():
-        node.peer.abilities = dict.fromkeys(world.nodes, DEFAULT_SUPPORT)
-    world.run(500)
-    assert world.leader().server_id == max(world.nodes)
-    return world
-
-
-def write(world: World, duration_ms: int, *limping: Node, takes_ms: int = 300) -> None:
-    """Propose every 50 ms. At the `limping` servers, each write of all that has queued up `takes_ms`."""
-    writing = dict.fromkeys(limping, 1)
-    for node in limping:
-        node.is_slow = True
-    for passed_ms in range(50, duration_ms + 1, 50):
-        for node in world.nodes.values():
-            if node.is_up and node.peer.can_propose:
-                node.propose()
-        world.run(50)
-        if passed_ms % takes_ms == 0:
-            for node in limping:
-                node.step_disk(min(writing[node], len(node.pending_disk)))
-                writing[node] = len(node.pending_disk)
-            world.deliver()
 
 
 def make_slow(world: World, node: Node) -> None:
@@ -47,18 +18,6 @@ def make_slow(world: World, node: Node) -> None:
     node.step_disk()
     node.is_slow = False
     world.deliver()
-
-
-def recover(world: World, *nodes: Node) -> None:
-    for node in nodes:
-        node.is_slow = False
-        node.call("tick")
-    world.run(3_000)
-    world.check_agreement()
-
-
-def warnings(node: Node) -> list[str]:
-    return [effect.text for effect in node.story if isinstance(effect, fx.LogLine) and effect.is_warning]
 
 
 @pytest.mark.parametrize("sick_id", [1, 3])

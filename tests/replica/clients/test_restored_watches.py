@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.replica.flow.test_turns import Frames, finish, plant, turn
+from tests.replica.flow.turn_taking import Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore.model.watches import EventType
 from zkstore.protocol.records import SetWatches, SetWatches2

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
-from tests.replica.flow.test_turns import Frames, finish, plant, turn
+from tests.replica.flow.turn_taking import Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, Identity

@@ -7,8 +7,8 @@ from itertools import permutations
 import pytest
 
 from tests.replica.client import Ops
-from tests.replica.flow.test_turns import Frames
-from tests.replica.test_limits import LimitedWorld
+from tests.replica.flow.turn_taking import Frames
+from tests.replica.limited_world import LimitedWorld
 from zkstore import limits
 from zkstore.protocol.history import HISTORY
 from zkstore.protocol.opcodes import XID_PING, Opcode

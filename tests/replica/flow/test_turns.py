@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from struct import Struct
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.replica.client import Client, Ops, Reply, Verbs
+from tests.replica.client import Ops
+from tests.replica.flow.turn_taking import _HEAD, TURN_NS, Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import CREATE, OPEN_ACL, Acl
@@ -19,53 +19,10 @@ from zkstore.replica.clients import descendants
 from zkstore.replica.flow.turns import SLICE_NS
 from zkstore.replica.settings import RequestLimits
 
-TURN_NS = 200_000
-_HEAD = Struct(">iii")
-
-
-class Frames(Verbs[bytes]):
-    """Each method returns its request's frame, with rising xids."""
-
-    def __init__(self) -> None:
-        self.xid = 0
-
-    def _do(self, opcode: int, body: bytes) -> bytes:
-        self.xid += 1
-        return _HEAD.pack(8 + len(body), self.xid, opcode) + body
-
 
 @pytest.fixture
 def world() -> World:
     return World(is_stepped=True, turn_ns=TURN_NS, window_ns=4 * TURN_NS)
-
-
-def turn(world: World, *arrivals: tuple[Client, bytes], has_disk: bool = True) -> int:
-    """Take one turn, let the disk finish, and return the work."""
-    began_ns = world.replica.turns.work_ns
-    world.port.loop.turn([[(client.connection, data) for client, data in arrivals]])
-    if has_disk:
-        world.run_disk()
-    return world.replica.turns.work_ns - began_ns
-
-
-def finish(world: World, *clients: Client) -> list[list[Reply]]:
-    """Take turns until nothing is left, and return each client's replies."""
-    replies = [client.replies() for client in clients]
-    while (
-        world.replica.turns.is_busy
-        or world.replica.has_outstanding
-        or any(c.connection.hold or c.connection.out for c in clients)
-    ):
-        turn(world)
-        for client, got in zip(clients, replies, strict=True):
-            got += client.replies()
-    return replies
-
-
-def plant(world: World, paths: list[bytes], acl: tuple[Acl, ...] = OPEN_ACL) -> None:
-    planter, frames = world.client(), Frames()
-    turn(world, (planter, b"".join(frames.create(path, acl=acl) for path in paths)))
-    assert {reply.code for reply in finish(world, planter)[0]} == {0}
 
 
 def test_a_light_client_is_served_at_once_while_heavy_ones_wait(world: World) -> None:

@@ -8,6 +8,7 @@ import struct
 import pytest
 
 from tests.replica.client import Client, Reply
+from tests.replica.keeper.exchanges import exchange
 from tests.replica.keeper.frames import (
     ALL,
     CHANGED,
@@ -43,7 +44,6 @@ from tests.replica.keeper.frames import (
     text,
     vector,
 )
-from tests.replica.keeper.test_sizes import exchange
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.protocol.jute import Reader

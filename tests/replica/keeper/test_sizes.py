@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from tests.replica.client import Client, Reply, WatchEvent
-from tests.replica.clients.test_descendants import with_subtree, write
+from tests.replica.clients.subtrees import with_subtree, write
+from tests.replica.keeper.exchanges import MIB, exchange, turn
 from tests.replica.keeper.frames import (
     CHANGED,
     CREATED,
@@ -38,7 +38,6 @@ from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.replica.clients import long_replies
 from zkstore.replica.settings import RequestLimits
 
-MIB = 1 << 20
 VALUE = bytes(MIB // 2)
 MISSING = read(3, b"/" + b"x" * 500)
 TEN_VALUES = [read(4, b"/value")] * 10
@@ -51,28 +50,6 @@ def clickhouse(**settings: Any) -> Client:
     client = World(filled.tree, is_stepped=True, turn_ns=limits.TURN_NS, **settings).client()
     read_flags(client)
     return client
-
-
-def turn(world: World) -> None:
-    world.port.loop.turn()
-    world.run_disk()
-
-
-def exchange(client: Client, *requests: Request, meanwhile: Callable[[], object] = tuple) -> list[Any]:
-    """Send the requests and read all output, as the client port would. Return the replies and the events."""
-    connection, output = client.connection, []
-    data = b"".join(jute.buffer(jute.int32(1) + jute.int32(opcode) + body) for opcode, body in requests)
-    pieces = [data[:6]] + [data[at : at + limits.RECEIVE_BYTES] for at in range(6, len(data), limits.RECEIVE_BYTES)]
-    while not client.is_ended and (pieces or connection.hold or connection.waiting):
-        if pieces and not connection.is_paused:
-            client.receive(pieces.pop(0))
-        meanwhile()
-        turn(client.world)
-        assert connection.out_bytes < 2 * MIB
-        output.append(client.output())
-    connection.out, connection.out_bytes = output, sum(map(len, output))
-    assert (client.world.tree.on_seal, connection.deferred_bytes) == ([], 0)
-    return client.take()
 
 
 def stall(client: Client, request: Request) -> None:

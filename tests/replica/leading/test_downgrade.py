@@ -6,7 +6,7 @@ import pytest
 
 from tests.consensus import harness
 from tests.replica.ensemble import Ensemble
-from tests.replica.leading.test_ensemble_version import NEW, OLD, restart, versions_of
+from tests.replica.leading.mixed_versions import NEW, OLD, restart, versions_of
 from zkstore import limits
 from zkstore.consensus.effects import Append, SetEnsembleVersion
 from zkstore.model import downgrade_request

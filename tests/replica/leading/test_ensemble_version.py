@@ -9,16 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.ensemble import Ensemble
+from tests.replica.leading.mixed_versions import NEW, OLD, restart, versions_of
 from zkstore import limits
 from zkstore.consensus.membership import parse
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest
 from zkstore.protocol.versions import FIRST, Versions, VersionSupport, target_version
-from zkstore.replica.leading.reconfig import members_in
 
 pytestmark = pytest.mark.thorough
 
-OLD, NEW = VersionSupport(Versions(5, 5)), VersionSupport(Versions(5, 6))
 ABILITIES = st.builds(VersionSupport, st.builds(Versions, st.just(5), st.integers(5, 9)), st.booleans())
 
 
@@ -41,28 +40,6 @@ def ensemble() -> Ensemble:
     for server_id in (1, 2, 3):
         restart(made, server_id, OLD)
     return made
-
-
-def restart(ensemble: Ensemble, server_id: int, ability: VersionSupport) -> None:
-    """Restart the server as a release that supports other versions."""
-    node = ensemble[server_id]
-    node.settings = node.settings._replace(ability=ability)
-    ensemble.crash(server_id)
-    ensemble.start(server_id)
-    said = {each.server_id: each.settings.ability for each in ensemble.nodes.values()}
-    for each in ensemble.nodes.values():
-        each.peer.abilities = said
-    ensemble.pass_time(3_000)
-
-
-def versions_of(ensemble: Ensemble) -> set[int]:
-    """Return the versions in the trees and in the consensus layer."""
-    found: set[int] = set()
-    for node in ensemble.nodes.values():
-        members = members_in(node.tree)
-        assert members is not None
-        found |= {members.ensemble_version, node.peer.config.ensemble_version}
-    return found
 
 
 def test_the_version_rises_a_while_after_the_last_server_was_upgraded(ensemble: Ensemble) -> None:

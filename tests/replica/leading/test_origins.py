@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.ensemble import Ensemble
-from tests.replica.leading.test_leader import Leader, create
+from tests.replica.leading.driven_leader import Leader, create
 from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import Identity, digest_id

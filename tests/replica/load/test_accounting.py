@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.replica.client import Client, Ops
-from tests.replica.flow.test_turns import TURN_NS, Frames
-from tests.replica.load.test_patterns import name
+from tests.replica.flow.turn_taking import TURN_NS, Frames
+from tests.replica.load.znode_names import name
 from tests.replica.world import World
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import MultiRequest

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.replica.load.znode_names import name
 from zkstore.replica.load.patterns import SIBLINGS_MAX, Patterns
-
-
-def name(number: int) -> bytes:
-    """Return a distinct name without digits."""
-    return bytes(ord("g") + int(digit) for digit in str(number))
 
 
 @pytest.mark.parametrize(

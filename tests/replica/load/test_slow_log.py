@@ -6,7 +6,7 @@ import pytest
 
 from tests.replica.client import Ops
 from tests.replica.ensemble import Ensemble, Host
-from tests.replica.flow.test_turns import TURN_NS, Frames, finish, plant, turn
+from tests.replica.flow.turn_taking import TURN_NS, Frames, finish, plant, turn
 from tests.replica.world import World
 from zkstore.replica.load.slow_log import PER_CLIENT_MAX, SlowLog
 from zkstore.replica.replica import Replica

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
-from tests.server.test_service import Client
+from tests.server.service_client import Client
 from tests.storage.histories import History, flip
 from tests.waiting import DEADLINE_S, until
 from tools.harness.raw_client import connect_request as greet

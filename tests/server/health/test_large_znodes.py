@@ -4,22 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from zkstore.model import record
+from tests.server.health.znode_writes import put
 from zkstore.model.paths import parent_of
-from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree
 from zkstore.protocol import jute
 from zkstore.server.health.large_znodes import SLICE_ZNODES, LargeZnodes
 
 LARGE = 1000
-
-
-def put(tree: Tree, path: bytes, size: int = 0) -> None:
-    made = record.make(bytes(size), Stat(0, 0, 0, 0, 0, 0, 0, 0, size, 0, 0))
-    if path in tree.records:
-        tree.put(path, made)
-    else:
-        tree.add(path, parent_of(path), made)
 
 
 def scanned(tree: Tree) -> LargeZnodes:

@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.authority import Authority
-from tests.server.health.test_large_znodes import put
+from tests.server.health.znode_writes import put
 from tests.waiting import wait_until
 from tools.harness.turns import SteppingClock
 from zkstore.cli.common import local_servers

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import math
 import shutil
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
@@ -13,6 +12,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.server.member.passing_time import pass_time
 from tests.storage.histories import SESSION, History, create, same, send, set_data, tree_at
 from zkstore.errors import DamageError, DiskFullError
 from zkstore.model.tree import Tree
@@ -59,15 +59,6 @@ def create_all(numbers: Iterable[int]) -> MultiTxn:
 def checkpoint_zxid(store: Store) -> int:
     mark = store.checkpoint.mark()
     return 0 if mark is None else mark.zxid
-
-
-async def pass_time(clock: trio.testing.MockClock, seconds: float) -> None:
-    """Advance the clock for the checkpoint task, and wait for the work that it does in threads."""
-    clock.jump(seconds)
-    await trio.testing.wait_all_tasks_blocked()
-    while trio.to_thread.current_default_thread_limiter().borrowed_tokens:
-        await trio.to_thread.run_sync(time.sleep, 0.001, limiter=trio.CapacityLimiter(1))
-        await trio.testing.wait_all_tasks_blocked()  # Otherwise a task between two threads would seem to be done.
 
 
 @pytest.mark.parametrize(("count", "times"), [(100, 0), (10_000, 1)])

@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.server.member.test_checkpoints import pass_time
+from tests.server.member.passing_time import pass_time
 from tests.storage.histories import create, same
 from tools.crash.corruption.scrub_sweep import OpenStore, build, flip, trial
 from zkstore.common import failpoints

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.test_checkpoint import changed, record
+from tests.storage.checkpoint_steps import changed, record
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica import connection_memory

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.server.takeover.test_participant_state import ORDER
+from tests.server.takeover.sample_order import ORDER
 from zkstore.server.takeover.coordinator import (
     Action,
     CallServer,

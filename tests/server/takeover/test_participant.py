@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from tests.authority import Authority
-from tests.server.cluster.test_apache_peers import Voter, records
+from tests.server.cluster.apache_voter import Voter, records
 from tests.waiting import wait_until
 from tools.harness.fake_apache.ensemble import MEMBERS, Ensemble
 from zkstore.cli.common import local_servers

@@ -4,16 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from zkstore.server.takeover.participant_state import (
-    Founding,
-    ParticipantState,
-    TakeoverRequest,
-    TakeoverStage,
-    founding_of,
-)
+from tests.server.takeover.sample_order import HELD, ORDER
+from zkstore.server.takeover.participant_state import Founding, ParticipantState, TakeoverStage, founding_of
 
-HELD = (("zk1", 3888), ("zk2", 3888))
-ORDER = TakeoverRequest("0123456789abcdef" * 2, 5, HELD, 1_000, 1_700_000_000_000)
 BARRIER = 0x500000009
 END = 0x500000007
 

@@ -17,8 +17,8 @@ from kazoo.exceptions import KazooException
 from kazoo.retry import KazooRetry
 from kazoo.security import make_acl
 
+from tests.interop.ensemble import Ensemble
 from tests.interop.processes import ServerProcess, run_zkstore
-from tests.interop.test_ensemble import Ensemble
 from tests.storage.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_S, wait_until
 from tools.apache.differential import cli

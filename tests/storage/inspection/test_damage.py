@@ -5,15 +5,13 @@ from __future__ import annotations
 import random
 import shutil
 from collections.abc import Callable
-from contextlib import redirect_stderr, redirect_stdout
-from io import StringIO
 from pathlib import Path
 
 import pytest
 
+from tests.storage.inspection.command_line import run
 from tests.storage.inspection.directories import Made, make
 from tests.trials import trials
-from zkstore.cli.inspect import main
 from zkstore.errors import StorageError
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments_
@@ -116,14 +114,6 @@ def corrupt(root: Path, rng: random.Random) -> str:
             file.write_bytes(content)
             done.append(f"{kind.__name__} {file.relative_to(root)}")
     return ", ".join(done)
-
-
-def run(arguments: list[str]) -> tuple[int, str, str]:
-    """Run a command in this process, so that any crash is noticed. Return its exit code and output."""
-    out, errors = StringIO(), StringIO()
-    with redirect_stdout(out), redirect_stderr(errors):
-        code = main(arguments)
-    return code, out.getvalue(), errors.getvalue()
 
 
 def check(made: Made, place: Path, seed: int) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.lmdb_file.test_tables import content, opened, write
+from tests.storage.lmdb_file.sample_tables import content, opened, write
 from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.storage.lmdb_file.page_file import PageFile
 

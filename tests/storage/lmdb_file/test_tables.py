@@ -4,40 +4,17 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import lmdb
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.storage.lmdb_file.sample_tables import content, opened, write
 from tests.trials import trials
 from zkstore.errors import DamageError, MovedOnError
 from zkstore.storage.lmdb_file.page_file import PageFile
-from zkstore.storage.lmdb_file.tables import Table, tables
 
 KEYS = st.binary(min_size=1, max_size=12) | st.binary(min_size=300, max_size=511)
 VALUES = st.binary(max_size=30) | st.integers(1, 3).map(lambda count: bytes(count * 3000))
-
-
-def write(path: Path, rows: dict[bytes, bytes | None]) -> None:
-    """Write the rows in one transaction. None deletes a row."""
-    path.mkdir(exist_ok=True)
-    env = lmdb.open(str(path), max_dbs=2, map_size=64 << 20)
-    database = env.open_db(b"rows")
-    with env.begin(write=True) as batch:
-        for key, value in rows.items():
-            if value is None:
-                batch.delete(key, db=database)
-            else:
-                batch.put(key, value, db=database)
-    env.close()
-
-
-def opened(file: PageFile) -> Table:
-    return tables(file, file.newest())[b"rows"]
-
-
-def content(table: Table, start: bytes = b"", stop: bytes | None = None) -> dict[bytes, bytes]:
-    return {key: value for rows in table.slices(start, stop) for key, value in rows}
 
 
 @settings(max_examples=trials(40))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tools.bench.test_summary import result, rows
+from tests.tools.bench.sample_results import result, rows
 from tools.bench.benchmark import make_plan, read_options
 from tools.bench.measures import distance, manual_page
 from tools.harness.report import NOT_SLOWER, LoadRow, ValueRow

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.tools.bench.sample_results import result, rows
 from tools.bench.benchmark import main, make_plan, read_options
 from tools.bench.measures import plan as plans
 from tools.bench.measures import summary, workloads
@@ -16,16 +17,6 @@ from tools.bench.workloads.script import NAMES
 from tools.harness.load import LoadResult
 from tools.harness.report import NOT_SLOWER, LoadRow
 from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
-
-
-def result(requests_per_s: float, cycles_per_s: float | None = None) -> LoadResult:
-    return LoadResult("lock", 1, 1, 1, requests_per_s, 1, 1, 1, 1, 0.5, cycles_per_s)
-
-
-def rows(ratios: dict[str, float]) -> list[LoadRow]:
-    """Return a row for each load of a summary. Apache does 1,000 requests/s, and the default ratio is 2."""
-    names = [each.name for each in (*workloads.LOADS, *summary.PLAIN_LOADS)]
-    return [LoadRow(name, NOT_SLOWER, [result(1000 * ratios.get(name, 2))], [result(1000)]) for name in names]
 
 
 def test_every_script_is_measured_and_can_be_selected() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.tools.crash.nemesis.test_report import record
+from tests.tools.crash.nemesis.sample_records import record
 from tools.crash import crash_test
 from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, write_case
 from tools.crash.nemesis.parallel_runs import ParallelRuns, ParallelRunsError, ProgressDisplay

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tools.harness.real_runs.test_log_check import leader
+from tests.tools.harness.real_runs.sample_leader import leader
 from tools.crash.nemesis.disk import PoweredDisk, SlowSyncs, damage, require_tracing
 from zkstore.storage.store import Store
 

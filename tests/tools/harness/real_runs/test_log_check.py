@@ -9,31 +9,19 @@ import pytest
 
 from tests.storage.histories import SESSION, History, open_session, rewrite_segment
 from tests.storage.histories import History as Leader
+from tests.tools.harness.real_runs.sample_leader import BEGAN_MS, leader, make
 from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, check_logs
 from tools.harness.servers.clock import ClockOffset
-from zkstore.model.txns import CLOSE_SESSION, CREATE, CloseSessionTxn, CreateTxn, Txn
+from zkstore.model.txns import CLOSE_SESSION, CloseSessionTxn
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import CreateRequest
 from zkstore.protocol.segment import Segment
 from zkstore.storage.store import Store
 
-BEGAN_MS = 1_700_000_000_000.0
 ALLOWANCES = Tolerances(tick_us=300_000)
 SOUND = Clocks(BEGAN_MS, {}, {})
-
-
-def make(path: bytes, xid: int = 0) -> Txn:
-    return CreateTxn(CREATE, SESSION if xid else 0, xid, int(BEGAN_MS), path, b"", None, 0)
-
-
-def leader() -> Leader:
-    made = Leader()
-    made.add(open_session())
-    for number in range(5):
-        made.add(make(b"/%d" % number))
-    return made
 
 
 def write(directory: Path, segments: Sequence[Segment]) -> Path:
