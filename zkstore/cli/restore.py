@@ -21,12 +21,7 @@ from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client.client import Client, connect
 from zkstore.client.restoring import executor, planner, subtrees
 from zkstore.client.restoring.planner import Plan, StepVerb
-from zkstore.errors import (
-    NoAuthError,
-    NodeExistsError,
-    NoNodeError,
-    StorageError,
-)
+from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.storage.backup import restore

@@ -15,12 +15,7 @@ from typing import Final, final
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import parent_of
 from zkstore.model.record import image_end, is_stored_only
-from zkstore.model.stat import (
-    VERSION_FROM_END,
-    Stat,
-    children_created,
-    wrap32,
-)
+from zkstore.model.stat import VERSION_FROM_END, Stat, children_created, wrap32
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
 

@@ -21,13 +21,7 @@ from zkstore.model import record as records_
 from zkstore.model.tree import DIGEST_MASK
 from zkstore.protocol.segment import Segment
 from zkstore.storage import tree_image
-from zkstore.storage.durable_files import (
-    is_in_place,
-    owner_only_opener,
-    storage_errors,
-    sync_directory,
-    sync_file,
-)
+from zkstore.storage.durable_files import is_in_place, owner_only_opener, storage_errors, sync_directory, sync_file
 from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable

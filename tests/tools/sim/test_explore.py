@@ -8,11 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tools.sim.exploration.bugs import (
-    Patch,
-    everybody_is_a_quorum,
-    one_acknowledgement_commits,
-)
+from tests.tools.sim.exploration.bugs import Patch, everybody_is_a_quorum, one_acknowledgement_commits
 from tools.harness.servers.under_test import CHECKOUT
 from tools.sim import explore
 from tools.sim.takeover_model.transitions import TakeoverExplorer

@@ -39,13 +39,7 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, PROBE
 from zkstore.protocol.multi import TERMINATOR, Op, decode_ops, encode_error, encode_result
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
-from zkstore.protocol.records import (
-    AddWatchRequest,
-    PathRequest,
-    RemoveWatchesRequest,
-    SetWatches,
-    SetWatches2,
-)
+from zkstore.protocol.records import AddWatchRequest, PathRequest, RemoveWatchesRequest, SetWatches, SetWatches2
 from zkstore.protocol.responses import ClientInfo, WhoAmIResponse
 from zkstore.replica import children_cache
 from zkstore.replica.clients import descendants, events, restored_watches

@@ -19,21 +19,12 @@ from typing import Final, final
 from zkstore.model.acl import OPEN_ACL, READ_ACL
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.quota_paths import QUOTA_ROOT
-from zkstore.model.txns import (
-    CreateSessionTxn,
-    ReconfigTxn,
-    Txn,
-)
+from zkstore.model.txns import CreateSessionTxn, ReconfigTxn, Txn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.messages import (
-    LinkMessage,
-)
+from zkstore.protocol.messages import LinkMessage
 from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import (
-    ConnectRequest,
-    SetAclRequest,
-)
+from zkstore.protocol.records import ConnectRequest, SetAclRequest
 from zkstore.protocol.segment import Segment
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.downgrade import Downgrade

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, final
 
-from zkstore.errors import (
-    PeerMessageError,
-)
+from zkstore.errors import PeerMessageError
 from zkstore.model.acl import Identity
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader

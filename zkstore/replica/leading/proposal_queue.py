@@ -16,10 +16,7 @@ from zkstore.common.slicing import SLICE_ITEMS, batches
 from zkstore.consensus.membership import Membership
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import Identity
-from zkstore.model.txns import (
-    ERROR,
-    ErrorTxn,
-)
+from zkstore.model.txns import ERROR, ErrorTxn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import segment, versions
 from zkstore.protocol.opcodes import Opcode

@@ -15,23 +15,13 @@ from functools import partial
 from struct import error as StructError
 from typing import Final, final
 
-from zkstore.errors import (
-    PeerMessageError,
-    SessionExpiredError,
-    SessionMovedError,
-    SystemFailureError,
-)
+from zkstore.errors import PeerMessageError, SessionExpiredError, SessionMovedError, SystemFailureError
 from zkstore.model.sessions import SessionTracker
-from zkstore.model.txns import (
-    CREATE_SESSION,
-    CreateSessionTxn,
-)
+from zkstore.model.txns import CREATE_SESSION, CreateSessionTxn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import (
-    ConnectRequest,
-)
+from zkstore.protocol.records import ConnectRequest
 from zkstore.replica import local_sessions
 from zkstore.replica.clients import sessions
 from zkstore.replica.connection import ClientConnection

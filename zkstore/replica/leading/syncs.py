@@ -5,11 +5,7 @@ from __future__ import annotations
 from collections import deque
 from functools import partial
 
-from zkstore.protocol.messages import (
-    SYNCED,
-    Synced,
-    SyncRequest,
-)
+from zkstore.protocol.messages import SYNCED, Synced, SyncRequest
 from zkstore.replica.clients.replies import reply_to_sync
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.proposal_queue import ProposalQueue

@@ -8,31 +8,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, cast, final
 
-from zkstore.errors import (
-    MarshallingError,
-    QuotaExceededError,
-    RequestError,
-    SystemFailureError,
-    TruncatedRecordError,
-)
+from zkstore.errors import MarshallingError, QuotaExceededError, RequestError, SystemFailureError, TruncatedRecordError
 from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Identity
-from zkstore.model.txns import (
-    ERROR,
-    CloseSessionTxn,
-    CreateSessionTxn,
-    ErrorTxn,
-    Txn,
-)
+from zkstore.model.txns import ERROR, CloseSessionTxn, CreateSessionTxn, ErrorTxn, Txn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import TERMINATOR, Op, decode_parts, encode_error
 from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import (
-    Operation,
-    ReconfigRequest,
-    decode_operation,
-)
+from zkstore.protocol.records import Operation, ReconfigRequest, decode_operation
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.connection import ClientConnection

@@ -14,13 +14,7 @@ import trio
 
 from zkstore.client.client import Client, connect
 from zkstore.client.session.connection import dial_in_process
-from zkstore.errors import (
-    InvalidAclError,
-    NoAuthError,
-    NoChildrenForEphemeralsError,
-    NodeExistsError,
-    NoNodeError,
-)
+from zkstore.errors import InvalidAclError, NoAuthError, NoChildrenForEphemeralsError, NodeExistsError, NoNodeError
 from zkstore.model import client_limits
 from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
 from zkstore.model.escaping import quoted

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.tools.sim.exploration.bugs import (
-    ESTABLISHED,
-    explored,
-)
+from tests.tools.sim.exploration.bugs import ESTABLISHED, explored
 from tests.trials import trials
 from tools.sim.exploration.explorer import Exploration
 from tools.sim.exploration.scenarios import SCENARIOS

@@ -12,12 +12,7 @@ from tests.trials import trials
 from tools.sim.takeover_model import apache_model, frozen_logic
 from tools.sim.takeover_model.apache_model import last_zxid
 from tools.sim.takeover_model.transitions import TakeoverExplorer, is_served
-from tools.sim.takeover_model.world import (
-    Event,
-    EventCounts,
-    Transition,
-    initial_state,
-)
+from tools.sim.takeover_model.world import Event, EventCounts, Transition, initial_state
 from zkstore.server.takeover.participant_state import ParticipantState, Place, TakeoverStage
 
 Patch = pytest.MonkeyPatch
