@@ -44,9 +44,14 @@ class Delays:
         if done.returncode:
             raise ServerUnderTestError(f"cc cannot build {source}: {done.stderr.strip()}")
 
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that load the library into a process."""
+        return {"LD_PRELOAD": str(self._library)}
+
     def preloaded(self, program: ServerUnderTest) -> ServerUnderTest:
         """Return the program with the library."""
-        return replace(program, environment={**program.environment, "LD_PRELOAD": str(self._library)})
+        return replace(program, environment={**program.environment, **self.environment})
 
     def set(self, round_trip_ms: float, sync_ms: float) -> None:
         """Add this much to each round trip through the relay, and to each sync."""

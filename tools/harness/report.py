@@ -49,9 +49,14 @@ class LoadRow:
     ours: list[LoadResult] = field(default_factory=list)
     theirs: list[LoadResult] = field(default_factory=list)
 
+    def rates(self) -> list[float]:
+        """Return the median throughput of zkstore and of the baseline."""
+        return [median_or_zero([result.throughput for result in each]) for each in (self.ours, self.theirs)]
+
     def ratio(self) -> float | None:
-        """Return the median of the rounds' throughput ratios."""
-        return median_ratio([r.throughput for r in self.ours], [r.throughput for r in self.theirs])
+        """Return the quotient of the two rates."""
+        ours, theirs = self.rates()
+        return ours / theirs if theirs else None
 
     def reached(self) -> bool | None:
         """Return whether the goal is met."""

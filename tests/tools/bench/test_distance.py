@@ -10,7 +10,7 @@ import pytest
 
 from tests.tools.bench.sample_results import result, rows
 from tools.bench.benchmark import make_plan, read_options
-from tools.bench.measures import distance, manual_page
+from tools.bench.measures import distance, failover, manual_page
 from tools.harness.report import NOT_SLOWER, LoadRow, ValueRow
 from tools.harness.servers.under_test import CHECKOUT
 
@@ -36,8 +36,9 @@ def test_a_run_replaces_the_results_of_the_manuals_page_and_nothing_else(tmp_pat
     loads = [row for row in rows({"large 12x1": 0.5}) if row.name in {each.name for each in manual_page.LOADS}]
     latency = ValueRow("regions: one writer", "ms", None, [63.0], [64.0], limit=62)
     rate = LoadRow("regions: insert 6x16", NOT_SLOWER, [result(30)], [result(20)])
-    failover = ValueRow(manual_page.FAILOVER, "s", None, [0.1, 0.2, 0.9])
-    text = manual_page.text({1: loads, 3: [*loads, latency, rate, failover]}, "Apache", "Two cores")
+    wait, lost = failover.CHANGES[2].rows()
+    wait.ours, wait.theirs, lost.ours, lost.theirs = [0.1, 0.2, 0.9], [0.5], [0], [100]
+    text = manual_page.text({1: loads, 3: [*loads, latency, rate, wait, lost]}, "Apache", "Two cores")
     manual_page.write(read_options([f"--page={page}"]).page, text)
     head, tail = page.read_text().split(text)
     assert head == before[: before.index("## Results")] + "## Results\n\n"
@@ -46,7 +47,7 @@ def test_a_run_replaces_the_results_of_the_manuals_page_and_nothing_else(tmp_pat
     assert "| regions: one writer | 62 | 63.0 | 64.0 |" in words
     assert "| regions: insert 6x16 | 30 | 20 | 1.50 |" in words
     assert "with three servers on `large 12x1` (0.50)." in words
-    assert "takes 0.200 s, at the median of 3." in words
+    assert "| `kill -9` | 0.2 s | 0.5 s | 0 % | 100 % |" in words
 
 
 def test_a_page_without_a_place_for_results_is_refused_before_the_run(capsys: pytest.CaptureFixture[str]) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tools.bench.measures import failover
 from tools.bench.measures.three_servers import LOADS, write_many, zxid_of
 from tools.harness.load import Address, parse_addresses
 from tools.harness.load_requests import MODES
@@ -48,3 +49,12 @@ def test_three_servers_elect_take_writes_and_lose_their_leader(tmp_path: Path) -
         ensemble.start(leader)
         ensemble.wait_until_serving()
         assert ensemble.memory().resident_mib > 0
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("keeps", "lost"), [("true", 0), ("false", 2)])
+def test_lost_connections_are_counted(keeps: str, lost: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failover, "SETTLE_S", 0)
+    settings = failover.SETTINGS | {"zkstore.keepConnections": keeps}
+    with EnsembleUnderTest(under_test.zkstore(), tmp_path, settings) as ensemble:
+        assert failover.change_leader(ensemble, failover.CHANGES[0])[1] == lost

@@ -57,7 +57,7 @@ def test_the_table_leads_with_workloads_and_names_every_load_where_apache_is_ahe
     three = rows({"insert 1x1": 0.8, "insert 6x16 TLS": 5, "set 99x1": 0.9})
     table, sentence = summary.text({1: one, 3: three}, "Apache").split("\n\n")
     head, _, *lines = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
-    assert head == ["requests/s", "zkstore, one server", "Apache", "ratio", "zkstore, three servers", "Apache", "ratio"]
+    assert head == ["cycles/s", "zkstore, one server", "Apache", "ratio", "zkstore, three servers", "Apache", "ratio"]
     assert [line[0] for line in lines[:-1]] == list(summary.LABELS.values())
     assert lines[0] == ["Curator's lock, 99 clients", "8,000", "1,000", "8.00", "2,000", "1,000", "2.00"]
     assert lines[-1] == ["geometric mean of 17 workloads", "", "", "2.00", "", "", "2.00"]  # without the plain loads
@@ -96,3 +96,8 @@ def test_a_summary_prints_and_stores_all_that_it_measured(
     printed = capsys.readouterr().out
     assert printed.count("Workloads, zkstore ÷ Apache: geometric mean 2.00") == len(counts)
     assert "| Curator's lock" in printed
+
+
+def test_a_ratio_is_the_quotient_of_its_two_columns() -> None:
+    row = LoadRow("lock 1x1", NOT_SLOWER, [result(900, 100), result(900, 300)], [result(900, 200), result(900, 50)])
+    assert summary.cells(row) == ["200", "125", "1.60"]

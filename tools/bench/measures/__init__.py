@@ -7,5 +7,6 @@ distance       slow syncs, and servers in different zones or regions
 manual_page    all figures of the manual's performance page
 one_server     a standalone server
 three_servers  an ensemble
+failover       what a connected client feels when the leader changes
 instructions   the cost of a request in CPU instructions
 """

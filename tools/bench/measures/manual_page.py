@@ -9,17 +9,17 @@ import argparse
 import re
 import textwrap
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
-from tools.bench.measures import distance, summary, three_servers, workloads
+from tools.bench.measures import distance, failover, summary, workloads
 from tools.bench.measures.plan import MeasurePlan, Rows, measure_loads, progress
 from tools.harness import report
 from tools.harness.report import LoadRow, ValueRow
-from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleUnderTest
+from tools.harness.servers.ensemble_under_test import SERVERS
 
 LOADS = [each for each in workloads.LOADS if not each.is_tls]  # TLS needs other servers, and their own warm-up.
-FAILOVER = "leader killed: until a new connection's first write"
-_LOSSES_MAX = 5
+_LOSSES_MAX = 3
 _RESULTS = re.compile(r"(?<=^## Results\n\n).*?(?=\n\n## )", re.MULTILINE | re.DOTALL)
 
 
@@ -38,21 +38,13 @@ def write(page: Path, results: str) -> None:
 def measure(plan: MeasurePlan, work: Path) -> dict[int, Rows]:
     """Return the rows by the number of servers."""
     results: dict[int, Rows] = {}
-    failover = measure_failover(plan, work)
+    changes = failover.measure(replace(plan, losses=min(plan.losses, _LOSSES_MAX)), work)
     for servers in summary.SIZES:
         with distance.started(plan, work, servers) as (subjects, delays):
             loads = measure_loads(plan, subjects, [each.entry(servers) for each in LOADS])
             progress(f"with {summary.SIZES[servers]}:\n{report.load_table(loads)}")
             results[servers] = [*loads, *distance.measure_on(plan, subjects, delays, distance.names(servers))]
-    return {**results, SERVERS: [*results[SERVERS], failover]}
-
-
-def measure_failover(plan: MeasurePlan, work: Path) -> ValueRow:
-    """Time zkstore alone, because Apache would need a new warm-up after each loss."""
-    progress("failover")
-    with EnsembleUnderTest(plan.ours, work / "failover") as ensemble:
-        times_s = [three_servers.time_to_write_after_kill(ensemble) for _ in range(min(plan.losses, _LOSSES_MAX))]
-    return ValueRow(FAILOVER, "s", three_servers.KILLED_S, times_s)
+    return {**results, SERVERS: [*results[SERVERS], *changes]}
 
 
 def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
@@ -61,7 +53,6 @@ def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
     rows = [row for each in results.values() for row in each]
     rates = [[row.name, *summary.cells(row)] for row in rows if isinstance(row, LoadRow) and row.name not in labels]
     values = [row for row in rows if isinstance(row, ValueRow)]
-    (failover,) = (row.ours for row in values if row.name == FAILOVER)
     near = {servers: [row for row in each if row.name in labels] for servers, each in results.items()}
     return "\n\n".join(
         [
@@ -69,7 +60,8 @@ def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
             summary.text(near, theirs, labels),
             "With [slow disks and distance](#slow-disks-and-distance):",
             report.latency_table([row for row in values if row.limit is not None], theirs),
-            report.table(["requests/s", "zkstore", theirs, "ratio"], rates),
-            f"A [failover](#failover) takes {report.median_or_zero(failover):.3f} s, at the median of {len(failover)}.",
+            report.table(["cycles/s", "zkstore", theirs, "ratio"], rates),
+            "What a connected client feels in a [failover](#failover):",
+            failover.table(values, theirs),
         ]
     )

@@ -37,7 +37,7 @@ def measure(plan: MeasurePlan, work: Path, *, is_quick: bool) -> dict[int, Rows]
 
 def text(results: Mapping[int, Rows], theirs: str, labels: Mapping[str, str] = LABELS) -> str:
     """Format the table as Markdown. If there is a baseline, a sentence on the loads where it is ahead follows."""
-    head = ["requests/s"]
+    head = ["cycles/s"]
     lines = [[label] for label in labels.values()]
     means = [f"geometric mean of {len(workloads.ratios(results[1]))} workloads"]
     for servers, rows in results.items():
@@ -52,9 +52,8 @@ def text(results: Mapping[int, Rows], theirs: str, labels: Mapping[str, str] = L
 
 
 def cells(row: LoadRow) -> list[str]:
-    """Return both servers' requests per second, and their ratio."""
-    rates = [report.load_cells(report.median_result(results))[0] for results in (row.ours, row.theirs)]
-    return [*rates, report.ratio_text(row.ratio())]
+    """Return both servers' cycles per second, and their quotient. A cycle of a plain load is one request."""
+    return [*(f"{rate:,.0f}" if rate else "–" for rate in row.rates()), report.ratio_text(row.ratio())]
 
 
 def ahead_text(results: Mapping[int, Rows], theirs: str) -> str:

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import itertools
 import signal
-import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-from tools.bench.measures import workloads
+from tools.bench.measures import failover, workloads
 from tools.bench.measures.plan import (
     NODES,
     PARENTS,
     SIZE,
     Loads,
     MeasurePlan,
+    Rows,
     alternating,
     measure_loads,
     progress,
@@ -38,16 +39,10 @@ LOADS: Loads = (
     ("mix90", 99, 4, 2.0),
 )
 MEASURES = ("loads", "failover", "catchup", "big", "workloads")
-SETTLE_S = 1.0
-"""How long to wait between two failovers, once all three servers are serving."""
-
 BASELINE_S = 3.0
 """How long a client writes undisturbed, as a baseline, before a follower starts to catch up."""
 
 MEMORY = Goal(BoundKind.RATIO_AT_MOST, 0.6)
-KILLED = Goal(BoundKind.RATIO_AT_MOST, 0.5)
-KILLED_S = Goal(BoundKind.VALUE_AT_MOST, 0.3)
-STOPPED_S = Goal(BoundKind.VALUE_AT_MOST, 0.15)
 CATCH_UP = Goal(BoundKind.RATIO_AT_MOST, 0.5)
 SLOWED = Goal(BoundKind.VALUE_AT_MOST, 1.1)
 BIG_FACTOR = Goal(BoundKind.VALUE_AT_MOST, 1.2)
@@ -55,9 +50,9 @@ BIG_FACTOR = Goal(BoundKind.VALUE_AT_MOST, 1.2)
 
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """Run the selected measurements."""
-    measures = {
+    measures: dict[str, Callable[[MeasurePlan, Path], Rows]] = {
         "loads": measure_all_loads,
-        "failover": measure_failover,
+        "failover": failover.measure,
         "catchup": measure_catch_up,
         "big": measure_big,
     }
@@ -78,27 +73,10 @@ def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]
     return [*rows, memory]
 
 
-def measure_failover(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
-    """Repeatedly kill the leader and shut it down cleanly, and time each failover."""
-    killed = ValueRow("leader killed: until a new connection's first write", "s", KILLED)
-    in_seconds = ValueRow("  the same, in seconds", "s", KILLED_S)
-    stopped = ValueRow("leader stopped in order: longest time without a write", "s", STOPPED_S)
-    for index, program in enumerate(plan.programs()):
-        progress(f"{program.name}: lose the leader {2 * plan.losses} times")
-        with EnsembleUnderTest(program, work / f"failover-{program.name}") as ensemble:
-            losses = [(killed, time_to_write_after_kill), (stopped, gap_of_a_clean_shutdown)] * plan.losses
-            for number, (row, lose_leader) in enumerate(losses):
-                ensemble.wait_until_serving()
-                warm_up(plan, ensemble, "set", is_first=not number)  # Each loss starts a new JVM.
-                values_of(row, index).append(lose_leader(ensemble))
-    in_seconds.ours, in_seconds.theirs = killed.ours, killed.theirs
-    return [killed, in_seconds, stopped]
-
-
 def time_to_write_after_kill(ensemble: EnsembleUnderTest) -> float:
     """Return the seconds from kill -9 of the leader until another server acknowledges a write on a new connection."""
     leader = ensemble.wait_until_serving()
-    time.sleep(SETTLE_S)
+    time.sleep(failover.SETTLE_S)
     began = time.perf_counter()
     ensemble.kill(leader, signal.SIGKILL)
     ensemble.wait_for_a_write(but=leader)
@@ -106,48 +84,6 @@ def time_to_write_after_kill(ensemble: EnsembleUnderTest) -> float:
     ensemble.wait_for_exit(leader)
     ensemble.start(leader)
     return seconds
-
-
-def gap_of_a_clean_shutdown(ensemble: EnsembleUnderTest) -> float:
-    """Send the leader SIGTERM while a client writes to each follower. Return the longest gap between replies."""
-    leader = ensemble.wait_until_serving()
-    time.sleep(SETTLE_S)
-    answered: list[float] = []
-    is_over = threading.Event()
-    writers = [
-        threading.Thread(target=write_in_loop, args=(address, answered, is_over))
-        for number, address in enumerate(ensemble.addresses)
-        if number != leader
-    ]
-    for writer in writers:
-        writer.start()
-    time.sleep(SETTLE_S)
-    began = time.perf_counter()
-    ensemble.kill(leader, signal.SIGTERM)
-    ensemble.wait_for_exit(leader)
-    ensemble.wait_for_a_write(but=leader)
-    time.sleep(SETTLE_S)
-    is_over.set()
-    for writer in writers:
-        writer.join()
-    times = sorted(moment for moment in answered if moment > began)
-    ensemble.start(leader)
-    return max(after - before for before, after in zip([began, *times], times, strict=False))
-
-
-def write_in_loop(address: load.Address, answered: list[float], is_over: threading.Event) -> None:
-    """Set a znode in a loop, reconnecting as needed, and append the time of each reply to `answered`."""
-    while not is_over.is_set():
-        try:
-            load.fill(address, Nodes(1, listed=1), SIZE)
-            with load.setup_session(address) as client:
-                client.sock.settimeout(load.REPLY_TIMEOUT_S)
-                while not is_over.is_set():
-                    error, _ = client.call(set_request(1, NODES.path(0), b"x"))
-                    if not error:
-                        answered.append(time.perf_counter())
-        except (OSError, load.LoadError):
-            time.sleep(0.005)
 
 
 def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
@@ -192,16 +128,11 @@ def catch_up(ensemble: EnsembleUnderTest, leader: int, follower: int) -> float:
 
 def slowdown(ensemble: EnsembleUnderTest, leader: int, follower: int) -> float:
     """Return a client's median write latency while the follower catches up, divided by the median before."""
-    answered: list[float] = []
-    is_over = threading.Event()
-    writer = threading.Thread(target=write_in_loop, args=(ensemble.addresses[leader], answered, is_over))
-    writer.start()
-    time.sleep(BASELINE_S)
-    began = time.perf_counter()
-    seconds = catch_up(ensemble, leader, follower)
-    is_over.set()
-    writer.join()
-    steps = [(at, at - before) for before, at in itertools.pairwise(answered)]
+    with failover.Writer(ensemble.addresses[leader]) as writer:
+        time.sleep(BASELINE_S)
+        began = time.perf_counter()
+        seconds = catch_up(ensemble, leader, follower)
+    steps = [(at, at - before) for before, at in itertools.pairwise(writer.answered)]
     calm = [step for at, step in steps if at < began]
     busy = [step for at, step in steps if began <= at < began + seconds]
     return report.median_or_zero(busy) / report.median_or_zero(calm)
