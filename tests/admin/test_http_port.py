@@ -66,6 +66,8 @@ async def test_probes_are_answered_while_the_data_is_recovered(tmp_path: Path, m
         assert await curl(f"{at}/readyz") == "the server is still recovering its data\n503"
         assert (await curl(f"{at}/ready")).endswith('"hasLeader": false}, "status": "fail"}\n503')
         assert "not currently serving requests" in await curl(f"{at}/commands/ruok")
+        for name in ("ruok", "stat", "mntr", "isro", "leader", "top", "warnings", "snapshot"):
+            assert (await curl(f"{at}/commands/{name}")).endswith("503"), name
         for asked in ("znode?path=/app", "v1/storage/app"):
             assert (await curl(f"{at}/api/{asked}")).endswith(
                 "the server is still recovering its data; try again soon\n503"
@@ -74,6 +76,7 @@ async def test_probes_are_answered_while_the_data_is_recovered(tmp_path: Path, m
         goes_on.set()
         await recovered.wait()
         assert await curl(f"{at}/readyz") == "ok\n200"
+        assert (await curl(f"{at}/commands/ruok")).endswith("200")
         assert '"role": "standalone"' in await curl(f"{at}/ready")
         nursery.cancel_scope.cancel()
 

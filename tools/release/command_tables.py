@@ -41,7 +41,7 @@ MEANINGS: Final = {
     "refuse": 'refuses an address on all servers; the body is like `{"target": "10.0.0.7", "duration_s": 600}`',
     "rebalance": 'sends clients beyond a share on for 10 s; the body is like `{"server_id": 2, "share": 40}`',
     "restore": "makes the tree equal to the snapshot in the body; sessions stay",
-    "ruok": "replies if the server runs",
+    "ruok": "replies once the server has loaded its data",
     "scrub": "starts a scrub of this server's files, and returns its `number`",
     "scrub_status": "how many scrubs have `begun` and `ended`, what they have `found`, and what is `unrepaired`",
     "server_stats": "the role, the zxid, the number of znodes, counters and latencies",

@@ -15,9 +15,9 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.errors import ConfigError
 
 _EPILOG: Final = f"""\
-The leader stops writes until that server has them all, and steps down in its favour. All clients reconnect, and keep
-their sessions; a request that was under way may fail with ConnectionLoss. If the server does not catch up within half a
-second, the leader goes on and nothing changes.
+The leader stops writes until that server has them all, and steps down in its favour. Clients stay connected, unless
+`zkstore status` says that an election closes their connections. If the server does not catch up within half a second,
+the leader goes on and nothing changes.
 
 {members.HELP}
 Exit code 0: that server leads; 1: it does not; 2: wrong usage.
@@ -73,7 +73,7 @@ def _as_text(outcome: dict[str, Any]) -> str:
 
 
 def _parser() -> Parser:
-    parser = Parser("lead", "Make a server the leader of its ensemble, without losing a session.", epilog=_EPILOG)
+    parser = Parser("lead", "Make a server the leader of its ensemble, while clients stay connected.", epilog=_EPILOG)
     parser.add_argument("leader", metavar="SERVER", help="the next leader: its id, or its client address")
     parser.add_json()
     admin_ports.add_arguments(parser, _TIMEOUT_MS)

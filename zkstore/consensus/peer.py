@@ -408,6 +408,11 @@ class Peer:
         return None if self._learner is None else self._learner.catch_up()
 
     @property
+    def commit_age_ms(self) -> int | None:
+        """How long ago this server has last committed a txn, or None unless it leads."""
+        return None if self._leader is None else self._leader.commit_age_ms
+
+    @property
     def needed_zxid(self) -> int | None:
         """The zxid after which a learner needs this server's log, or None. The owner should not purge that part."""
         return None if self._leader is None else self._leader.needed_zxid

@@ -187,3 +187,26 @@ def test_the_failures_tolerated_are_the_most_that_always_leave_a_quorum(
     sets = (set(failed) for count in range(len(up) + 1) for failed in combinations(up, count))
     fewest = next(len(failed) for failed in sets if not members.has_quorum(up - failed))
     assert Voting.of(members).failures_tolerated(up) == fewest - 1
+
+
+@pytest.mark.parametrize(
+    ("others", "commit_age_ms", "fate"),
+    [
+        ({"disk_wait_ms": 3_000}, 3_000, "commit slowly, the last one 3 s ago"),
+        ({"disk_wait_ms": 3_000}, 60_000, "commit slowly, or not at all"),
+        ({"disk_wait_ms": 10_000}, 10_000, "do not commit"),
+        ({"disk_error": "no space"}, 1_000, "do not commit"),
+        ("cannot be reached", 1_000, "do not commit"),
+    ],
+)
+def test_a_late_quorum_is_told_from_a_lost_one(others: Any, commit_age_ms: int, fate: str) -> None:
+    health = judged({1: {"commit_age_ms": commit_age_ms}, 2: others, 3: others})
+    assert health.summary.endswith(f": writes {fate}")
+
+
+def test_the_members_that_let_an_election_close_connections_are_named_and_are_no_fault() -> None:
+    health = judged({2: {"older_ids": [1], "closing_ids": [2]}, 3: {"closing_ids": [3]}})
+    assert health.why_elections_disconnect == (
+        "a release before 0.6.0 runs on server 1; zkstore.keepConnections is false on servers 2 and 3"
+    )
+    assert (health.faults, judged({}).why_elections_disconnect) == ([], "")

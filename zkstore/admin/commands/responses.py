@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from zkstore.admin import server_info
 from zkstore.net import locality
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
 
 _CHALLENGE: Final = {"WWW-Authenticate": 'Basic realm="zkstore"'}
 """Sent with a 401, so that a browser prompts its user to log in."""
@@ -28,6 +30,11 @@ def command_response(
     return json_text.streamed_response(
         {**fields, "command": name, "error": fields.get("error", error)}, status, headers or {}
     )
+
+
+def not_serving(name: str, view: ServerView) -> Response:
+    """Return ZooKeeper's error. It opens its HTTP port only after loading its data, so until then a probe must fail."""
+    return command_response(name, {}, server_info.NOT_SERVING, 503 if view.is_recovering else 200)
 
 
 def access_denied(name: str, request: Request, rights: HttpRights, advice: str = locality.HOW_TO_PROVE) -> Response:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from zkstore.admin import server_info
 from zkstore.admin.commands import health, operator, top, transfers, warnings
-from zkstore.admin.commands.responses import access_denied, command_response
+from zkstore.admin.commands.responses import access_denied, command_response, not_serving
 from zkstore.admin.commands.table import COMMANDS, AdminCommand, CommandCall
 from zkstore.model.escaping import shorten
 from zkstore.net.http.messages import HTML, Handler, Request, Response
@@ -49,19 +48,15 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
 
     async def handle(request: Request) -> Response:
         if command.needs_server and not view.is_serving():
-            return command_response(name, {}, server_info.NOT_SERVING)
+            return not_serving(name, view)
         call = CommandCall(request.query)
         if view.is_recovering:  # The tree is not loaded yet, so there is no ACL to check.
             if not (command.is_public or request.is_local):
-                return command_response(name, {}, server_info.NOT_SERVING)
+                return not_serving(name, view)
         elif not command.is_public:
             rights = HttpRights(view, request)
             if not rights.may_run_commands:
-                return (
-                    access_denied(name, request, rights)
-                    if view.is_serving()
-                    else command_response(name, {}, server_info.NOT_SERVING)
-                )
+                return access_denied(name, request, rights) if view.is_serving() else not_serving(name, view)
             if command.is_mutating:
                 await rights.check_host_name()
             call = CommandCall(request.query, rights.path_filter())

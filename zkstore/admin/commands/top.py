@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from zkstore.admin import server_info
-from zkstore.admin.commands.responses import access_denied, command_response
+from zkstore.admin.commands.responses import access_denied, command_response, not_serving
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.server import load_report
@@ -21,7 +20,7 @@ def routes(view: ServerView, url: str) -> Iterator[Route]:
 
     async def handle(request: Request) -> Response:
         if view.is_recovering:
-            return command_response(NAME, {}, server_info.NOT_SERVING)
+            return not_serving(NAME, view)
         rights = HttpRights(view, request)
         if not rights.may_run_commands:
             return access_denied(NAME, request, rights)

@@ -21,8 +21,7 @@ from typing import Any, Final
 
 import trio
 
-from zkstore.admin import server_info
-from zkstore.admin.commands.responses import access_denied, command_response
+from zkstore.admin.commands.responses import access_denied, command_response, not_serving
 from zkstore.apache import conversion
 from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, subtrees
@@ -95,7 +94,7 @@ Transfer = Callable[[Request, HttpRights], Awaitable[Response]]
 def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
     async def handle(request: Request) -> Response:
         if not view.is_serving():
-            return command_response(name, {}, server_info.NOT_SERVING)
+            return not_serving(name, view)
         rights = HttpRights(view, request)
         has_credentials = not rights.auth_failed and (rights.authenticated or "authorization" in request.headers)
         if not (has_credentials and rights.is_admitted and rights.has_all_rights_on_root):

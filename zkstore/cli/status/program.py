@@ -195,10 +195,12 @@ def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | Non
     """Format a survey as a table, followed by findings, warnings, versions and the state of the C extension."""
     health, leaders = surveyed.health, sum(each.mode == "leader" for each in surveyed.servers)
     is_led = health is not None and leaders == 1 and not surveyed.contradictions
+    why = "" if health is None else health.why_elections_disconnect
     lines = [
         *_findings(surveyed),
         *([_healthy_summary(surveyed.servers)] if is_led or not surveyed.findings else []),
         *([health.summary] if health is not None and health.summary else []),
+        *([f"an election closes all clients' connections: {why}"] if why else []),
         *_whitelist_advice(surveyed.servers),
         *(f"warning: {note}" for note in (() if health is None else health.notes)),
         *_warnings(surveyed),

@@ -658,6 +658,11 @@ class Leader:
             self.core.send(link, message)
 
     @property
+    def commit_age_ms(self) -> int | None:
+        """See `Watchdog.commit_age_ms`."""
+        return self._watchdog.commit_age_ms
+
+    @property
     def needed_zxid(self) -> int | None:
         """The zxid after which some learner still needs the log, or None."""
         placed = [handle for handle in self._handles.values() if handle.stage >= PLACED]

@@ -29,6 +29,11 @@ class Watchdog:
         """How long the leader has waited for its learners without any progress."""
         return 0 if self._waiting_since_ms is None else self._core.now_ms - self._waiting_since_ms
 
+    @property
+    def commit_age_ms(self) -> int | None:
+        """How long ago the commit point has last advanced, or None before the first tick."""
+        return self._core.now_ms - self._commits[-1][0] if self._commits else None
+
     def note_progress(self) -> None:
         """Record a step towards the first commit."""
         self._waiting_since_ms = self._core.now_ms

@@ -366,7 +366,8 @@ class EnsemblePeers:
     def _on_looking(self, effect: Look) -> None:
         failpoints.hit("election.look")
         how_long = "any more" if self._is_resigning else "until there is a leader"
-        self._attempts.info(f"{self._service_status} {how_long}: {effect.reason}")
+        held = "" if self._replica.failover is None or self._is_resigning else " (they stay connected)"
+        self._attempts.info(f"{self._service_status} {how_long}{held}: {effect.reason}")
         if self._has_served and self.serving.is_set():
             self._lost_roles.append((self._replica.now_ms, effect.reason))
         # Start the timer only once, so that repeated failures neither repeat nor delay the warning.

@@ -37,7 +37,7 @@ class EnsembleSettings:
     standalone_enabled: bool = setting(True, "standaloneEnabled", parse.boolean,
         "run standalone if there is only one server.N line; false makes an ensemble of one")
     init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", parse.whole_number(1),
-        "ticks in which an elected leader has to agree on an epoch with a quorum")
+        "ticks for each step in which an elected leader agrees on an epoch with a quorum")
     sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", parse.whole_number(1),
         "ticks without a message, or without progress, after which a server counts as missing")
     quorum_listens_everywhere: bool = setting(False, "quorumListenOnAllIPs", parse.boolean,

@@ -70,6 +70,7 @@ class Facts(NamedTuple):
         sync_ms: syncLimit.
         disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how long it has been far behind, and
             how long it has committed nothing as a leader.
+        commit_age_ms: how long ago it has last committed a txn, if it leads.
         disk_error, disk_error_age_ms: why its last write has failed, and how long ago.
         catch_up, catch_up_left_bytes: how far it has got with catching up, in words, and what has yet to arrive.
         memory: at the memory limit, how much it uses.
@@ -81,6 +82,8 @@ class Facts(NamedTuple):
         fork_counts: the part of `forks` that says which writes each side holds alone.
         forked_ids, duplicate_ids: the members whose history has forked from its own, and the ids that two servers use.
         elections, election_reason: how often it has lost its role lately, and the last reason.
+        older_ids, closing_ids: the members because of which an election closes all connections. They run a release
+            before 0.6.0, or have zkstore.keepConnections=false.
     """
 
     server_id: int
@@ -101,6 +104,7 @@ class Facts(NamedTuple):
     disk_wait_ms: int = 0
     lag_ms: int = 0
     commit_wait_ms: int = 0
+    commit_age_ms: int | None = None
     disk_error: str = ""
     disk_error_age_ms: int = 0
     is_catching_up: bool = False
@@ -120,6 +124,8 @@ class Facts(NamedTuple):
     duplicate_ids: Sequence[int] = ()
     elections: int = 0
     election_reason: str = ""
+    older_ids: Sequence[int] = ()
+    closing_ids: Sequence[int] = ()
 
     @property
     def has_leader(self) -> bool:

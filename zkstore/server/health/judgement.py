@@ -113,9 +113,27 @@ class Health(NamedTuple):
         if unknown := self.unknown & self.voters:
             return f"{count} are known to be in sync; {servers_text(unknown)} could not be checked"
         if spare < 0:
-            return f"{count} are in sync, which is no quorum: writes do not commit"
+            return f"{count} are in sync, which is no quorum: {self._fate_of_writes()}"
         margin = f"{spare} more may fail" if spare else "the next failure may stop all writes"
         return f"{count} are in sync: {margin}" + ("; the members are changing" if len(self.votings) > 1 else "")
+
+    def _fate_of_writes(self) -> str:
+        """Servers that are only late still commit. An idle ensemble, or an older leader, gives no proof of that."""
+        late = {each.server_id for each in self.faults if each.kind in (FaultKind.DISK, FaultKind.LAG)}
+        if self._spare({*self.sound, *(each for each in self.voters - {*self.unready} if each in late)}) < 0:
+            return "writes do not commit"
+        leader = None if self.leader_id is None else self.facts.get(self.leader_id)
+        if leader is not None and leader.commit_age_ms is not None and leader.commit_age_ms < leader.sync_ms:
+            return f"writes commit slowly, the last one {_seconds(leader.commit_age_ms)} ago"
+        return "writes commit slowly, or not at all"
+
+    @property
+    def why_elections_disconnect(self) -> str:
+        """Why clients do not stay connected through a change of leader, or "" if no reason is known."""
+        older = {server_id for each in self.facts.values() for server_id in each.older_ids}
+        closing = {server_id for each in self.facts.values() for server_id in each.closing_ids}
+        reasons = ((older, "a release before 0.6.0 runs"), (closing, "zkstore.keepConnections is false"))
+        return "; ".join(f"{why} on {servers_text(ids)}" for ids, why in reasons if ids and len(self.member_ids) > 1)
 
     def fields(self) -> dict[str, Any]:
         """Return the judgement for JSON."""
@@ -123,6 +141,7 @@ class Health(NamedTuple):
             "faults": [fault._asdict() for fault in self.faults],
             "notes": list(self.notes),
             "summary": self.summary,
+            "why_elections_disconnect": self.why_elections_disconnect,
             "members": len(self.member_ids),
             "members_in_sync": len(self.sound),
             "members_unchecked": len(self.unknown),

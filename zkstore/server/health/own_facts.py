@@ -9,6 +9,7 @@ from typing import Final
 from zkstore.consensus.peer import LearnerStatus, Peer
 from zkstore.consensus.progress import StallKind
 from zkstore.model.client_limits import Action
+from zkstore.protocol.versions import RELEASE_0_6
 from zkstore.replica.member import StateMachine
 from zkstore.server.config.config import Config
 from zkstore.server.health.facts import Facts, Learner, Voting
@@ -78,6 +79,9 @@ class OwnFacts:
         configs = [each for each in (peer.config, peer.pending_config) if each is not None]
         if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
             del configs[1:]
+        abilities = {**peer.abilities, facts.server_id: peer.settings.ability}
+        unable = {key for key, each in abilities.items() if key in peer.config.by_id and not each.keeps_connections}
+        older = {key for key in unable if abilities[key].versions.most < RELEASE_0_6}
         return self.add_peers(
             facts._replace(
                 member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
@@ -85,6 +89,9 @@ class OwnFacts:
                 votings=[Voting.of(each) for each in configs],
                 learners=[_learner(peer, each) for each in peer.learners()],
                 is_enrolled=peer.is_enrolled,
+                commit_age_ms=peer.commit_age_ms,
+                older_ids=sorted(older),
+                closing_ids=sorted(unable - older),
                 is_quorum_tls_expired=expiry is not None and expiry.time_ms < replica.time_ms,
             )
         )

@@ -53,7 +53,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} leads, but writes fail"
-          description: "Writes do not commit, or those that grow the tree are refused."
+          description: "Writes take seconds or do not commit, or those that grow the tree are refused."
           action: "Run `zkstore status` on that server. It names the cause and the cure."
 
       - alert: ZkstoreDiskFails
@@ -153,8 +153,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has entered {{ $value | humanize }} elections in half an hour"
-          description: "Clients are disconnected at each election."
-          action: "Look for restarts, stalls and network faults in the logs. On a slow network, raise syncLimit."
+          description: "Requests wait at each election."
+          action: "Look for restarts, stalls and network faults in the logs. On a slow network, raise tickTime."
 
       - alert: ZkstoreMemoryTight
         expr: jvm_memory_bytes_used{area="heap"} / jvm_memory_bytes_max{area="heap"} > 0.7 and on (job, instance) zkstore_serving
