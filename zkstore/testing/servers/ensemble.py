@@ -21,7 +21,8 @@ class Ensemble:
     """`count` servers, numbered from 1, that run for the duration of the `with` block. See `Server` for `settings`.
 
     The default tick is short, so that elections and session expiry do not slow down a test. The longest session
-    timeout is still that of a server with the usual tick.
+    timeout is still that of a server with the usual tick. An election closes all connections, as in ZooKeeper, unless
+    you give `keep_connections=True`.
 
     Attributes:
         servers: the servers by id.
@@ -109,7 +110,10 @@ class Ensemble:
     # --- faults -----------------------------------------------------------------------------------
 
     def lead(self, server: Server | int) -> Server:
-        """Make this server the leader, as `zkstore lead` does, and return it. All clients reconnect."""
+        """Make this server the leader, as `zkstore lead` does, and return it.
+
+        All clients reconnect, unless the ensemble has `keep_connections=True`.
+        """
         wanted = self.servers[self._id_of(server)]
         if not wanted.is_running or not wanted._reaches_quorum():
             raise ServerFailedError(f"server {wanted.server_id} cannot lead: it is down, or reaches no quorum")
