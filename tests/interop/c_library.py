@@ -10,6 +10,7 @@ from tests.waiting import DEADLINE_S
 
 NAME: Final = "libzookeeper_mt.so.2"
 CONNECTED: Final = 3
+CONNECTION_LOSS: Final = -4
 SESSION_EVENT: Final = -1
 EPHEMERAL, SEQUENTIAL = 1, 2
 
@@ -99,6 +100,10 @@ class CClient:
     def next_event(self) -> Event:
         """Return the next event that is not a session event."""
         return self._events.get(timeout=DEADLINE_S)
+
+    def take_events(self) -> list[Event]:
+        """Remove and return the events of both kinds that have come so far."""
+        return [events.get() for events in (self._sessions, self._events) for _ in range(events.qsize())]
 
     @property
     def session_id(self) -> int:
