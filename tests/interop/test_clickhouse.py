@@ -172,9 +172,11 @@ def test_clickhouse_goes_on_when_a_server_is_killed(
                 return clickhouse.query("SELECT count() FROM map") == "300" and sessions_opened(clickhouse) > 1
             return False
 
-        wait_until(has_new_session)
+        if victim == "its server":
+            wait_until(has_new_session)
         update_and_drop(clickhouse, ensemble.hosts)
         fill(clickhouse)
+        assert (sessions_opened(clickhouse) == 1) is (victim == "the leader")
         assert not flags_logged(clickhouse, "disabled") & Feature.__members__.keys()
 
 

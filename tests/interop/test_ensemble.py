@@ -226,11 +226,11 @@ def test_a_server_with_an_empty_directory_gets_everything(ensemble: Ensemble, co
 
 
 def corrupt_log(data_dir: Path) -> None:
-    """Flip a bit in the log, as a failing disk would."""
+    """Overwrite a value in the log. A single flipped bit could be repaired."""
     contents = {file: file.read_bytes() for file in (data_dir / "log").iterdir()}
     assert any(b"precious" in content for content in contents.values())
     for file, content in contents.items():
-        file.write_bytes(content.replace(b"precious", b"Precious"))
+        file.write_bytes(content.replace(b"precious", b"spoiled!"))
 
 
 def test_a_member_with_a_damaged_log_sets_it_aside_and_gets_everything_from_the_others(
