@@ -254,6 +254,12 @@ class ClientConnection:
         return int32_at(data, offset + 4) if self.xid_bytes == 4 else int64_at(data, offset + 4)
 
     @compiled
+    def lease_quarter_ms(self) -> i64:
+        """Return when the lease has lasted for a quarter of the timeout. It ends at a third."""
+        timeout_ms: i64 = self.timeout_ms
+        return self.lease_ms - timeout_ms // 12
+
+    @compiled
     def cxid_of(self, xid: i64) -> i64:
         """Return the 32 bits of an xid that a txn and a forwarded request have. Only the reply needs all 64."""
         return xid if self.xid_bytes == 4 else xid & 0x7FFFFFFF

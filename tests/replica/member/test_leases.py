@@ -85,6 +85,24 @@ def test_a_request_after_a_long_silence_waits_until_a_quorum_has_heard_of_it(ens
     assert [reply.xid for reply in client.replies()] == [XID_PING, xid]
 
 
+@pytest.mark.parametrize("is_cut_off", [True, False])
+def test_a_request_that_no_quorum_has_heard_of_stops_those_a_quarter_of_the_timeout_later(
+    ensemble: Ensemble, is_cut_off: bool
+) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=24_000)
+    ensemble.pass_time(TICK_MS // 2 + 200)
+    if is_cut_off:
+        ensemble.mute(FOLLOWER)
+        client.send.exists(b"/")
+        assert client.replies()
+    ensemble.pass_time(client.timeout_ms // 4)
+    client.send.exists(b"/")
+    assert bool(client.replies()) is not is_cut_off
+    ensemble.heal()
+    ensemble.pass_time(200)
+    assert bool(client.replies()) is is_cut_off
+
+
 def test_the_shortest_session_keeps_its_connection_while_a_silent_leader_is_replaced(ensemble: Ensemble) -> None:
     client = ensemble[FOLLOWER].client(timeout_ms=2 * TICK_MS)
     ensemble.mute(LEADER)

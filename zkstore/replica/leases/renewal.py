@@ -7,6 +7,9 @@ counted from the last report that a quorum has confirmed, plus the voters' grace
     after that                 new requests and pings wait for the next confirmation
     at 2/3                     a server that gets none closes the connection
     at 3/3                     the session may expire
+
+The Python client trusts a reply once a write commits that it has sent a quarter of the timeout later
+(`client.session.deadline`). So while a report is unconfirmed, requests wait from 1/4 on.
 """
 
 from __future__ import annotations
@@ -107,7 +110,9 @@ class Leases:
             connection.lease_ms = since_ms + self.expiry.grace_ms + timeout_ms // 3
 
     def hold(self, connection: ClientConnection) -> None:
-        """Let the new requests of a connection whose lease has run out wait for its renewal."""
+        """Let the new requests of a connection whose lease is ending wait for its renewal, if they have to."""
+        if self._replica.now_ms <= connection.lease_ms and not self._reports:
+            return
         self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
         if connection.hold is None:
             self._replica.gate.hold(connection, Hold.QUORUM)
@@ -152,19 +157,19 @@ class Leases:
         now_ms = self._replica.now_ms
         connection: ClientConnection
         for connection in connections:
-            before_ms = connection.lease_ms
+            before_ms, may_be_held = connection.lease_ms, now_ms > connection.lease_quarter_ms()
             if now_ms - before_ms >= 2 * connection.timeout_ms // 3:
                 connection.end("its session may have expired")  # The leader may have checked before this report.
                 continue
             self.begin(connection, connection.timeout_ms, since_ms)
             if connection.lease_ms < before_ms < NO_LEASE_MS:
                 connection.lease_ms = before_ms  # A later report has overtaken this one.
-            if before_ms < now_ms:
+            if may_be_held:
                 self._release(connection)
 
     def _release(self, connection: ClientConnection) -> None:
         replica = self._replica
-        if replica.now_ms > connection.lease_ms:
+        if replica.now_ms > connection.lease_quarter_ms():
             if connection.hold is Hold.QUORUM or connection in self._owed_pings:
                 self.touched[connection.session_id] = None
             return
