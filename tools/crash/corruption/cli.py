@@ -1,21 +1,21 @@
-"""Corrupts a small store in every way in turn, and checks how startup and `zkstore verify` react.
+"""Corrupts a small store in every way in turn, and checks that no acknowledged write goes in silence.
 
     python tools/damage_sweep.py
-    python tools/damage_sweep.py --flips 20000 --seed 7 --only tree/data.mdb
+    python tools/damage_sweep.py --each 1000 --seed 7 --only log/ --state crashed
 
-The sweep covers:
+For each file and each kind of damage, the sweep draws `--each` cases from these:
 
 - every bit that LMDB reads of its meta pages, and every other byte of them;
 - every page of every LMDB file, in several ways;
 - every whole file: missing, empty, foreign, truncated, older, or swapped with another;
 - every combination of older and missing parts of the directory;
+- every sector zeroed, and the bits that no checksum covers;
 - single bits at random positions;
 - an I/O error on every page of every file, if a file system can be mounted.
 
-Each is tried on a store that was shut down cleanly and on one that crashed.
-
-Startup must either recover what was written, or refuse with a message that names the location and a repair command. The
-sweep runs that command too. Exits with 0 if all trials passed, and 1 otherwise.
+Each is tried on a stopped server, a running one, and three that have crashed. A start, `backup`, `export` and
+`verify --repair-to` must then have every write, or fail and say why. `verify` must report what a start has noticed.
+Exits with 0 if all trials passed, and 1 otherwise.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ from random import Random
 from typing import Final
 
 from tools.crash.corruption import bad_page
-from tools.crash.corruption.damage import DirectoryDamage, damages, unreadable
-from tools.crash.corruption.sample_store import Sample
+from tools.crash.corruption.damage import DirectoryDamage, damages, kind_of_file, some_of_each, unreadable
+from tools.crash.corruption.sample_store import STATES, Sample
 from tools.crash.corruption.trial import RIGHT, TrialResult, attempts
 from zkstore.cli.main import main as zkstore
 
@@ -48,18 +48,18 @@ def main(arguments: Sequence[str]) -> int:
     """Try every selected corruption and print the results. Return 1 if any trial failed."""
     options = _parser().parse_args(arguments)
     counts: Counter[tuple[str, str, str]] = Counter()
-    wrong: list[tuple[DirectoryDamage, TrialResult, bool]] = []
+    wrong: list[tuple[DirectoryDamage, TrialResult, str]] = []
     began_s = told_s = time.monotonic()
-    for is_clean in (True, False):
+    for state in options.state or STATES:
         with tempfile.TemporaryDirectory(prefix="zkstore-damage-", dir=options.directory or _memory()) as text:
-            sample = Sample(Path(text), is_clean=is_clean)
+            sample = Sample(Path(text), state)
             chosen = _chosen(sample, Path(text), options)
             for damage, found in attempts(sample, chosen, Path(text), run=zkstore, parallel=options.parallel):
-                counts[_kind_of_file(damage), damage.kind, found.outcome] += 1
+                counts[kind_of_file(damage), damage.kind, found.outcome] += 1
                 if found.outcome not in RIGHT:
-                    wrong.append((damage, found, is_clean))
+                    wrong.append((damage, found, state))
                     if len(wrong) <= _SHOWN_MAX:
-                        print(_line(damage, found, is_clean), file=sys.stderr, flush=True)
+                        print(_line(damage, found, state), file=sys.stderr, flush=True)
                 if time.monotonic() > told_s + _PROGRESS_S:
                     told_s = time.monotonic()
                     print(f"{told_s - began_s:.0f} s: {counts.total()} corruptions", file=sys.stderr, flush=True)
@@ -78,9 +78,8 @@ def _chosen(sample: Sample, scratch: Path, options: argparse.Namespace) -> Itera
         every = chain(unreadable(sample), every)
     else:
         print("no file system can be mounted here: skipping unreadable pages", file=sys.stderr)
-    for number, damage in enumerate(every):
-        if options.only in damage.file and options.kind in damage.kind and number % options.every == 0:
-            yield damage
+    wanted = (damage for damage in every if options.only in damage.file and options.kind in damage.kind)
+    yield from some_of_each(wanted, options.each, Random(options.seed))[:: options.every]
 
 
 def _memory() -> Path | None:
@@ -88,15 +87,9 @@ def _memory() -> Path | None:
     return _MEMORY if os.access(_MEMORY, os.W_OK) else None
 
 
-def _kind_of_file(damage: DirectoryDamage) -> str:
-    if damage.kind == "mixture":
-        return "several"
-    return "snapshots/" + Path(damage.file).name if damage.file.startswith("snapshots") else damage.file
-
-
-def _line(damage: DirectoryDamage, found: TrialResult, is_clean: bool) -> str:
-    stop = "after an orderly stop" if is_clean else "after a crash"
-    return f"{damage.file}, {damage.kind}, {stop}: {found.outcome}: {found.text}"
+def _line(damage: DirectoryDamage, found: TrialResult, state: str) -> str:
+    at = "".join(f" at {change.at}" for change in damage.changes[:1] if change.at is not None)
+    return f"{damage.file}, {damage.kind}{at}, {state}: {found.outcome}: {found.text}"
 
 
 def _table(counts: Counter[tuple[str, str, str]]) -> list[str]:
@@ -111,9 +104,11 @@ def _table(counts: Counter[tuple[str, str, str]]) -> list[str]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        description="Corrupt a small store in every way in turn, and check startup and verify.",
+        description="Corrupt a small store in every way in turn, and check a start and the commands.",
         epilog="example: python tools/damage_sweep.py --every 50",
     )
+    parser.add_argument("--each", type=int, default=10, metavar="N", help="cases per file and kind (default 10)")
+    parser.add_argument("--state", action="append", choices=STATES, help="only servers in this state")
     parser.add_argument("--flips", type=int, default=2_000, metavar="N", help="random bit flips (default 2000)")
     parser.add_argument("--seed", type=int, default=0, help="seed of the random choices (default 0)")
     parser.add_argument("--only", default="", metavar="WORD", help="only files with this in their names")

@@ -6,13 +6,16 @@ Parts of the directory are lost, or restored from an older copy as an operator m
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import product
 from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
-from tools.crash.corruption.sample_store import Sample
+from tools.crash.corruption.sample_store import CRASHED, RUNNING, STOPPED, Sample
+from zkstore.storage.journal import SECTOR_BYTES
 
 PAGE_BYTES: Final = 4096
 META_BYTES: Final = 168  # the part of a meta page that LMDB reads
@@ -20,6 +23,14 @@ PARTS: Final = ("log/", "tree/", "snapshots/", "clean", "format")
 """The parts of a data directory that an operator might restore separately."""
 
 _NOW, _OLDER, _MISSING = "now", "older", "missing"
+_META_NUMBERS: Final = (80, 128, 144)  # the roots of the free list and the list of tables, and the transaction
+_NODE_COUNT_AT: Final = 12
+_JOURNAL_PAGES: Final = 10  # The sample's newest records end before this.
+_VALUE_BYTES: Final = {
+    b"epochs": 3, b"enrolment": 1, b"start": 15, b"settled_epoch": 1, b"format_version": 1, b"zxid": 9, b"crc": 5,
+    b"restarts_log": 1,
+}  # fmt: skip
+_ROWS: Final = re.compile(b"|".join(_VALUE_BYTES))
 _SNAPSHOTS: Final = "snapshots/"
 _CHECKPOINT: Final = "tree/data.mdb"
 
@@ -57,8 +68,9 @@ def damages(sample: Sample, random: Random, flips: int) -> Iterator[DirectoryDam
     """Yield every corruption, and then `flips` single-bit flips at random positions."""
     for file, content in sample.files.items():
         yield from _whole(sample, file, content, random)
+        yield from _sectors(file, content)
         if len(content) <= PAGE_BYTES or file.endswith("generation"):
-            for at in range(len(content) if len(content) < PAGE_BYTES else 80):
+            for at in range(len(content)) if len(content) < PAGE_BYTES else (*range(33), *range(4096, 4096 + 33)):
                 for bit in range(8):
                     yield _flip(file, "byte", content, at, bit)
     for file in sorted(file for file in sample.files if file.endswith("data.mdb")):
@@ -70,7 +82,10 @@ def damages(sample: Sample, random: Random, flips: int) -> Iterator[DirectoryDam
                 yield _flip(file, "meta bit", content, at, bit)
         for page in range(len(content) // PAGE_BYTES):
             yield from _page(file, content, page, random)
-    yield from _mixtures(sample)
+        if not file.startswith(_SNAPSHOTS):
+            yield from _unchecked(file, content)
+    if sample.state in (STOPPED, CRASHED):
+        yield from _mixtures(sample)
     names = sorted(sample.files)
     sizes = [len(sample.files[name]) for name in names]
     for _ in range(flips):
@@ -80,11 +95,71 @@ def damages(sample: Sample, random: Random, flips: int) -> Iterator[DirectoryDam
             yield _flip(file, "bit", content, random.randrange(len(content)), random.randrange(8))
 
 
+def some_of_each(every: Iterable[DirectoryDamage], count: int, random: Random) -> list[DirectoryDamage]:
+    """Return up to `count` corruptions of each kind and each kind of file."""
+    groups: dict[tuple[str, str], list[DirectoryDamage]] = {}
+    for damage in every:
+        groups.setdefault((kind_of_file(damage), damage.kind), []).append(damage)
+    return [damage for group in groups.values() for damage in random.sample(group, min(count, len(group)))]
+
+
+def kind_of_file(damage: DirectoryDamage) -> str:
+    """Return the name of the damaged file, without a snapshot's zxid."""
+    if damage.kind == "mixture":
+        return "several"
+    return _SNAPSHOTS + Path(damage.file).name if damage.file.startswith(_SNAPSHOTS) else damage.file
+
+
+def apply(sample: Sample, damage: DirectoryDamage, root: Path) -> None:
+    """Corrupt a copy of the sample in place, so that a server which has the files open sees it."""
+    for name, content, at in damage.changes:
+        file = root / name
+        if content is None:
+            file.unlink()
+            if file.parent != root and not any(file.parent.iterdir()):
+                file.parent.rmdir()
+        elif at is None:
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_bytes(file.read_bytes()[: len(content)] if damage.kind == "truncated" else content)
+        else:
+            with file.open("r+b", buffering=0) as opened:
+                old = os.pread(opened.fileno(), 1, at)[0] ^ sample.files[name][at]  # A running server has its own key.
+                os.pwrite(opened.fileno(), bytes([content[0] ^ old]) if len(content) == 1 else content, at)
+
+
+def _sectors(file: str, content: bytes) -> Iterator[DirectoryDamage]:
+    """Yield each sector zeroed. The few where a journal's record can begin are kinds of their own."""
+    for at in range(0, len(content), SECTOR_BYTES):
+        here = content[at : at + SECTOR_BYTES]
+        is_head = file == "log/journal" and at in range(0, _JOURNAL_PAGES * PAGE_BYTES, PAGE_BYTES)
+        if any(here):
+            yield _of(file, "zeroed record" if is_head else "zeroed sector", (FileChange(file, bytes(len(here)), at),))
+        if is_head:
+            yield from (_flip(file, "record's bit", content, at + offset, offset % 8) for offset in range(0, 140, 7))
+
+
+def _unchecked(file: str, content: bytes) -> Iterator[DirectoryDamage]:
+    """Yield the flips in an LMDB file that no checksum covers, and that may show an older state which looks sound."""
+    for at, offset, bit in product((0, PAGE_BYTES), _META_NUMBERS, range(4)):
+        yield _flip(file, "txnid" if offset == _META_NUMBERS[-1] else "root page", content, at + offset, bit)
+    for at, bit in product(range(2 * PAGE_BYTES, len(content), PAGE_BYTES), (1, 2)):
+        if any(content[at : at + _NODE_COUNT_AT]):
+            yield _flip(file, "node count", content, at + _NODE_COUNT_AT, bit)
+    # Old pages have copies of these rows. The same flip in all of them is sure to hit the one in use.
+    copies: dict[bytes, list[int]] = {}
+    for row in _ROWS.finditer(content):
+        copies.setdefault(row[0], []).append(row.start())
+    for name, starts in copies.items():
+        for offset, bit in product(range(len(name) - 1, len(name) + _VALUE_BYTES[name]), range(8)):
+            flips = (_flip(file, "", content, at + offset, bit) for at in starts if at + offset < len(content))
+            yield _of(file, "metadata", tuple(flip.changes[0] for flip in flips))
+
+
 def unreadable(sample: Sample) -> Iterator[DirectoryDamage]:
     """Yield an I/O error for every page of every file."""
     for file, content in sample.files.items():
-        if file == "clean":
-            continue  # Startup deletes this file, and a mount point cannot be deleted.
+        if file in ("clean", "log/journal", "log/generation") or sample.state == RUNNING:
+            continue  # A mount point cannot be deleted or replaced, as a start or a repair would do.
         for page in range((len(content) + PAGE_BYTES - 1) // PAGE_BYTES):
             yield _of(file, "unreadable page", (), unreadable=page)
 

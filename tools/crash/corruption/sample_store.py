@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -11,10 +12,17 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CREATE_SESSION, DELETE, SET_DATA, CreateSessionTxn, CreateTxn, DeleteTxn
 from zkstore.model.txns import SetDataTxn as SetData
 from zkstore.protocol import segment as segments_
+from zkstore.storage import backup_markers
 from zkstore.storage.checked_json import ShutdownMarker
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
 
 MAP_BYTES: Final = 1 << 20
+
+STOPPED, CRASHED, RUNNING, RESTORED, MEMBER = "stopped", "crashed", "running", "restored", "member"
+STATES: Final = (STOPPED, CRASHED, RUNNING, RESTORED, MEMBER)
+"""A restored server has one image only, and crashed right after a flush of its journal. The member has crashed too."""
 
 _SESSION: Final = 0x1000000000001
 _TIME_MS: Final = 1_700_000_000_000
@@ -41,10 +49,10 @@ class SampleWriter:
         self.crc = crc
         self.ends = {tree.zxid: SampleEnd(tree.digest, crc)}
 
-    def add(self, store: Store, number: int) -> None:
+    def add(self, store: Store, number: int, padding: bytes = b"") -> None:
         """Append one segment."""
         path = b"/n%d" % number if number % 10 else b"/" + b"long" * 150 + b"%d" % number
-        txns = [CreateTxn(CREATE, _SESSION, 1, _TIME_MS, path, b"data %d" % number, None, 0)]
+        txns = [CreateTxn(CREATE, _SESSION, 1, _TIME_MS, path, b"data %d" % number + padding, None, 0)]
         if number == 0:
             txns.insert(0, CreateSessionTxn(CREATE_SESSION, _SESSION, 0, _TIME_MS, 30_000, b"p" * 16))  # type: ignore[arg-type]
         if number % 7 == 3:
@@ -77,7 +85,7 @@ def checkpoint(tree: Tree, store: Store) -> None:
 
 
 class Sample:
-    """The sample store, built below `root`, as a clean shutdown or a crash leaves it.
+    """The sample store, built below `root`, as a server in one of the `STATES` has it.
 
     Attributes:
         files: the content of each file.
@@ -86,10 +94,16 @@ class Sample:
         tree: the tree that startup must recover.
     """
 
-    def __init__(self, root: Path, *, is_clean: bool) -> None:
+    def __init__(self, root: Path, state: str) -> None:
+        self.state = state
         live = root / "live"
         store = Store.open(live, map_bytes=MAP_BYTES)
         store.recover()
+        store.log.set_epochs(Epochs(1, 1), enrols=state == MEMBER)
+        if state == MEMBER:
+            store.log.set_ensemble_id(b"an ensemble's id")
+        else:
+            store.log.set_committed_epoch(1)
         writer = SampleWriter(Tree.new(), 0)
         for number in range(20):
             writer.add(store, number)
@@ -109,16 +123,44 @@ class Sample:
         for number in range(35, 40):
             writer.add(store, number)
         checkpoint(writer.tree, store)
+        if state == RESTORED:
+            incoming, tree = store.begin_incoming(), writer.tree
+            incoming.put_incoming(list(tree.records.items()))
+            incoming.finish(ImageMark(tree.zxid, tree.digest, writer.crc, restarts_log=True), dict(tree.sessions))
+            store.install(incoming)
+        _stop(store, writer.tree)
+        self._before_start = _content(live)
+        store, last_writer = self.start(live)
+        self.ends, self.tree = writer.ends | last_writer.ends, last_writer.tree
+        if state == MEMBER:
+            backup_markers.write_committed(live, self.tree.zxid)
+        if state == STOPPED:
+            _stop(store, self.tree)
+        else:
+            store.abandon()
+        self.files = _content(live)
+        shutil.rmtree(live)
+
+    def start(self, root: Path) -> tuple[Store, SampleWriter]:
+        """Replay the server's last run in `root`. Its files then equal `files`, except for the journal's key."""
+        lay_out(self._before_start, root)
+        store = Store.open(root, map_bytes=MAP_BYTES)
+        writer = SampleWriter(store.recover().tree, store.log.end.crc)
         for number in range(40, 50):
             writer.add(store, number)
-        if is_clean:
-            _stop(store, writer.tree)
-        self.files = _content(live)
-        if not is_clean:
-            store.close()
-        shutil.rmtree(live)
-        self.ends = writer.ends
-        self.tree = writer.tree
+            if number == 44:  # The table then has txns that no image holds, and the journal has old records.
+                store.log.drop_before(writer.tree.zxid, 0)
+        if self.state == RESTORED:
+            writer.add(store, 51, bytes(70_000))  # This skips the journal.
+        return store, writer
+
+
+def lay_out(files: Mapping[str, bytes], root: Path) -> None:
+    """Make `root` a directory with just these files."""
+    shutil.rmtree(root, ignore_errors=True)
+    for file, content in files.items():
+        (root / file).parent.mkdir(parents=True, exist_ok=True)
+        (root / file).write_bytes(content)
 
 
 def _stop(store: Store, tree: Tree) -> None:

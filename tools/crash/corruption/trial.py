@@ -1,8 +1,8 @@
-"""Runs startup and `verify` on a corrupt store, in a child process because they might crash.
+"""Runs a start and the reading commands on a corrupt store, in a child process because they might crash.
 
 Two results are correct: startup recovers exactly the tree that was written, with or without a warning, or it refuses
-with a message that names the location. After a recovery, new writes must survive the next start. After a refusal, each
-repair command in the message must produce a directory that starts with a tree that once existed.
+with a message that names the location and a repair command. After a recovery, new writes must survive the next start.
+A server that runs while its files are damaged must repair them, and lose nothing. `commands` judges the rest.
 """
 
 from __future__ import annotations
@@ -10,44 +10,38 @@ from __future__ import annotations
 import faulthandler
 import json
 import os
-import re
 import select
-import shutil
 import signal
 import traceback
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, redirect_stdout
-from io import StringIO
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from itertools import islice
 from pathlib import Path
-from shlex import split
 from typing import Final, NamedTuple, NoReturn
 
+import trio
+
 from tools.crash.corruption.bad_page import BadPage
-from tools.crash.corruption.damage import DirectoryDamage
-from tools.crash.corruption.sample_store import MAP_BYTES, Sample, SampleWriter, checkpoint
+from tools.crash.corruption.commands import Commands, Run
+from tools.crash.corruption.damage import DirectoryDamage, apply
+from tools.crash.corruption.sample_store import MAP_BYTES, RUNNING, Sample, SampleWriter, checkpoint, lay_out
 from zkstore.common import failpoints
-from zkstore.errors import DamageError, StorageError
+from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.model.tree import Tree
+from zkstore.server.health.scrubs import ScrubStatus
+from zkstore.server.member.checkpoints import Checkpoints
+from zkstore.server.member.scrubber import Scrubber
 from zkstore.storage import lmdb_probe
-from zkstore.storage.inspection.checking import verify
 from zkstore.storage.store import Store
 
 SAME, HEALED, LATER, OLDER, REFUSED = "same", "healed", "later", "older", "refused"
 CRASHED, HUNG, TRACEBACK, WRONG = "crashed", "hung", "traceback", "wrong"
-UNNAMED, UNFOUND, NO_REPAIR = "unnamed", "unfound", "no way back"
+UNNAMED, UNFOUND, NO_REPAIR, MISLED = "unnamed", "unfound", "no way back", "misled"
 RIGHT: Final = (SAME, HEALED, LATER, OLDER, REFUSED)
-
-Run = Callable[[list[str]], int]
-"""Runs zkstore's command line and returns its exit code."""
-
-Content = dict[str, bytes | None]
-"""The content of each file in a directory. None means that the file is missing."""
 
 _BATCH: Final = 100
 _TIMEOUT_S: Final = 120.0
 _STDERR: Final = 2
-_COMMAND: Final = re.compile("`zkstore ([^`]* NEWDIR)`")
 _ADDED: Final = range(100, 104)
 
 
@@ -74,7 +68,7 @@ def attempts(
 ) -> Iterator[tuple[DirectoryDamage, TrialResult]]:
     """Try each corruption on a copy of the sample below `scratch`, in up to `parallel` child processes.
 
-    If `run` is given, it is used to test the repair commands that refusals name.
+    If `run` is given, the commands are tried through it too.
     """
     left = iter(damages)
     children: dict[int, _Child] = {}
@@ -153,25 +147,57 @@ def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratc
 
 
 def _run_trial(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None) -> TrialResult:
-    content = _lay_out(sample, damage, scratch)
-    with ExitStack() as stack:
-        if damage.unreadable is not None:
-            stack.enter_context(BadPage(scratch / damage.file, damage.unreadable))
+    if sample.state == RUNNING:
+        return _run_beside_server(sample, damage, scratch, run)
+    with _damaged(sample, damage, scratch):
         failpoints.arm(damage.armed)
-        stack.callback(failpoints.arm, "")
         try:
             writer, found = _start(sample, damage, scratch)
         except StorageError as error:
+            writer, found = None, _refused(error, scratch)
+        finally:
             failpoints.arm("")
-            problem = (
-                "" if run is None else _check_repair(str(error), sample, _has_snapshot(sample, content), scratch, run)
-            )
-            writer, found = None, _refused(error, problem, scratch)
     if writer is not None and not _survives_restart(writer, scratch):
         found = TrialResult(WRONG, "writes after the recovery were lost")
-    if (found.outcome in (HEALED, LATER, REFUSED) or damage.is_read) and not damage.armed:
-        return _verified(sample, damage, found, scratch)
-    return found
+    if run is None or damage.armed or found.outcome not in RIGHT or damage.may_be_older:
+        return found
+    with _damaged(sample, damage, scratch):
+        commands = Commands(sample, damage, scratch, run)
+        if commands.is_all_well() and (found.outcome != SAME or damage.is_read):
+            return TrialResult(UNFOUND, f"`verify` reports nothing; {found.outcome}: {found.text}")
+        if problem := commands.check_repair(found.text if found.outcome == REFUSED else ""):
+            return TrialResult(NO_REPAIR, problem)
+        return TrialResult(MISLED, problem) if (problem := commands.check_copies()) else found
+
+
+@contextmanager
+def _damaged(sample: Sample, damage: DirectoryDamage, scratch: Path) -> Iterator[None]:
+    lay_out(sample.files, scratch)
+    apply(sample, damage, scratch)
+    with nullcontext() if damage.unreadable is None else BadPage(scratch / damage.file, damage.unreadable):
+        yield
+
+
+def _run_beside_server(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None) -> TrialResult:
+    """Damage the files of an open store and copy them. Then let it scrub, write and crash."""
+    store, writer = sample.start(scratch)
+    try:
+        scrubber = Scrubber(store, Checkpoints(writer.tree, store, checkpoint_txns=1_000), status := ScrubStatus(), 0)
+        apply(sample, damage, scratch)
+        if run is not None:
+            commands = Commands(sample, damage, scratch, run)
+            if commands.is_all_well():
+                return TrialResult(UNFOUND, "`verify` vouches for files that are in use")
+            if problem := commands.check_repair("") or commands.check_copies():
+                return TrialResult(MISLED, problem)
+        if not trio.run(scrubber.scrub, 1) or store.damage.places:
+            return TrialResult(WRONG, f"the scrub leaves {store.damage.places} damaged. {status.failure}")
+        writer.add(store, _ADDED[0])
+    finally:
+        store.abandon()
+    if not _survives_restart(writer, scratch):
+        return TrialResult(WRONG, "writes were lost in spite of a scrub")
+    return TrialResult(HEALED if store.damage.counts.total() else SAME, "")
 
 
 def _survives_restart(writer: SampleWriter, scratch: Path) -> bool:
@@ -181,19 +207,6 @@ def _survives_restart(writer: SampleWriter, scratch: Path) -> bool:
         return _is_same(store.recover().tree, writer.tree)
     finally:
         store.close()
-
-
-def _verified(sample: Sample, damage: DirectoryDamage, found: TrialResult, scratch: Path) -> TrialResult:
-    """Return `found` if `verify` reports the corruption too, and a failure otherwise."""
-    _lay_out(sample, damage, scratch)
-    with ExitStack() as stack:
-        if damage.unreadable is not None:
-            stack.enter_context(BadPage(scratch / damage.file, damage.unreadable))
-        verified = verify(scratch)
-    # `verify` does not count a salvage as a finding, but reports it separately.
-    if verified.findings or (verified.awaiting and found.outcome == HEALED):
-        return found
-    return TrialResult(UNFOUND, f"`verify` reports nothing; {found.outcome}: {found.text}")
 
 
 def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[SampleWriter | None, TrialResult]:
@@ -216,7 +229,9 @@ def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[Samp
         writer = SampleWriter(tree, end.crc)
         for number in _ADDED[:-1]:
             writer.add(store, number)
-        checkpoint(writer.tree, store)
+        # An update reads whole blocks, with free pages. If one is unreadable, a server writes a new checkpoint.
+        with nullcontext() if damage.unreadable is None else suppress(DamageError):
+            checkpoint(writer.tree, store)
         writer.add(store, _ADDED[-1])
         return writer, found
     finally:
@@ -233,64 +248,13 @@ def _read_history(store: Store, scratch: Path) -> TrialResult:
     return TrialResult(SAME, "")
 
 
-def _refused(error: StorageError, problem: str, scratch: Path) -> TrialResult:
+def _refused(error: StorageError, scratch: Path) -> TrialResult:
     text = str(error)
     if str(scratch) not in text:
         return TrialResult(UNNAMED, text)
-    return TrialResult(NO_REPAIR, f"{problem}: {text}") if problem else TrialResult(REFUSED, text)
-
-
-def _check_repair(text: str, sample: Sample, can_be_saved: bool, scratch: Path, run: Run) -> str:
-    """Run the repair commands that a refusal names. Return what is wrong with them, or "" if they work."""
-    commands = _COMMAND.findall(text)
-    if not commands:
-        return "it names no command"
-    new = scratch.with_name(f"{scratch.name}.new")
-    for command in commands:
-        shutil.rmtree(new, ignore_errors=True)
-        with redirect_stdout(StringIO()):
-            code = run([str(new) if word == "NEWDIR" else word for word in split(command)])
-        if code == 1 and not can_be_saved:
-            continue  # The command reports that nothing can be saved.
-        if code:
-            return f"`{command}` exited with {code}"
-        store = Store.open(new, map_bytes=MAP_BYTES)
-        tree = store.recover().tree
-        store.close()
-        end = sample.ends.get(tree.zxid)
-        if end is None or end.digest != tree.digest:
-            return f"`{command}` produced a tree that never existed"
-    return ""
-
-
-def _has_snapshot(sample: Sample, content: Content) -> bool:
-    """Return whether an intact snapshot remains."""
-    folders = {str(Path(file).parent) for file in content if file.startswith("snapshots/")}
-    return any(
-        content.get(f"{folder}/data.mdb") is not None
-        and all(content.get(f"{folder}/{file}") == files.get(f"{folder}/{file}") for file in ("data.mdb", "checksum"))
-        for folder in folders
-        for files in (sample.files, sample.older)
-    )
-
-
-def _lay_out(sample: Sample, damage: DirectoryDamage, scratch: Path) -> Content:
-    """Write a copy of the sample with the corruption applied, and return its content."""
-    shutil.rmtree(scratch, ignore_errors=True)
-    content: Content = {**sample.files}
-    for file, instead, at in damage.changes:
-        was = content.get(file)
-        if at is not None and was is not None and instead is not None:
-            content[file] = was[:at] + instead + was[at + len(instead) :]
-        else:
-            content[file] = instead
-    scratch.mkdir(parents=True)
-    for file, held in content.items():
-        if held is not None:
-            place = scratch / file
-            place.parent.mkdir(parents=True, exist_ok=True)
-            place.write_bytes(held)
-    return content
+    if "NEWDIR`" not in text and not isinstance(error, FormatTooNewError):  # A flipped bit may raise a version.
+        return TrialResult(NO_REPAIR, f"it names no command: {text}")
+    return TrialResult(REFUSED, text)
 
 
 def _is_same(tree: Tree, other: Tree) -> bool:

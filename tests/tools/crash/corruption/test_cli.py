@@ -16,7 +16,7 @@ from tools.crash.corruption.trial import HEALED, RIGHT, WRONG, Run, TrialResult
 
 def test_a_passing_sweep_prints_a_table_of_outcomes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     arguments = ["--only", "format", "--kind", "byte", "--every", "400", "--flips", "0", "--directory", str(tmp_path)]
-    assert cli.main(arguments) == 0
+    assert cli.main([*arguments, "--state", "stopped"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert lines[0].split() == ["file", "damage", *RIGHT, "wrong"]
     assert lines[-1].endswith("; 0 of them failed")
@@ -36,10 +36,10 @@ def test_failed_trials_are_reported(
     monkeypatch.setattr(cli, "attempts", attempts)
     monkeypatch.setattr(cli, "_PROGRESS_S", float("inf"))
     arguments = ["--only", "tree/data", "--flips", "0", "--json", "--directory", str(tmp_path)]
-    assert cli.main(arguments) == 1
+    assert cli.main([*arguments, "--state", "stopped", "--state", "crashed"]) == 1
     captured = capsys.readouterr()
     report = json.loads(captured.out)
     assert ["tree/data.mdb", "missing", "wrong", 2] in report["counts"]
-    assert report["wrong"][0] == "tree/data.mdb, missing, after an orderly stop: wrong: a znode is not there"
+    assert report["wrong"][0] == "tree/data.mdb, missing, stopped: wrong: a znode is not there"
     told = [line for line in captured.err.splitlines() if "file system" not in line]
     assert told == report["wrong"]

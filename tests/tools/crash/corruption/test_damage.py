@@ -11,9 +11,9 @@ from tools.crash.corruption.damage import DirectoryDamage, damages, unreadable
 from tools.crash.corruption.sample_store import Sample
 
 
-@pytest.fixture(scope="module", params=[True, False], ids=["stopped", "killed"])
+@pytest.fixture(scope="module", params=["stopped", "crashed"])
 def sample(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Sample:
-    return Sample(tmp_path_factory.mktemp("damage"), is_clean=request.param)
+    return Sample(tmp_path_factory.mktemp("damage"), request.param)
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +26,7 @@ def test_every_file_is_corrupted_in_every_way(sample: Sample, all_: list[Directo
     for damage in all_:
         kinds.setdefault(damage.file, set()).add(damage.kind)
     assert set(sample.files) <= set(kinds)
-    whole = {"missing", "empty", "foreign", "random", "zeros", "truncated"}
+    whole = {"missing", "empty", "foreign", "random", "zeros", "truncated", "zeroed sector"}
     assert all(whole <= kinds[file] for file in sample.files)
     log = {"meta bit", "page's head", "failing read", "half a page", "page turned over", "another's"}
     assert log <= kinds["log/data.mdb"]
@@ -67,4 +67,4 @@ def test_every_part_is_restored_or_lost_in_every_combination(sample: Sample, all
 def test_every_page_is_made_unreadable_once(sample: Sample) -> None:
     pages = Counter(damage.file for damage in unreadable(sample))
     assert pages["log/data.mdb"] == len(sample.files["log/data.mdb"]) // 4096
-    assert set(pages) == {file for file in sample.files if file != "clean"}
+    assert set(pages) == set(sample.files) - {"clean", "log/journal", "log/generation"}

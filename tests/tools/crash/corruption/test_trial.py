@@ -12,12 +12,13 @@ import pytest
 
 from tests.trials import PART, trials
 from tools.crash.corruption import bad_page, trial
-from tools.crash.corruption.damage import PAGE_BYTES, DirectoryDamage, FileChange, damages, unreadable
-from tools.crash.corruption.sample_store import Sample
+from tools.crash.corruption.damage import PAGE_BYTES, DirectoryDamage, FileChange, damages, some_of_each, unreadable
+from tools.crash.corruption.sample_store import STATES, Sample
 from tools.crash.corruption.trial import CRASHED, HEALED, LATER, OLDER, REFUSED, RIGHT, SAME, attempt, attempts
 from zkstore.cli.main import main as zkstore
-from zkstore.storage import recovery, tree_image
-from zkstore.storage.lmdb_file import structure
+from zkstore.storage import journal_reader, recovery, tree_image
+from zkstore.storage.lmdb_file import last_commit, structure
+from zkstore.storage.lmdb_file.page_file import TXNID_AT
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
@@ -25,32 +26,56 @@ NONE = DirectoryDamage("format", "none")
 """An unchanged copy."""
 
 
-@pytest.fixture(scope="module", params=[True, False], ids=["stopped", "killed"])
-def sample(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Sample:
-    return Sample(tmp_path_factory.mktemp("damage"), is_clean=request.param)
+@pytest.fixture(scope="module")
+def sample(tmp_path_factory: pytest.TempPathFactory) -> Sample:
+    return Sample(tmp_path_factory.mktemp("damage"), "crashed")
+
+
+def flipped(sample: Sample, file: str, at: int, mask: int = 1) -> DirectoryDamage:
+    return DirectoryDamage(file, "bit", (FileChange(file, bytes([sample.files[file][at] ^ mask]), at),))
 
 
 def gone(file: str) -> DirectoryDamage:
     return DirectoryDamage(file, "missing", (FileChange(file, None),))
 
 
-def test_an_undamaged_copy_is_what_was_written(sample: Sample, tmp_path: Path) -> None:
-    found = attempt(sample, NONE, tmp_path)
-    assert (found.outcome, found.text) == (SAME, "")
-
-
-def test_startup_detects_and_names_every_kind_of_corruption(sample: Sample, tmp_path: Path) -> None:
-    """Tries a sample of all corruptions. The sample changes whenever their number does."""
-    every = list(damages(sample, Random(1), flips=100))
-    kinds: dict[tuple[str, str], DirectoryDamage] = {}
-    for damage in Random(len(every)).sample(every, len(every)):
-        kinds.setdefault((damage.file, damage.kind) if damage.kind != "mixture" else ("", damage.kind), damage)
-    chosen = [*kinds.values(), *every[:: len(every) // trials(40)]]
+@pytest.mark.parametrize("state", STATES)
+def test_no_damage_takes_an_acknowledged_write_in_silence(tmp_path: Path, state: str) -> None:
+    sample, random = Sample(tmp_path, state), Random(state)
+    kinds = some_of_each(damages(sample, random, flips=100), 1, random)
+    chosen = [NONE, *random.sample(kinds, min(len(kinds), max(12, trials(60))))]
     tried = list(attempts(sample, chosen, tmp_path, run=zkstore))
-    assert len(tried) == len(chosen)
+    assert len(tried) == len(chosen) and tried[0][1] == (SAME, "")
     for damage, found in tried:
         assert found.outcome in RIGHT, (damage.file, damage.kind, found)
-    assert {SAME, HEALED, REFUSED} <= {found.outcome for _, found in tried}
+
+
+def test_no_bit_of_a_transaction_number_hides_the_last_commit(tmp_path: Path) -> None:
+    """Bit 1 turns the newer meta page into the older one, or the other way round."""
+    sample = Sample(tmp_path, "restored")
+    content = sample.files["log/data.mdb"]
+    older, newer = sorted((TXNID_AT, PAGE_BYTES + TXNID_AT), key=content.__getitem__)
+    for at, step, outcome in ((newer, -2, HEALED), (older, 2, REFUSED)):
+        damage = flipped(sample, "log/data.mdb", at, content[at] ^ content[at] + step)
+        assert attempt(sample, damage, tmp_path).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("state", "file", "row", "outcome"),
+    [
+        ("crashed", "tree/data.mdb", b"restarts_log.", SAME),
+        ("restored", "tree/data.mdb", b"crc.....", REFUSED),
+        ("restored", "log/data.mdb", b"start.{15}", REFUSED),
+        ("crashed", "log/data.mdb", b"format_version", REFUSED),
+    ],
+)
+def test_a_bit_in_metadata_does_not_empty_the_log(
+    tmp_path: Path, state: str, file: str, row: bytes, outcome: str
+) -> None:
+    sample = Sample(tmp_path, state)
+    ends = [found.end() - 1 for found in re.finditer(row, sample.files[file], re.DOTALL)]
+    damage = DirectoryDamage(file, "bit", tuple(flipped(sample, file, at).changes[0] for at in ends))
+    assert attempt(sample, damage, tmp_path, zkstore).outcome == outcome
 
 
 def test_unreadable_pages_cause_an_error_message_and_no_signal(sample: Sample, tmp_path: Path) -> None:
@@ -67,6 +92,8 @@ def test_unreadable_pages_cause_an_error_message_and_no_signal(sample: Sample, t
     ("file", "outcome", "text"),
     [
         ("log/data.mdb", REFUSED, "the file is missing, though"),
+        ("log/journal", REFUSED, "acknowledged writes may be missing"),
+        ("log/generation", HEALED, "no write is lost"),
         ("tree/data.mdb", HEALED, "The checkpoint cannot be used"),
         ("format", REFUSED, "there is a log beside it"),
     ],
@@ -98,6 +125,7 @@ def test_a_page_that_kills_the_process_counts_as_a_crash_and_the_other_trials_go
 ) -> None:
     """Without the structure check, one flag in LMDB's meta page crashes the process."""
     monkeypatch.setattr(structure, "check", lambda file: None)
+    monkeypatch.setattr(last_commit, "check", lambda file: None)
     content = sample.files["log/data.mdb"]
     flags = [
         DirectoryDamage("log/data.mdb", "bit", (FileChange("log/data.mdb", bytes([content[at] ^ 4]), at),))
@@ -150,9 +178,29 @@ def test_a_refusal_whose_repair_command_is_missing_or_fails_is_wrong(
     assert "it names no command" in found.text
 
 
-def test_corruption_that_verify_misses_is_wrong(
+def test_corruption_that_verify_misses_is_wrong(sample: Sample, tmp_path: Path) -> None:
+    assert attempt(sample, gone("tree/data.mdb"), tmp_path, lambda arguments: 0).outcome == trial.UNFOUND
+
+
+def test_a_start_that_trusts_the_older_generation_is_caught(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    verify = trial.verify
-    monkeypatch.setattr(trial, "verify", lambda root: verify(root)._replace(findings=[], awaiting=0))
-    assert attempt(sample, gone("tree/data.mdb"), tmp_path).outcome == trial.UNFOUND
+    monkeypatch.setattr(journal_reader, "_generation", lambda slots, sectors: max(slots))
+    flips = [flipped(sample, "log/generation", at + 20) for at in (0, PAGE_BYTES)]
+    assert {found.outcome for _, found in attempts(sample, flips, tmp_path)} == {HEALED, trial.WRONG}
+
+
+@pytest.mark.parametrize("word", ["backup", "export", "--repair-to"])
+def test_a_command_that_drops_a_damaged_journal_in_silence_is_caught(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, word: str
+) -> None:
+    decode = journal_reader.decode
+
+    def run(arguments: list[str]) -> int:
+        with monkeypatch.context() as patch:
+            if word in arguments:
+                patch.setattr(journal_reader, "decode", lambda *given: decode(*given)._replace(segments=[], damage=[]))
+            return zkstore(arguments)
+
+    found = attempt(sample, flipped(sample, "log/journal", 1_000_000), tmp_path, run)
+    assert found.outcome not in RIGHT and "writes are missing" in found.text
