@@ -145,7 +145,8 @@ def prepare(directory: DataDirectory) -> None:
         raise DirectoryUnusableError(
             f"there is a log here, but the log directory is set to {directory.log_root}",
             where=directory.root,
-            advice=f"Move {directory.root / 'log'} there while no server runs, or drop the setting",
+            advice=f"Move {directory.root / 'log'} there while no server runs, or drop the setting"
+            + (f". Before you move it, rename the other log, {directory.log}" if directory.log.exists() else ""),
         )
     store_id(directory)
 

@@ -110,7 +110,7 @@ class Log:
         with self._env.view() as view:  # It has no checksum, so only this copy can show that the file has rotted.
             self._metadata: dict[bytes, bytes] = dict(view.cursor(db=self._meta).iternext())
         if self._metadata:
-            self._check_metadata()
+            check_metadata(self._metadata, self.path)
         self._table = SegmentTable(self._env, self.path)
         self.start = self.stored_start()
         renewed = self._get(b"renewed")
@@ -136,20 +136,6 @@ class Log:
             self._put({b"format_version": FORMAT_VERSION, **new})
         with suppress(DiskFullError):  # The next append retries it.
             self._end_generation()
-
-    def _check_metadata(self) -> None:
-        """Raise DamageError unless the rows have their forms. Defaults for missing ones would forget promises."""
-        try:
-            values = {name: msgpack.unpackb(row) for name, row in self._metadata.items()}
-            check_format_version(values[b"format_version"], FORMAT_VERSION, self.path, oldest=FORMAT_VERSION)
-            numbers = [*Epochs(*values[b"epochs"]), *SegmentEnd(*values[b"start"]), *self.discarded_zxids]
-            numbers += [*RewrittenRange(*values.get(b"renewed") or (0, 0)), self.committed_epoch]
-            if min(map(index, numbers)) < 0 or not FRESH <= values[b"enrolment"] <= ENROLLED:
-                raise ValueError("a number is out of range")
-            if list(values) != sorted(values):
-                raise ValueError("the names are out of order")
-        except (KeyError, TypeError, ValueError) as error:
-            raise DamageError(f"the log's metadata is corrupt ({error!r})", where=self._file, advice=ADVICE) from error
 
     def close(self) -> None:
         """Flush the journal to the table, and close the files. Raises StorageError if the flush fails."""
@@ -650,6 +636,24 @@ class Log:
                 if segment.last_zxid > after_zxid:
                     after_zxid, is_over = segment.last_zxid, False
                     yield segment
+
+
+def check_metadata(rows: dict[bytes, bytes], path: Path) -> None:
+    """Raise FormatTooNewError, and DamageError for a missing or malformed row. A default would forget promises."""
+    try:
+        values = {name: msgpack.unpackb(row) for name, row in rows.items()}
+        check_format_version(values[b"format_version"], FORMAT_VERSION, path, oldest=FORMAT_VERSION)
+        pairs = [values[b"epochs"], values[b"start"], *filter(None, map(values.get, (b"given_up", b"renewed")))]
+        numbers = [number for first, second in pairs for number in (first, second)]
+        numbers.append(values.get(b"settled_epoch", 0))
+        if any(index(number) >> 63 for number in numbers) or not FRESH <= values[b"enrolment"] <= ENROLLED:
+            raise ValueError("a number is out of range")
+        if list(values) != sorted(values):
+            raise ValueError("the names are out of order")
+    except (KeyError, TypeError, ValueError) as error:
+        raise DamageError(
+            f"the log's metadata is corrupt ({error!r})", where=path / "data.mdb", advice=ADVICE
+        ) from error
 
 
 def _packed(values: dict[bytes, Any]) -> dict[bytes, bytes]:

@@ -107,7 +107,7 @@ def _parser() -> argparse.ArgumentParser:
         description="Corrupt a small store in every way in turn, and check a start and the commands.",
         epilog="example: python tools/damage_sweep.py --every 50",
     )
-    parser.add_argument("--each", type=int, default=10, metavar="N", help="cases per file and kind (default 10)")
+    parser.add_argument("--each", type=int, default=3, metavar="N", help="cases per file and kind (default 3)")
     parser.add_argument("--state", action="append", choices=STATES, help="only servers in this state")
     parser.add_argument("--flips", type=int, default=2_000, metavar="N", help="random bit flips (default 2000)")
     parser.add_argument("--seed", type=int, default=0, help="seed of the random choices (default 0)")

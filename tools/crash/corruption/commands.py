@@ -21,6 +21,7 @@ Run = Callable[[list[str]], int]
 """Runs zkstore's command line and returns its exit code."""
 
 _RESTORE: Final = re.compile("`zkstore (restore [^`]*) NEWDIR`")
+_IMAGE: Final = re.compile("the (checkpoint|snapshot of)")
 _REASSURANCE: Final = re.compile("nothing was left out|all is well", re.IGNORECASE)
 
 
@@ -79,7 +80,8 @@ class Commands:
             return self._run(list(map(str, arguments))), output.getvalue()
 
     def _is_explained(self, text: str) -> bool:
-        return str(self._root) in text and (bool(self._damage.changes) or self._damage.unreadable is not None)
+        is_named = str(self._root) in text or bool(_IMAGE.search(text))
+        return is_named and (bool(self._damage.changes) or self._damage.unreadable is not None)
 
     def _new_tree(self) -> Tree | None:
         if not (self._new / "format").exists():

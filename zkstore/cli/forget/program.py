@@ -126,6 +126,7 @@ def _lines(options: argparse.Namespace, result: ForgetResult) -> list[str]:
         lines.append(f"forgotten: {terminal.counted(versions, 'earlier version')} of {what}{where}")
     elif not result.reports:
         lines.append(f"no server has forgotten {what} yet")
+        lines.append("the request stays; a server's log says what delays it, such as no room for a copy of its files")
     elif any(report.was_there for report in result.reports.values()):
         lines.append(f"nothing to forget: history has no earlier versions of {what}{where}")
     else:

@@ -91,6 +91,9 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     if log is None and not images:
         reasons = [*map(str, losses), *(finding.message for finding in report.findings)]
         raise DamageError(". ".join(["nothing in this data directory can be read", *reasons]), where=path)
+    if log is not None and max((zxid for zxid, _ in images), default=0) < info.start.zxid:
+        text = f"no checkpoint or snapshot has the writes up to {info.start.zxid:#x}, where the log begins"
+        report.add(Kind.DAMAGED, text, layout.tree)
     _measure(layout, log, images, info)
     _judge_end(info, losses)
     # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.

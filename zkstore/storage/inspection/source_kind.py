@@ -65,7 +65,7 @@ def recognise(path: Path, backup_magic: bytes | None, log_directory: Path | None
 def _directory(path: Path, log_directory: Path | None) -> tuple[SourceKind, Path]:
     names = {entry.name for entry in path.iterdir()}
     layout = locate(path, log_directory)
-    if "format" in names or _has_environment(layout):
+    if "format" in names or _has_environment(layout) or any(layout.snapshots.glob("*/data.mdb")):
         return SourceKind.DIRECTORY, path
     if "data.mdb" in names:
         if "generation" in names:

@@ -21,7 +21,7 @@ from zkstore.storage.directory import check_format_version
 from zkstore.storage.lmdb_file import last_commit
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.tables import Table, tables
-from zkstore.storage.log import FORMAT_VERSION
+from zkstore.storage.log import FORMAT_VERSION, check_metadata
 from zkstore.storage.log_metadata import Epochs, ErasureRecord
 from zkstore.storage.segment_chain import SegmentEnd
 
@@ -39,7 +39,7 @@ class StoredLog:
         stranded: the journal's intact segments behind a gap.
         losses: why acknowledged writes after `end` may be missing. Beside a running server, open the log again before
             you believe that, because the journal may have been read in the middle of a write.
-        damage: what else is wrong with the journal.
+        damage: what else is wrong with the log.
 
     Raises DamageError, FormatTooNewError and StorageError.
     """
@@ -47,6 +47,7 @@ class StoredLog:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.losses: list[DamageError] = []
+        self.damage: list[DamageError] = []
         self.unflushed: list[Segment] = []
         self._file = PageFile(path / "data.mdb")
         try:
@@ -57,9 +58,14 @@ class StoredLog:
 
     def _open(self) -> None:
         journal_files = journal_reader.read(self.path)
+        try:
+            self.damage += last_commit.check(self._file)
+        except DamageError as error:
+            self.losses.append(error)
         self._txnid = self._file.newest().txnid
         metadata: dict[bytes, Any] = {}
-        for name, value in self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]):
+        stored = dict(self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]))
+        for name, value in stored.items():
             try:
                 metadata[name] = msgpack.unpackb(value)
             except ValueError as error:
@@ -84,14 +90,15 @@ class StoredLog:
         self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0
         self.losses += map(DamageError, self._file.problems)
         try:
-            last_commit.check(self._file)
+            if stored:
+                check_metadata(stored, self.path)
         except DamageError as error:
-            self.losses.append(error)
+            self.damage.append(error)
         self.end = self.start
         self.end = self._find_end()
         journal = journal_reader.decode(journal_files, self.end)
         self.unflushed, self.stranded = journal.segments, journal.stranded
-        self.damage = [] if journal.loss else journal.damage
+        self.damage += [] if journal.loss else journal.damage
         self.losses += filter(None, [journal.loss])
         if self.unflushed:
             self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)

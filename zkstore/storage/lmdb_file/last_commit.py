@@ -19,48 +19,48 @@ from zkstore.storage.lmdb_file.scan import Scan
 from zkstore.storage.lmdb_file.structure import StructureCheck
 
 
-def check(file: PageFile) -> None:
-    """Raise DamageError if the newest rows may be hidden. This reads few pages, and a server may write meanwhile."""
+def check(file: PageFile) -> list[DamageError]:
+    """Raise DamageError if the newest rows may be hidden. This reads few pages, and a server may write meanwhile.
+
+    If a complete commit only has too low a number, `file` shows it from now on, and that damage is returned. It cannot
+    be refused, because LMDB leaves the same behind if the disk fails to sync a meta page.
+    """
+    _correct_number(file)
     newest = file.newest()
     try:
         scan = Scan(file)
         for name in scan.tables:
             scan.check_last_pages(name)
-        if (newest.txnid > 1 and _freed_by(file, newest) != newest.txnid) or _hidden_commit(file):
-            raise file.damage("a meta page has the wrong number, which hides the last commit")
+        if newest.txnid > 1 and _freed_by(file, newest) != newest.txnid:
+            raise file.damage("a meta page does not fit its free list, so it may hide the last commit")
     except DamageError:
         if file.newest() == newest:  # Otherwise the writer has replaced these pages, and may have reused them.
             raise
+    return [file.damage("the last commit has a wrong number")] if file.corrected else []
 
 
 def prepare(path: Path, *, read_only: bool) -> list[DamageError]:
-    """Like `check`, for the file's owner, who first gives a hidden commit its number back. Return what was mended.
-
-    That cannot be refused as damage, because LMDB leaves the same behind if the disk fails to sync a meta page.
-    """
+    """Like `check`, before LMDB opens the file. So a wrong number is corrected on disk. Raises StorageError."""
     with PageFile(path) as file:
-        if not file.size_bytes:
-            return []
-        if hidden := None if read_only else _hidden_commit(file):
+        damage = check(file) if file.size_bytes else []
+        for meta in file.corrected.values():
+            if read_only:
+                raise damage[0]
             with storage_errors(path), path.open("r+b", buffering=0) as opened:
-                os.pwrite(
-                    opened.fileno(), hidden.txnid.to_bytes(8, "little"), hidden.number * file.page_bytes + TXNID_AT
-                )
+                os.pwrite(opened.fileno(), meta.txnid.to_bytes(8, "little"), meta.number * file.page_bytes + TXNID_AT)
                 sync_file(path)
-        check(file)
-        return [file.damage("the last commit had a wrong number")] if hidden else []
+        return damage
 
 
-def _hidden_commit(file: PageFile) -> Meta | None:
-    """Return the meta page that seems older, with its true number, if it describes a complete later commit."""
+def _correct_number(file: PageFile) -> None:
+    """Find out whether the meta page that seems older describes a complete later commit."""
     newest = file.newest()
     other = file.metas()[1 - newest.number]
     with suppress(DamageError):
-        if isinstance(other, Meta) and _freed_by(file, other) == newest.txnid + 1:
+        if isinstance(other, Meta) and other < newest and _freed_by(file, other) == newest.txnid + 1:
             hidden = other._replace(txnid=newest.txnid + 1)
             StructureCheck(file, hidden).finish()
-            return hidden
-    return None
+            file.corrected[other] = hidden
 
 
 def _freed_by(file: PageFile, meta: Meta) -> int:

@@ -110,6 +110,7 @@ class PageFile:
     Attributes:
         page_bytes: the page size, or 0 if the file is empty.
         problems: describes a damaged meta page, if the other one was usable.
+        corrected: how to read a meta page that has a wrong number; see `last_commit`.
         active_undo: the undo record that hides the newest batch, which may be incomplete on disk; or None.
 
     Raises DamageError if neither meta page can be read, FormatTooNewError and StorageError.
@@ -119,6 +120,7 @@ class PageFile:
         self._cached_size_bytes = 0  # the cached length of the file
         self.path = path
         self.problems: list[str] = []
+        self.corrected: dict[Meta, Meta] = {}
         self.active_undo: UndoRecord | None = None
         lmdb_version.check_file_format(path)
         try:
@@ -333,7 +335,7 @@ class PageFile:
             return self.page_damage(number, meta)
         if meta.free.value_bytes != self.page_bytes:
             return self.page_damage(number, f"it declares pages of {meta.free.value_bytes} bytes")
-        return meta
+        return self.corrected.get(meta, meta)
 
 
 def decode_root(value: bytes) -> Root:

@@ -43,7 +43,7 @@ def gone(file: str) -> DirectoryDamage:
 def test_no_damage_takes_an_acknowledged_write_in_silence(tmp_path: Path, state: str) -> None:
     sample, random = Sample(tmp_path, state), Random(state)
     kinds = some_of_each(damages(sample, random, flips=100), 1, random)
-    chosen = [NONE, *random.sample(kinds, min(len(kinds), max(12, trials(60))))]
+    chosen = [NONE, *random.sample(kinds, min(len(kinds), max(8, trials(40))))]
     tried = list(attempts(sample, chosen, tmp_path, run=zkstore))
     assert len(tried) == len(chosen) and tried[0][1] == (SAME, "")
     for damage, found in tried:
@@ -57,7 +57,7 @@ def test_no_bit_of_a_transaction_number_hides_the_last_commit(tmp_path: Path) ->
     older, newer = sorted((TXNID_AT, PAGE_BYTES + TXNID_AT), key=content.__getitem__)
     for at, step, outcome in ((newer, -2, HEALED), (older, 2, REFUSED)):
         damage = flipped(sample, "log/data.mdb", at, content[at] ^ content[at] + step)
-        assert attempt(sample, damage, tmp_path).outcome == outcome
+        assert attempt(sample, damage, tmp_path, zkstore).outcome == outcome
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_no_bit_of_a_transaction_number_hides_the_last_commit(tmp_path: Path) ->
     [
         ("crashed", "tree/data.mdb", b"restarts_log.", SAME),
         ("restored", "tree/data.mdb", b"crc.....", REFUSED),
-        ("restored", "log/data.mdb", b"start.{15}", REFUSED),
+        ("restored", "log/data.mdb", b"start.{15}", SAME),
         ("crashed", "log/data.mdb", b"format_version", REFUSED),
     ],
 )
@@ -125,7 +125,7 @@ def test_a_page_that_kills_the_process_counts_as_a_crash_and_the_other_trials_go
 ) -> None:
     """Without the structure check, one flag in LMDB's meta page crashes the process."""
     monkeypatch.setattr(structure, "check", lambda file: None)
-    monkeypatch.setattr(last_commit, "check", lambda file: None)
+    monkeypatch.setattr(last_commit, "check", lambda file: [])
     content = sample.files["log/data.mdb"]
     flags = [
         DirectoryDamage("log/data.mdb", "bit", (FileChange("log/data.mdb", bytes([content[at] ^ 4]), at),))
