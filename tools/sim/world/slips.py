@@ -267,6 +267,8 @@ class SlipWorld(OperatorWorld):
         self.record_fault(fault)
         self.counts[f"slip: {fault.kind}"] += 1
         self.later(slips.AWAY_MS + slips.BACK_MS, self._cure)
+        if any(later.at_ms > fault.at_ms for later in self.case.faults):
+            self.commit_noops()  # Servers with neither a leader nor a txn of their own would follow the odd one.
         if fault.kind == slips.LOST_RETURN:
             self._lose_all_but(node)
         elif fault.kind == slips.MISSED_RECONFIG:
@@ -275,8 +277,6 @@ class SlipWorld(OperatorWorld):
             self._start_with_wrong_lines(node, is_cut_off=fault.kind == slips.CUT_OFF_LINES)
         else:
             copy = self._wrong_disk(node, fault.kind)
-            if any(later.at_ms > fault.at_ms for later in self.case.faults):
-                self.commit_noops()  # An original with neither a leader nor a commit takes a copy for its future.
             self.later(slips.AWAY_MS - 1_000, partial(self._swap_disk, node, copy, fault.kind))
             self.later(slips.AWAY_MS, partial(self._come_back, node))
 
