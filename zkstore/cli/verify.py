@@ -80,8 +80,8 @@ def _advice(options: argparse.Namespace, for_standalone: str) -> str:
     first = ""
     with suppress(StorageError), open_source(options.directory, log_directory=options.log_directory) as source:
         info = source.info
-        if info.kind == "data directory" and info.log_path is None and options.log_directory is None:
-            first = "If the server has a dataLogDir, run this again with --log-directory before you change anything.\n"
+        if info.kind == "data directory" and info.log_path is None:
+            first = "If the server has a dataLogDir, name it with --log-directory before you change anything.\n"
         if info.kind == "data directory" and info.epochs is not None and not info.ensemble_id:
             return for_standalone
         if not options.directory.is_dir() and options.repair_to is None:  # Saving from a backup starts no server.

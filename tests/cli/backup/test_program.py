@@ -13,6 +13,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from tests.storage.histories import flip
 from tests.trials import require
 from tests.waiting import wait_until
 from zkstore.admin.commands import transfers
@@ -191,6 +192,21 @@ def test_a_stale_snapshot_is_sent_only_on_request_and_does_not_count(
         with urlopen(Request(f"{url}/commands/snapshot?allow_stale=true", headers=headers)) as response:
             assert response.headers["stale"] == "7 txns behind"
             assert response.read()
+    assert backup_markers.read_last_backup(tmp_path / "data") is None
+
+
+@pytest.mark.thorough
+def test_a_snapshot_of_a_damaged_directory_is_refused_and_starts_a_scrub(tmp_path: Path) -> None:
+    with Server(tmp_path / "data", admin_port=0) as server:
+        url, _, token = (server.data_dir / "owner-link").read_text().strip().partition("/?token=")
+        file = server.data_dir / "format"
+        intact = file.read_bytes()
+        file.write_bytes(flip(intact, 20))
+        with pytest.raises(HTTPError, match="503") as refusal:
+            urlopen(Request(f"{url}/commands/snapshot", headers={"Authorization": f"Bearer {token}"}))
+        with refusal.value as response:
+            assert b"a file of this server is damaged" in response.read()
+        wait_until(lambda: file.read_bytes() == intact)
     assert backup_markers.read_last_backup(tmp_path / "data") is None
 
 

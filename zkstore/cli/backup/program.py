@@ -92,7 +92,9 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
                 raise
             report.parts.clear()
     value = {**_summary(str(options.file), written), "stale": stale_text(report)}
-    done = "the backup was made (it does not count as the last backup)"
+    if report.findings:
+        report.warn("this backup does not count as the last backup")
+    done = "the backup was made"
     if is_piped:
         return Result(claim=f"{_as_text(value)}; check what has arrived with `zkstore verify`", done=done)
     return Result(_as_text(value), value if options.json else None, done=done)

@@ -21,6 +21,7 @@ from zkstore.client.history import HISTORY_DISABLED, HistoryFacts, Slice
 from zkstore.errors import (
     ConfigError,
     HistoryError,
+    MovedOnError,
     NoAuthError,
     NotReadOnlyError,
     RequestError,
@@ -211,7 +212,12 @@ async def _write(
                 source, file, zxid=zxid, with_history=job.with_history, progress=progress, znodes_expected=expected
             )
 
-        written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
+        try:
+            written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
+        except HistoryError as error:
+            if (await client.history.facts()).first_zxid > history.first_zxid:
+                raise MovedOnError(str(error), where=job.servers, advice=backup_writer.PURGE_ADVICE) from error
+            raise
         await trio.to_thread.run_sync(complete)
         try:
             if job.at is None and not report.findings:

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from io import BytesIO
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple, Protocol
+from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import record as records_
@@ -25,6 +25,8 @@ from zkstore.storage.inspection.source import open_source
 from zkstore.storage.inspection.source_info import SourceInfo
 from zkstore.storage.inspection.tree_usage import progress_text
 from zkstore.version import VERSION
+
+PURGE_ADVICE: Final = "Try again, raise zkstore.historyBytesMax, or leave out --history"
 
 
 class BackupSource(Protocol):
@@ -208,10 +210,13 @@ class _Writer:
         count = size = written = 0
         waiting: list[bytes] = []
         first_zxid = 0
+        first_time_ms = None
         for whole in source.segments(after_zxid, up_to_zxid):
             if whole.prev_zxid != end[0]:
                 break
             segment = whole if whole.last_zxid <= up_to_zxid else _cut(whole, up_to_zxid)
+            if not count:
+                first_time_ms = segments_.txns(segment)[0].time_ms
             if not waiting:
                 first_zxid = segment.first_zxid
             waiting.append(segment.data)
@@ -231,10 +236,9 @@ class _Writer:
             raise MovedOnError(
                 f"the server has purged the txns after {end[0]:#x} before they were copied",
                 where=source.info.path,
-                advice="Try again, raise zkstore.historyBytesMax, or leave out --history",
+                advice=PURGE_ADVICE,
             )
-        times = source.time_ms_at(start[0] + 1) or source.info.first_time_ms, source.time_ms_at(end[0])
-        return count, LogEntry(start, end, *times, tuple(blocks))
+        return count, LogEntry(start, end, first_time_ms, source.time_ms_at(end[0]), tuple(blocks))
 
     def end(self, index: Index) -> None:
         """Write the index and the trailer."""

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import zxid as zxids
@@ -26,13 +26,11 @@ from zkstore.storage import segment_chain
 from zkstore.storage.inspection import backup_file, directory_info, time_parsing
 from zkstore.storage.inspection.origins import OriginNotes
 from zkstore.storage.inspection.protocols import SegmentLog
+from zkstore.storage.inspection.roll_forward import ReplayResult, roll_forward
 from zkstore.storage.inspection.source_info import SourceInfo
 from zkstore.storage.inspection.source_kind import SourceKind, recognise
 from zkstore.storage.inspection.stored_image import StoredImage
 from zkstore.storage.inspection.view import Opener, View, replaced_error
-
-if TYPE_CHECKING:
-    from zkstore.storage.inspection.roll_forward import ReplayResult
 
 _READ_AHEAD_MAX = 256  # segments
 _READ_AHEAD_BYTES = 1 << 20
@@ -178,8 +176,6 @@ class Source:
 
     def replay(self, begin_zxid: int, end_zxid: int) -> ReplayResult:
         """Replay the log from the image at `begin_zxid`. Raises DamageError and MovedOnError for the image."""
-        from zkstore.storage.inspection.roll_forward import roll_forward  # It imports sqlite3, which few callers need.
-
         opener = next(opener for at, opener in self._images if at == begin_zxid)
         image = opener()
         try:
