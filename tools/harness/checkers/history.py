@@ -385,8 +385,7 @@ class RunHistory:
     def queued(self, server_id: int, what: str, length: int, length_max: int) -> None:
         """Record a queue's length, and check it against its bound."""
         self.counts["bounds"] += 1
-        longest, _ = self.longest.get(what, (0, 0))
-        if length >= longest:
+        if length > self.longest.get(what, (-1, 0))[0]:
             self.longest[what] = (length, length_max)
         if length > length_max:
             self.violate("bounds", 0, f"server {server_id}: {length} in {what}, {length_max} are allowed")

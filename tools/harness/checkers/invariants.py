@@ -57,6 +57,7 @@ INVARIANTS: Final = {
 """The invariants checked here. The others concern clients, and are covered by the rules in `verdict`."""
 
 _VIOLATIONS_MAX: Final = 20
+_ABOUT_DISKS: Final = frozenset({Ack, LeaderAck, Join, NewEpoch, EpochAck, Position, NewLeaderAck, Vote})
 
 
 class Violation(NamedTuple):
@@ -211,6 +212,8 @@ class InvariantChecker:
 
     def sent(self, server_id: int, message: LinkMessage | Vote) -> None:
         """Check that what a server claims in a message is durable on its disk."""
+        if type(message) not in _ABOUT_DISKS:
+            return
         disk = self.disks[server_id]
         if isinstance(message, Ack | LeaderAck):
             zxid = message.zxid
@@ -314,8 +317,10 @@ class InvariantChecker:
         self._check("I5", self.committed[position] == before, server_id, segment.first_zxid, "applied out of order")
         if position + 1 < len(self.committed):
             expected = self.committed[position + 1]
-            text = f"applied with crc {segment.crc:08x}; others have {expected[0]:#x} with crc {expected[1]:08x}"
-            self._check("I5", expected == point, server_id, segment.last_zxid, text)
+            self.counts["I5"] += 1
+            if expected != point:
+                text = f"applied with crc {segment.crc:08x}; others have {expected[0]:#x} with crc {expected[1]:08x}"
+                self.violate("I5", server_id, segment.last_zxid, text)
         else:
             self._commit(server_id, segment, point)
         self._position[server_id] = position + 1
@@ -352,7 +357,9 @@ class InvariantChecker:
     def digest(self, server_id: int, zxid: int, digest: int) -> None:
         """Check a server's digest at the end of a segment against the other servers'."""
         known = self._digests.setdefault(zxid, digest)
-        self._check("I15", known == digest, server_id, zxid, f"the digest is {digest:#x}, another's {known:#x}")
+        self.counts["I15"] += 1
+        if known != digest:
+            self.violate("I15", server_id, zxid, f"the digest is {digest:#x}, another's {known:#x}")
 
     # --- replies to clients ---------------------------------------------------------------------------
 

@@ -23,6 +23,7 @@ class SimulatedClientPort:
 
     Attributes:
         held_bytes_max: the most input that has ever waited in one client's socket.
+        has_sent: whether the last turn had output.
     """
 
     def __init__(self, client_network: ClientNetwork, replica: Replica, propose: Callable[[], None]) -> None:
@@ -33,6 +34,7 @@ class SimulatedClientPort:
         self._socket_id_of: dict[ClientConnection, int] = {}
         self._unread: dict[ClientConnection, bytes] = {}
         self.held_bytes_max = 0
+        self.has_sent = False
 
     def __len__(self) -> int:
         return len(self._by_socket_id)
@@ -40,7 +42,8 @@ class SimulatedClientPort:
     @property
     def is_busy(self) -> bool:
         """Whether another turn has something to do."""
-        return self._replica.turns.is_busy or any(not connection.is_paused for connection in self._unread)
+        unread = self._unread
+        return self._replica.turns.is_busy or (bool(unread) and any(not each.is_paused for each in unread))
 
     def on_accepted(self, socket_id: int) -> None:
         """Open a connection for a new client."""
@@ -65,14 +68,18 @@ class SimulatedClientPort:
 
     def turn(self) -> None:
         """Take one turn, with the input of all sockets that are being read."""
-        readable = [connection for connection in self._unread if not connection.is_paused]
-        self._loop.turn([[(connection, self._unread.pop(connection)) for connection in readable]] if readable else ())
+        self.has_sent = False
+        self._loop.begin()
+        if self._unread and (readable := [each for each in self._unread if not each.is_paused]):
+            self._replica.receive_all([(each, self._unread.pop(each)) for each in readable])
+        self._loop.finish(())
 
     def settle(self) -> None:
         """See `TurnLoop.settle`."""
         self._loop.settle()
 
     def _send(self, connections: list[ClientConnection]) -> None:
+        self.has_sent = True
         for connection in connections:
             socket_id = self._socket_id_of.get(connection)
             if socket_id is None:

@@ -31,11 +31,13 @@ class Scheduler:
     def call_at(self, time_us: int, action: Callable[..., None], *arguments: Any) -> None:
         """Schedule `action` for `time_us`. A time in the past counts as now."""
         self._number += 1
-        heapq.heappush(self._heap, (max(time_us, self.now_us), self._number, action, arguments))
+        now_us = self.now_us
+        heapq.heappush(self._heap, (time_us if time_us > now_us else now_us, self._number, action, arguments))
 
     def call_in(self, delay_us: int, action: Callable[..., None], *arguments: Any) -> None:
         """Schedule `action` after a delay."""
-        self.call_at(self.now_us + delay_us, action, *arguments)
+        self._number += 1
+        heapq.heappush(self._heap, (self.now_us + (delay_us if delay_us > 0 else 0), self._number, action, arguments))
 
     def run(self, until_us: int, is_over: Callable[[], bool]) -> None:
         """Run the events that are due before `until_us`. Stop early if `is_over()` is true after an event."""

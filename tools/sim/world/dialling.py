@@ -16,7 +16,7 @@ from tools.harness.plans.faults import Middlebox
 from tools.sim.world.clock import Scheduler
 from tools.sim.world.middleboxes import Middleboxes
 from tools.sim.world.network import Endpoint, HalfLink, Network, SimulatedLink
-from tools.sim.world.node import Node
+from tools.sim.world.node import Node, decode
 from zkstore.dialling.gossip import GossipState
 from zkstore.dialling.hosts import HostCache
 from zkstore.dialling.race import DIAL_TIMEOUT_S, Destination, Race, Target
@@ -67,7 +67,7 @@ class DiallingNetwork(Network):
         super().hang_up(server_id, life, link)
 
     def send_gossip(self, sender: int, receiver: int, data: bytes) -> None:
-        message, port = message_codec.decode(data), self.port_of(sender)
+        message, port = decode(data), self.port_of(sender)
         if isinstance(message, Vote):
             port.state.send_vote(receiver, message)
         elif (connection := port.state.connection_to(receiver)) is not None:
@@ -252,7 +252,7 @@ class PeerPort:
         lane = self.state.dialled if link < 0 else self.state.accepted
         for sender in [server_id for server_id, each in lane.items() if each == link]:
             self.state.heard(link)
-            if not self.state.take_heartbeat(link, message_codec.decode(data)):
+            if not self.state.take_heartbeat(link, decode(data)):
                 self.on_gossip(self.life, sender, data)
 
     def _ended(self, link: int) -> None:

@@ -5,8 +5,7 @@ Subclasses of the replica and the state machine report internal events to the in
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -133,26 +132,26 @@ class ObservedReplica(Replica):
     is_booting = True
     window_growth_ns = 0  # The largest so far.
 
-    @contextmanager
-    def _bounded(self, step: str) -> Iterator[None]:
-        began_ns, context = self.turns.work_ns, self.context
-        yield
-        work_ns = self.turns.work_ns - began_ns
-        context.history.queued(self.settings.server_id, f"ns of work for {step}", work_ns, context.step_ns_max)
+    def _report_work(self, what: str, began_ns: int) -> None:
+        context = self.context
+        context.history.queued(self.settings.server_id, what, self.turns.work_ns - began_ns, context.step_ns_max)
 
     def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
         """Report the work, as do the following two methods."""
         for arrival in arrivals:
-            with self._bounded("a client's input"):
-                super().receive_all([arrival])
+            began_ns = self.turns.work_ns
+            super().receive_all([arrival])
+            self._report_work("ns of work for a client's input", began_ns)
 
     def serve_queue(self) -> None:
-        with self._bounded("a turn"):
-            super().serve_queue()
+        began_ns = self.turns.work_ns
+        super().serve_queue()
+        self._report_work("ns of work for a turn", began_ns)
 
     def tick(self) -> None:
-        with self._bounded("a tick"):
-            super().tick()
+        began_ns = self.turns.work_ns
+        super().tick()
+        self._report_work("ns of work for a tick", began_ns)
 
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Report a leader's proposal to the observer."""
@@ -284,6 +283,7 @@ class MemberHost:
         )
         self.member.context = context
         self.member.life = life
+        self.peer: Peer = self.member.peer
         # The node executes the effects after each event.
         self._batching = Batching(self.member, lambda: None, lambda: context.client_network.now_us * 1000)
         self.client_port = SimulatedClientPort(context.client_network, self.replica, self._batching.gather)
@@ -292,12 +292,8 @@ class MemberHost:
         self._schedule = TickSchedule(self.member, max(1, settings.tick_ms // 10), self._enforcer.is_idle_until)
 
     @property
-    def peer(self) -> Peer:
-        """Implements `SimulatedHost`, as do the following members."""
-        return self.member.peer
-
-    @property
     def applied(self) -> LogPosition:
+        """Implements `SimulatedHost`, as do the following members."""
         return self.replica.tree.zxid, self.replica.applied_crc
 
     @property
@@ -322,9 +318,12 @@ class MemberHost:
     def start(self) -> None:
         self.member.start()
 
+    def is_asleep_at(self, now_ms: int) -> bool:
+        """Return whether the member ignores the node's regular timer, because its own tick is not due."""
+        return self._schedule.is_asleep and now_ms < self._schedule.due_ms
+
     def tick(self) -> None:
-        """The node's timer is regular, so a sleeping member ignores it until its tick is due."""
-        if self._schedule.is_asleep and self.replica.now_ms < self._schedule.due_ms:
+        if self.is_asleep_at(self.replica.now_ms):
             return
         self.member.tick()
         self._history_reads.tick()
@@ -425,10 +424,12 @@ class MemberHost:
         if self.replica.limiter.is_active:
             self._enforcer.release()
         self.client_port.turn()
-        self._wait_s = self._batching.before_wait()
+        if self._batching.is_waiting or self.client_port.has_sent:  # Otherwise the turn has just done the same.
+            self._wait_s = self._batching.before_wait()
         if self.replica.ready:
             self.client_port.settle()
-        self._schedule.after_event()
+        if self._schedule.is_asleep:
+            self._schedule.after_event()
         effects, member.effects = member.effects, []
         return effects
 
@@ -446,11 +447,14 @@ class ServingNode(Node):
 
     def _step(self, event: Callable[..., None], arguments: tuple[Any, ...]) -> None:
         """Give queued work its turn a little later, so that other events and faults come between its slices."""
-        super()._step(event, arguments)
+        Node._step(self, event, arguments)
         host = self.host
         if isinstance(host, MemberHost) and not host.is_turn_scheduled and (wait_us := host.next_turn_us):
             host.is_turn_scheduled = True
             self.world.scheduler.call_in(wait_us, self.post, self.life, host.take_turn)
+
+    def _is_asleep(self) -> bool:
+        return isinstance(self.host, MemberHost) and self.host.is_asleep_at(self.clock.now_ms)
 
     def client_accepted(self, life: int, socket_id: int) -> None:
         """Implements `SimulatedListener`, as do the following methods."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import traceback
 from collections import Counter
 from collections.abc import Callable
+from functools import lru_cache
 from random import Random
 from typing import Any, Final, Protocol, get_args
 
@@ -58,6 +59,7 @@ from zkstore.protocol.messages import (
     LOOKING,
     Join,
     LinkMessage,
+    Message,
     SnapshotBegin,
     SnapshotEnd,
     SnapshotRows,
@@ -80,6 +82,9 @@ _CHECKPOINT_US: Final = 10_000
 _PUMP_US: Final = 2_000
 _WRONG_ADDRESS_US: Final = 10_000  # the time until a dial to a wrong address fails
 _CHUNK_ROWS: Final = 8
+
+decode: Final = lru_cache(maxsize=32)(message_codec.decode)
+"""Decodes a message once for all the servers that it is sent to. Messages are immutable."""
 
 
 class NodeWorld(Protocol):
@@ -145,6 +150,8 @@ class Node:
         self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._dials: dict[int, int] = {}
         self._next_link = 1
+        self._recorded = 0, (0, 0)  # the life and the position for which the disk has the lineage
+        self._encoded: tuple[Message | None, bytes] = None, b""
 
     # --- process lifecycle ----------------------------------------------------------------------------
 
@@ -227,11 +234,16 @@ class Node:
         host = self.host
         if host is not None and self.life == life:
             self.world.scheduler.call_in(self.world.case.tick_ms * 100, self._tick, life)
-            if not self.is_paused:
+            if not (self.is_paused or self._is_asleep()):
                 self._step(host.tick, ())
-                self.disk.files.needed_zxid = host.peer.needed_zxid
-                if host.peer.role != LOOKING and not self.disk.condition.is_full:
-                    self.disk.epoch_starts = host.peer.committed_starts
+                peer = host.peer
+                self.disk.files.needed_zxid = peer.needed_zxid
+                if self._recorded != (life, host.applied) and peer.role != LOOKING and not self.disk.condition.is_full:
+                    self._recorded, self.disk.epoch_starts = (life, host.applied), peer.committed_starts
+
+    def _is_asleep(self) -> bool:
+        """Return whether the process skips its ticks now."""
+        return False
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -297,7 +309,7 @@ class Node:
         return self.host.peer.role == LOOKING or self.host.peer.backlog_bytes > 2 * self.world.case.window_bytes
 
     def on_gossip(self, life: int, sender: int, data: bytes) -> None:
-        message = message_codec.decode(data)
+        message = decode(data)
         self._trace_received(message, data)
         if self.host is not None and isinstance(message, Vote):
             self.post(life, self.host.on_vote, message)
@@ -317,7 +329,7 @@ class Node:
 
     def on_link_data(self, life: int, link: int, data: bytes) -> None:
         try:
-            message = message_codec.decode(data)
+            message = decode(data)
         except PeerMessageError as error:
             self.observer.violate("code", self.server_id, 0, f"received a message that it cannot decode: {error}")
             return
@@ -389,6 +401,10 @@ class Node:
         world = self.world
         if isinstance(effect, Send):
             self._send(effect.link, effect.message)
+        elif isinstance(effect, Notify):
+            other = world.nodes.get(effect.to)
+            if not world.site or other is None or can_reach(self, other) or can_reach(other, self):
+                world.network.send_gossip(self.server_id, effect.to, self._encode(effect.message))
         elif isinstance(effect, SetEnsembleVersion):
             self.disk.ask(effect)
         elif isinstance(effect, DiskEffect):
@@ -403,10 +419,6 @@ class Node:
             sent = world.network.gossip(self.server_id, effect.to, message_codec.encode(effect.vote))
             if sent > PEER_VOTES_PER_SECOND_MAX:
                 self.observer.violate("code", self.server_id, 0, f"a flood of {sent} votes to server {effect.to}")
-        elif isinstance(effect, Notify):
-            other = world.nodes.get(effect.to)
-            if not world.site or other is None or can_reach(self, other) or can_reach(other, self):
-                world.network.send_gossip(self.server_id, effect.to, message_codec.encode(effect.message))
         elif isinstance(effect, Dial):
             self._dials[effect.link] = effect.server_id
             other = world.nodes.get(effect.server_id)
@@ -432,10 +444,15 @@ class Node:
         else:
             raise AssertionError(f"{effect!r:.80} is not an effect that the world supports")
 
+    def _encode(self, message: Message) -> bytes:
+        if message != self._encoded[0]:
+            self._encoded = message, message_codec.encode(message)
+        return self._encoded[1]
+
     def _send(self, link: int, message: LinkMessage) -> None:
         world = self.world
         self.observer.sent(self.server_id, message)
-        data = message_codec.encode(message)
+        data = self._encode(message)
         world.counts[_SENT[type(message)]] += 1
         if isinstance(message, Join) and link in self._dials:
             self.join = (self._dials[link], data)
