@@ -4,6 +4,7 @@ I1 to I10 are the properties of Zab's published models: leadership, prefix consi
 order, local and global primary order, and primary integrity. The other invariants cover disks, sessions,
 reconfigurations and restarts. R2, R3, R6, R14 and R17 are rules that each server follows to uphold them. Names appear
 in logs, so they keep their numbers, and there are no rules between these five. F1 to F4 are about `forks`.
+S1 to S4 hold where connections outlive an election. Elsewhere, the outage of I24 ends no role at all.
 
 They assume that a disk keeps what it has synced. One that was wiped, or set aside as damaged, starts anew: until it is
 enrolled again, it counts for no new quorum, and still counts for those that it was part of. A restore, or a forced
@@ -43,8 +44,12 @@ INVARIANTS: Final = {
     "I21": "once all faults have ended, the ensemble serves and converges within a bounded time",
     "I22": "while a quorum can talk and store, writes resume within twice syncLimit, whatever the others do",
     "I23": "no server keeps its role with a tree or a disk that is twice syncLimit behind",
-    "I24": "an outage that is shorter than syncLimit ends no server's role",
+    "I24": "an outage that is shorter than syncLimit costs no session, and one follower's silent link no leader",
     "I25": "a learner catches up, if its link is faster than the writes",
+    "S1": "while a quorum works, a dead client's session ends within its timeout and one tick",
+    "S2": "a client that reaches a server of the quorum keeps its session; any other server sends it away in time",
+    "S3": "a client has lost its connection before anybody can see its session expire",
+    "S4": "a change of leader closes no connection to a server that stays in the quorum",
     "F1": "no server takes another one for a fork, unless an operator has made one",
     "F2": "a healthy quorum keeps its leader when a fork appears, and elects its next ones without the fork",
     "F3": "once the sides of a fork have met, the odd one stops serving, keeps its commits, and knows why it waits",

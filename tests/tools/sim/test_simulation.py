@@ -11,14 +11,16 @@ from contextlib import closing
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
+from random import Random
 
 import pytest
 
-from tools.harness.checkers.invariants import FORKS, INVARIANTS, PROGRESS, VERSIONS
+from tools.harness.checkers.invariants import FAILOVER, FORKS, INVARIANTS, PROGRESS, VERSIONS
 from tools.harness.checkers.verdict import RULES
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
+from tools.harness.plans.failover import clean_changes
 from tools.sim import simulation, workers
 from tools.sim.simulation import Outcome, Tally
 from tools.sim.workers import Run
@@ -86,8 +88,16 @@ def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
     assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []
     # "code" has no check to count, and runs of consensus only have neither releases nor clients that wait.
     unchecked = [name for name in INVARIANTS if not only_agreement.checks[name]]
-    assert unchecked == [*VERSIONS, *FORKS, *PROGRESS, "D1", "code"]
+    assert unchecked == [*VERSIONS, *FORKS, *PROGRESS, *FAILOVER, "D1", "code"]
     assert tally.operations > 200 * tally.runs
+
+
+def test_no_client_notices_clean_changes_of_leader() -> None:
+    outcome = simulation.run(replace(clean_changes(planning.make(0), Random(0)), socket_bytes=8 << 10))
+    assert outcome.violations == ()
+    assert all(outcome.checks[name] for name in FAILOVER)
+    assert outcome.faults["role Lead"] > 3
+    assert outcome.faults["full sockets"] > 0
 
 
 def test_the_same_seed_gives_the_same_run() -> None:

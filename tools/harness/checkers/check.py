@@ -190,7 +190,7 @@ def _check_refusal(
     session: ClientSession, closing: SessionClose | None, tolerances: Tolerances, verdict: Verdict
 ) -> None:
     """Check that a reconnect was refused only after the session had closed or its timeout had passed."""
-    if any(call.opcode == Opcode.CLOSE_SESSION for channel in session.connections for call in channel.calls):
+    if session.has_sent_close:
         return  # The client closed the session, and may have missed the reply.
     verdict.counts["expiry not early"] += 1
     timeout_us = int(session.timeout_us * (1 - tolerances.clock_error))

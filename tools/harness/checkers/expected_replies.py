@@ -116,7 +116,7 @@ class _View:
         self._identities = call.connection.identities
         self._session_id = call.connection.session.session_id
         self._is_local = call.connection.session.began_local and self._session_id not in tree.sessions
-        self._xid = call.xid
+        self._xid = call.sent_xid
         self._time_ms = time_ms
         self._overflows = overflows
         self._code = code

@@ -55,13 +55,17 @@ class Call:
     """One client request and its reply.
 
     Attributes:
+        xid: its number in its session. `sent_xid` is what the server sees; a client may repeat that on one connection.
         request: the body, or None if the opcode has none.
         floor: the highest zxid that any client had seen when the request was sent.
         returned_us: when the reply arrived, or -1 if none has.
         zxid, code, body: the fields of the reply.
     """
 
-    __slots__ = ("body", "called_us", "code", "connection", "floor", "opcode", "request", "returned_us", "xid", "zxid")
+    __slots__ = (
+        "body", "called_us", "code", "connection", "floor", "opcode", "request", "returned_us", "sent_xid", "xid",
+        "zxid",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -73,7 +77,7 @@ class Call:
         floor: int,
     ) -> None:
         self.connection = channel
-        self.xid = xid
+        self.xid = self.sent_xid = xid
         self.opcode = opcode
         self.request = request
         self.called_us = called_us
@@ -108,9 +112,14 @@ class RecordedConnection:
         calls: the requests, in the order sent.
         received: the replies and events, in the order received.
         closed_us: when the client noticed that the connection had closed, or -1 while it is open.
+        opened_us, heard_us: when the first and the last frame arrived.
+        is_lost: whether it has closed or timed out, and not by the client's choice.
     """
 
-    __slots__ = ("calls", "closed_us", "identities", "number", "received", "requested_us", "server_id", "session")
+    __slots__ = (
+        "calls", "closed_us", "heard_us", "identities", "is_lost", "number", "opened_us", "received", "requested_us",
+        "server_id", "session",
+    )  # fmt: skip
 
     def __init__(
         self, number: int, session: ClientSession, server_id: int, identities: tuple[Identity, ...], asked_us: int
@@ -119,7 +128,8 @@ class RecordedConnection:
         self.session = session
         self.server_id = server_id
         self.identities = identities
-        self.requested_us = asked_us
+        self.requested_us = self.opened_us = self.heard_us = asked_us
+        self.is_lost = False
         self.closed_us = -1
         self.calls: list[Call] = []
         self.received: list[Call | SeenNotification] = []
@@ -134,12 +144,14 @@ class ClientSession:
     Attributes:
         leader_us: the send time of the latest request whose reply proves that it reached the leader.
         heard_us: the send times of the requests that any server replied to, oldest first.
+        attempts: (time, server id) of each attempt to resume it.
         silent_us: when the client stopped for good, or -1.
         refused_us: when a reconnect was refused as expired, or -1. `refused_by` is the server that refused it.
         began_local: whether it started as a local session. `is_local` holds until a txn upgrades it at `created_us`.
     """
 
     __slots__ = (
+        "attempts",
         "began_local",
         "connections",
         "created_us",
@@ -168,6 +180,12 @@ class ClientSession:
         self.silent_us = -1
         self.refused_us = -1
         self.connections: list[RecordedConnection] = []
+        self.attempts: list[tuple[int, int]] = []
+
+    @property
+    def has_sent_close(self) -> bool:
+        """Whether the client has asked to close it, with or without a reply."""
+        return any(call.opcode == Opcode.CLOSE_SESSION for channel in self.connections for call in channel.calls)
 
 
 class SessionClose(NamedTuple):
@@ -263,10 +281,7 @@ class RunHistory:
     def connected(
         self, session_id: int, timeout_us: int, password: bytes, server_id: int, asked_us: int, now_us: int
     ) -> RecordedConnection:
-        """Record the handshake of a new or resumed session. The caller then sets `RecordedConnection.identities`.
-
-        `now_us` is for subclasses that check only after the run whether the session was allowed to move.
-        """
+        """Record the handshake of a new or resumed session. The caller then sets `RecordedConnection.identities`."""
         session = self.sessions.get(session_id)
         if session is None:
             session = ClientSession(session_id, timeout_us, password, asked_us, is_local=self.local_sessions)
@@ -279,6 +294,7 @@ class RunHistory:
         # This does not update `leader_us`: a deposed leader that has not noticed yet may still accept a reconnect.
         session.heard_us.append(asked_us)
         channel = RecordedConnection(len(self.connections), session, server_id, (), asked_us)
+        channel.opened_us = channel.heard_us = now_us
         self.connections.append(channel)
         session.connections.append(channel)
         return channel

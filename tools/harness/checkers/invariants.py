@@ -46,11 +46,15 @@ FORKS: Final = {name: invariants.INVARIANTS[name] for name in ("F1", "F2", "F3",
 PROGRESS: Final = {name: invariants.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}
 """The invariants that hold while a fault lasts. `sim.world.lasting` checks them."""
 
+FAILOVER: Final = {name: invariants.INVARIANTS[name] for name in ("S1", "S2", "S3", "S4")}
+"""The invariants of sessions and connections that outlive an election. `failover` checks them."""
+
 INVARIANTS: Final = {
     **{name: invariants.INVARIANTS[name] for name in _SEEN.split()},
     **VERSIONS,
     **FORKS,
     **PROGRESS,
+    **FAILOVER,
     "D1": "while one of three disks is slow or stands still, no write waits for more than a second",
     "code": "no server crashes, stops itself or exceeds its bounds",
 }

@@ -61,7 +61,7 @@ class Replay:
         self._tree = history.base
         self._comparison = Comparison(history, verdict)
         self.applied = self._comparison.applied
-        self._requests: dict[tuple[int, int], Call] = {}
+        self._requests: dict[tuple[int, int], list[Call]] = {}
         self._owned: dict[int, set[bytes]] = {}
         self._owners: dict[bytes, int] = {}
         self._closing: set[int] = set()
@@ -69,7 +69,7 @@ class Replay:
         for channel in history.connections:
             for call in channel.calls:
                 if call.opcode in WRITES:
-                    self._requests[channel.session.session_id, call.xid] = call
+                    self._requests.setdefault((channel.session.session_id, call.sent_xid), []).append(call)
 
     def run(self) -> None:
         """Replay and check the whole history."""
@@ -155,15 +155,16 @@ class Replay:
 
     def _origin(self, zxid: int, txn: Txn) -> Call | None:
         """Return the request that caused a txn, or None if a server generated the txn."""
-        verdict, key = self._verdict, (txn.session_id, txn.cxid)
+        verdict = self._verdict
         if txn.cxid == 0:
             return None
         verdict.counts["at most once"] += 1
         code = txn.code if isinstance(txn, ErrorTxn) else 0
+        call = self._next_request(zxid, txn)
+        key = txn.session_id, txn.cxid if call is None else call.xid
         if key in self.applied:
             verdict.violate("at most once", zxid, f"{txn!r} was applied at {self.applied[key][0]:#x} already")
         self.applied[key] = zxid, code
-        call = self._requests.get(key)
         if call is None:
             verdict.violate("at most once", zxid, f"no client requested {txn!r}")
             return None
@@ -175,6 +176,15 @@ class Replay:
             is_local = call.connection.session.began_local and txn.session_id not in self._comparison.begun
             if txn.session_id in self._closing or (txn.session_id not in self._tree.sessions and not is_local):
                 verdict.violate("sessions", zxid, f"{call!r} was applied after the end of its session")
+        return call
+
+    def _next_request(self, zxid: int, txn: Txn) -> Call | None:
+        """Return the oldest write with the txn's xid that awaits a txn, or else the last one."""
+        call: Call | None = None
+        for call in self._requests.get((txn.session_id, txn.cxid), ()):
+            has_no_txn = call.code == SYSTEM_FAILURE and call.zxid < zxid
+            if (txn.session_id, call.xid) not in self.applied and not has_no_txn:
+                break
         return call
 
     def _check_txn(self, zxid: int, txn: Txn, call: Call, changes: tuple[Change, ...]) -> None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import IntEnum
+from functools import partial
 from random import Random
 from struct import Struct
 from typing import Final, Protocol
@@ -117,7 +118,6 @@ _CONNECT_TIMEOUT_US: Final = 1_500_000
 _RECONNECT_US_MAX: Final = 400_000
 _FAST_RECONNECT_US_MAX: Final = 2_000
 _SAME_SERVER_PROBABILITY: Final = 0.7
-_ROUNDS_PER_TIMEOUT: Final = 6  # timer checks per session timeout
 
 
 class Transport(Protocol):
@@ -192,6 +192,11 @@ class FrameLink:
         self._inbox = b""
         self.connection: Transport | None = None
 
+    @property
+    def is_detached(self) -> bool:
+        """Whether nobody reads this connection any more."""
+        return self._client is None
+
     def detach(self) -> None:
         """Stop passing frames to the client."""
         self._client = None
@@ -219,6 +224,9 @@ class RecordingClient:
     """The client of one session, from its first connection to its end. It records everything in a `RunHistory`.
 
     `request` may be called only while `is_connected` is true.
+
+    Attributes:
+        repeats_xids: whether all requests on one connection carry the same xid.
     """
 
     def __init__(
@@ -249,7 +257,9 @@ class RecordingClient:
         self.last_zxid = 0
         self._password = bytes(16)
         self._timeout_us = timeout_ms * 1000
-        self._xid = 0
+        self.repeats_xids = False
+        self._xid = self._first_xid = 0
+        self._timer_us = -1
         self._burst: list[bytes] | None = None
         self._link: FrameLink | None = None
         self._channel: RecordedConnection | None = None
@@ -265,6 +275,11 @@ class RecordingClient:
         return self.state == ClientState.CONNECTED
 
     @property
+    def server_id(self) -> int:
+        """The server of the current or last connection."""
+        return self._servers[-1]
+
+    @property
     def pending_count(self) -> int:
         """The number of requests that await a reply."""
         return len(self._pending)
@@ -274,7 +289,6 @@ class RecordingClient:
     def start(self) -> None:
         """Start connecting."""
         self._connect()
-        self._arm()
 
     def request(self, opcode: int, record: RequestRecord | None) -> Call:
         """Send a request."""
@@ -282,7 +296,9 @@ class RecordingClient:
         self._xid += 1
         call = self._history.called(self._channel, self._xid, opcode, record, self._world.now_us)
         self._pending.append(call)
-        self._send(self._xid, opcode, b"" if record is None else record.encode())
+        if self.repeats_xids:
+            call.sent_xid = self._first_xid
+        self._send(call.sent_xid, opcode, b"" if record is None else record.encode())
         return call
 
     def request_in_burst(self, requests: Sequence[tuple[int, RequestRecord | None]]) -> None:
@@ -296,14 +312,12 @@ class RecordingClient:
 
     def hop(self, quietly: bool) -> None:
         """Move to the next server. With `quietly`, abandon the old connection without closing it."""
-        link = self._link
-        if link is not None and quietly:
-            link.connection = None
+        self._drop(quietly=quietly)
         self.reconnect()
 
-    def stop(self) -> None:
-        """Stop without closing the session, so that it has to expire."""
-        self._drop()
+    def stop(self, *, quietly: bool = False) -> None:
+        """Stop without closing the session, so that it has to expire. For `quietly`, see `hop`."""
+        self._drop(quietly=quietly)
         if self.session_id:
             self._history.silenced(self.session_id, self._world.now_us)
         self.state = ClientState.CLOSED
@@ -322,6 +336,10 @@ class RecordingClient:
         self._connect_sent_us = self._received_us = self._sent_us = self._world.now_us
         if not self.session_id:
             self._history.session_requested()
+        else:
+            self._history.sessions[self.session_id].attempts.append((self._world.now_us, server_id))
+        self._first_xid = self._xid + 1
+        self._arm()
         link = self._link = FrameLink(self)
         request = ConnectRequest(0, self.last_zxid, self._timeout_ms, self.session_id, self._password, False)
         link.connection = self._world.connect(server_id, link)
@@ -330,6 +348,8 @@ class RecordingClient:
     def reconnect(self) -> None:
         """Drop the connection, and reconnect after a random delay."""
         was_connected = self.state == ClientState.CONNECTED
+        if self._channel is not None:
+            self._channel.is_lost = True
         self._drop()
         self.state = ClientState.DISCONNECTED
         # A short delay makes it likely to reach a server that lags behind the previous one.
@@ -338,11 +358,11 @@ class RecordingClient:
         if was_connected:
             self._listener.lost()
 
-    def _drop(self) -> None:
+    def _drop(self, *, quietly: bool = False) -> None:
         link, self._link = self._link, None
         if link is not None:
             link.detach()
-            if link.connection is not None:
+            if link.connection is not None and not quietly:
                 link.connection.close()
         if self._channel is not None:
             self._channel.closed_us = self._world.now_us
@@ -350,21 +370,28 @@ class RecordingClient:
         self._pending.clear()
         self._pings.clear()
 
-    def _arm(self) -> None:
-        self._world.call_at(self._world.now_us + self._timeout_us // _ROUNDS_PER_TIMEOUT, self._check_timers)
+    @property
+    def _deadline_us(self) -> int:
+        """When to give the server up. A session's timeout has to be enough to try them all."""
+        if self.state == ClientState.CONNECTED:
+            return self._received_us + self._timeout_us * 2 // 3
+        share_us = self._timeout_us // len(self._servers) if self.session_id else _CONNECT_TIMEOUT_US
+        return self._connect_sent_us + min(share_us, _CONNECT_TIMEOUT_US)
 
-    def _check_timers(self) -> None:
+    def _arm(self) -> None:
+        due_us = self._deadline_us
+        self._timer_us = min(due_us, self._sent_us + self._timeout_us // 3) if self.is_connected else due_us
+        self._world.call_at(self._timer_us, partial(self._check_timers, self._timer_us))
+
+    def _check_timers(self, timer_us: int) -> None:
         """Ping after a third of the timeout without a request, and reconnect after two thirds without a reply."""
-        if self.state == ClientState.CLOSED:
+        if timer_us != self._timer_us or self.state in (ClientState.DISCONNECTED, ClientState.CLOSED):
             return
-        now_us = self._world.now_us
-        if self.state == ClientState.CONNECTING and now_us - self._connect_sent_us > _CONNECT_TIMEOUT_US:
+        if self._world.now_us >= self._deadline_us:
             self.reconnect()
-        elif self.state == ClientState.CONNECTED:
-            if now_us - self._received_us > self._timeout_us * 2 // 3:
-                self.reconnect()
-            elif now_us - self._sent_us >= self._timeout_us // 3:
-                self.ping()
+            return
+        if self.is_connected and self._world.now_us - self._sent_us >= self._timeout_us // 3:
+            self.ping()
         self._arm()
 
     def ping(self) -> None:
@@ -388,6 +415,8 @@ class RecordingClient:
     def handle_frame(self, frame: bytes) -> None:
         """Handle one frame from the server."""
         self._received_us = self._world.now_us
+        if self._channel is not None:
+            self._channel.heard_us = self._received_us
         try:
             if self.state == ClientState.CONNECTING:
                 self._handle_connect_response(ConnectResponse.decode(Reader(frame)))
@@ -424,6 +453,7 @@ class RecordingClient:
             self.session_id, self._timeout_us, self._password, self._servers[-1], self._connect_sent_us, now_us
         )
         self.state = ClientState.CONNECTED
+        self._arm()
         if self._credential is not None:
             self._channel.identities = self._identities
             self._send(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", self._credential).encode())
@@ -438,7 +468,7 @@ class RecordingClient:
 
     def _handle_reply(self, queue: deque[Call], xid: int, zxid: int, code: int, body: bytes) -> None:
         self._history.counts["answer order"] += 1
-        if not queue or queue[0].xid != xid:
+        if not queue or queue[0].sent_xid != xid:
             self._violate(f"an answer to {xid}, expected was one to {queue[0] if queue else 'nothing'}")
             return
         call = queue.popleft()

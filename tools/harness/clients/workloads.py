@@ -52,9 +52,13 @@ class Actor:
     """A simulated application that runs recipes. It implements `client.ClientListener`.
 
     `think_us` is the mean pause between recipes, and `weights` are the recipes' cumulative weights.
+
+    Attributes:
+        idle_until_us: it begins no recipe, and goes on with none that sleeps, before this time.
     """
 
     vanish_probability = 0.01
+    idle_until_us = 0
 
     def __init__(
         self,
@@ -106,6 +110,11 @@ class Actor:
         """Start no more recipes, but keep the connection alive."""
         self._resting = True
 
+    def die(self, *, quietly: bool) -> None:
+        """Leave the session to expire, and start a new one later. With `quietly`, the machine dies too."""
+        self.client.stop(quietly=quietly)
+        self.expired()
+
     def final_read(self) -> bool:
         """Send a final sync and read, which flush all pending watch events. Return False if not connected."""
         if not self.client.is_connected:
@@ -151,7 +160,8 @@ class Actor:
 
     def _renew(self) -> None:
         if not self._resting:
-            self.client = self._make_client()
+            before, self.client = self.client, self._make_client()
+            self.client.repeats_xids = before.repeats_xids
             self.client.start()
 
     # --- running recipes ------------------------------------------------------------------------------
@@ -176,6 +186,9 @@ class Actor:
 
     def _take_turn(self) -> None:
         """Resume the recipe after a wait, or choose what to do next."""
+        if (idle_us := self.idle_until_us - self._world.now_us) > 0:
+            self._later(idle_us + self._random.randrange(self._think_us))
+            return
         if self._recipe is not None:
             self._awaits = False
             self._advance([])
@@ -186,8 +199,7 @@ class Actor:
         if chance < _HOP + _HOP_QUIETLY:
             self.client.hop(quietly=chance < _HOP_QUIETLY)
         elif chance < _HOP + _HOP_QUIETLY + self.vanish_probability:
-            self.client.stop()
-            self.expired()
+            self.die(quietly=self._random.random() < 0.5)
         else:
             self._go(self._choose())
 
@@ -390,6 +402,11 @@ class Workload:
         self._history.rested(self._world.now_us)
         for actor in self.actors:
             actor.rest()
+
+    def pause(self, until_us: int) -> None:
+        """Make all actors idle until then."""
+        for actor in self.actors:
+            actor.idle_until_us = max(actor.idle_until_us, until_us)
 
     def are_all_connected(self) -> bool:
         """Return whether every client with a live session is connected."""

@@ -54,6 +54,9 @@ class Case:
         older: the servers that start on the older release.
         loses_servers: whether some servers stay down after the faults end: former members, and as many members as a
             quorum can spare.
+        disconnecting: the servers with `keepConnections=false`, which makes every election close all connections.
+        idle_phases_ms: (from, until) of each time in which the clients only ping.
+        socket_bytes: how much a server's socket takes before its client has read any, or 0 for no limit.
     """
 
     seed: int
@@ -92,6 +95,9 @@ class Case:
     children_created: int = 0
     recipe: str = ""
     program_faults: tuple[str, ...] = ()
+    disconnecting: tuple[int, ...] = ()
+    idle_phases_ms: tuple[tuple[int, int], ...] = ()
+    socket_bytes: int = 0
 
     @property
     def servers(self) -> tuple[int, ...]:
@@ -115,6 +121,7 @@ class Case:
             fields["faults"] = tuple(fx.from_json(fault) for fault in fields["faults"])
             fields["asks"] = tuple(LeaderRequest(*ask) for ask in fields["asks"])
             fields["weights"] = tuple((voter, weight) for voter, weight in fields.get("weights", ()))
+            fields["idle_phases_ms"] = tuple((since, until) for since, until in fields.get("idle_phases_ms", ()))
             return Case(**fields)
         except (KeyError, TypeError) as error:
             raise ValueError(f"this case has other fields than this version of the simulator knows: {error}") from error
@@ -135,6 +142,9 @@ class Case:
             f"{f' and {self.greedy_clients} greedy ones' * bool(self.greedy_clients)}"
             f"{f' and {self.historians} historians' * bool(self.historians)}, {len(self.asks)} requests,"
             f"{self._describe_releases()}"
+            f"{f' {list(self.disconnecting)} keep no connections,' * bool(self.disconnecting)}"
+            f"{f' idle during {list(self.idle_phases_ms)} ms,' * bool(self.idle_phases_ms)}"
+            f"{f' sockets of {self.socket_bytes} bytes,' * bool(self.socket_bytes)}"
             f" calm from {self.calm_ms / 1000:.3f} s on"
         ]
         if self.program_faults:

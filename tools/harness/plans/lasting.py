@@ -25,10 +25,11 @@ CANNOT_BE_DIALLED: Final = "nobody can dial it"
 TRICKLE: Final = "links slower than the writes"
 LONG_CATCH_UP: Final = "an empty disk behind slow links"
 SHORT_OUTAGE: Final = "outage shorter than syncLimit"
+DEAF: Final = "it alone does not hear the leader"
 
 KINDS: Final = (
     HUNG_DISK, FROZEN, SENDS_NO_LARGE, GETS_NO_LARGE, BROKEN_ROUTES, FLAPPING, CANNOT_BE_DIALLED, TRICKLE,
-    LONG_CATCH_UP, SHORT_OUTAGE,
+    LONG_CATCH_UP, SHORT_OUTAGE, DEAF,
 )  # fmt: skip
 
 _SYNC_LIMITS: Final = 8  # how long a fault lasts
@@ -41,14 +42,16 @@ def lasting_fault(case: Case, random: Random, kind: str | None = None) -> Case:
     tick_ms = random.choice((1_000, 2_000))
     sync_limit = 5 if kind == LONG_CATCH_UP else random.choice((3, 5, 5))
     sync_ms, at_ms = tick_ms * sync_limit, random.randrange(2 * tick_ms, 3 * tick_ms)
-    server = -1 if kind == LONG_CATCH_UP else random.choice((LEADER, LEADER, *voters))
+    server = -1 if kind in (LONG_CATCH_UP, DEAF) else random.choice((LEADER, LEADER, *voters))
     planned: list[Fault] = [fx.Lasting(at_ms, server, kind)]
     if kind in middleboxes.KINDS:
         planned = middleboxes.with_elections(fx.Middlebox(at_ms, server, _SYNC_LIMITS * sync_ms, kind), sync_ms, random)
-    elif kind not in (LONG_CATCH_UP, SHORT_OUTAGE):
+    elif kind not in (LONG_CATCH_UP, SHORT_OUTAGE, DEAF):
         for election_ms in (at_ms + random.randrange(-30, 30), at_ms + random.randrange(3 * sync_ms, 4 * sync_ms)):
             crash = fx.Crash(election_ms, LEADER, random.randrange(10, 200), 1000, False)
             planned += random.choice(([], [fx.Resign(election_ms)], [crash]))
+    # A long catch-up needs writes at a known rate.
+    has_clients = case.clients and kind != LONG_CATCH_UP and Random(f"lasting clients {case.seed}").random() < 0.4
     return replace(
         typical(case, random),
         plan=LASTING,
@@ -56,7 +59,8 @@ def lasting_fault(case: Case, random: Random, kind: str | None = None) -> Case:
         drifts_ppm=(0,) * len(voters),
         tick_ms=tick_ms,
         sync_limit=sync_limit,
-        clients=0,
+        clients=5 if has_clients else 0,
+        think_us=tick_ms * 1000,
         keeper_users=0,
         asks=(),
         checkpoint_ms=tick_ms if kind == LONG_CATCH_UP else random.choice((0, tick_ms)),

@@ -10,8 +10,8 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
+from tools.harness.plans import failover, middleboxes, mixed_versions
 from tools.harness.plans import faults as fx
-from tools.harness.plans import middleboxes, mixed_versions
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 from tools.harness.plans.schedules import SCHEDULES, members_replaced
@@ -69,6 +69,10 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
         random = Random(f"members of case {seed}")
         if random.random() < 0.1:
             name, planned = "members replaced", members_replaced(case, random) + _extra_faults(case, random)
+    random = Random(f"failover of case {seed}")
+    case = replace(case, disconnecting=failover.disconnecting(case.servers, random, 0.15))
+    if random.random() < 0.08:
+        name, planned = failover.IN_A_ROW, failover.elections_in_a_row(case, random) + _extra_faults(case, random)
     if not is_bare:
         random = Random(f"clients of case {seed}")
         clients, think_us = random.choice((3, 6, 6, 12)), random.choice((30_000, 100_000, 100_000, 300_000))
@@ -83,6 +87,8 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
         if Random(f"greed of case {seed}").random() < 0.15:  # One removeRecursive would exceed their small limits.
             case = replace(case, greedy_clients=3, keeper_users=0)
         case = replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < 0.8)
+        small_bytes = 200 if case.greedy_clients else 8 << 10  # Only the other cases have large values.
+        case = replace(case, socket_bytes=Random(f"sockets of case {seed}").choice((0, 128 << 10, small_bytes)))
         random = Random(f"lines of case {seed}")
         if random.random() < 0.15 and not case.is_grouped:
             planned.append(_new_lines(_Dice(case, random)))
@@ -108,7 +114,11 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
     random = Random(f"sickness of case {seed}")
     if not is_bare and servers in (None, 3) and random.random() < 0.03:
         return sick_disk(case, random)
-    return replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
+    random = Random(f"changes of case {seed}")
+    if not is_bare and servers is None and random.random() < 0.08:
+        return failover.clean_changes(case, random)
+    case = replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
+    return case if is_bare else failover.with_idle_phases(case, random)
 
 
 def _asks(random: Random, calm_ms: int) -> tuple[LeaderRequest, ...]:
@@ -256,7 +266,8 @@ def with_disk_faults(case: Case) -> Case:
         if random.random() < 0.6:
             at_ms += random.randrange(for_ms)
             planned.append(random.choice((fx.Resign(at_ms), fx.Offer(at_ms, dice.server()))))
-    name = "random" if case.plan == SICK_DISK else case.plan  # That plan promises short waits, for one fault alone.
+    # These plans promise more, for their own faults alone.
+    name = "random" if case.plan in (SICK_DISK, failover.CLEAN_CHANGES) else case.plan
     return replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
 
 

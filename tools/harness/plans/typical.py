@@ -43,6 +43,8 @@ def typical(case: Case, random: Random) -> Case:
         children_created=0,
         calm_ms=12_000,
         faults=(),
+        idle_phases_ms=(),
+        socket_bytes=0,
     )
 
 

@@ -115,6 +115,8 @@ def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
         historians=0,
         keeper_users=0,
         greedy_clients=0,
+        idle_phases_ms=(),
+        socket_bytes=0,
     )
     return case if bias is None else bias(case, Random(f"focus {seed}"))
 

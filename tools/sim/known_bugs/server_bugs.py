@@ -7,6 +7,7 @@ from typing import Any
 
 from tools.sim.known_bugs import biased_plans
 from tools.sim.known_bugs.dialling_bugs import DIALLING_MUTANTS
+from tools.sim.known_bugs.failover_bugs import FAILOVER_MUTANTS
 from tools.sim.known_bugs.fork_bugs import FORK_MUTANTS
 from tools.sim.known_bugs.mutant import Patches, mutant
 from tools.sim.known_bugs.progress_bugs import PROGRESS_MUTANTS
@@ -412,7 +413,14 @@ def read_overtakes_write(patches: Patches) -> None:
     """Reads waited only for the writes of their own connection. A client that had lost the reply to a create did not
     find its znode, and made another. The first then blocked the lock for as long as the session lived.
     """
-    patches.set(sessions, "readmit", sessions.admit)
+
+    def readmit(
+        replica: Any, connection: Any, session_id: int, timeout_ms: int, password: bytes, zxid: int = 0
+    ) -> None:
+        connection.resumed_zxid = zxid
+        sessions.admit(replica, connection, session_id, timeout_ms, password)
+
+    patches.set(sessions, "readmit", readmit)
 
 
 # --- releases -------------------------------------------------------------------------------------
@@ -473,6 +481,7 @@ SERVER_MUTANTS = (
     *FORK_MUTANTS,
     *DIALLING_MUTANTS,
     *PROGRESS_MUTANTS,
+    *FAILOVER_MUTANTS,
     half_commits,
     two_of_five_commit,
     proposal_counts_as_ack,

@@ -14,6 +14,7 @@ from random import Random
 from typing import Final
 
 from tools.harness.checkers.verdict import RECIPE_RULES
+from tools.harness.plans import failover
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
@@ -68,6 +69,7 @@ def make(seed: int) -> Case:
         go_over_ms=random.choice((0, 100)),
         faults=tuple(sorted(faults, key=lambda fault: fault.at_ms)),
         drifts_ppm=case.drifts_ppm[: len(_VOTERS)],
+        disconnecting=failover.disconnecting(_VOTERS, random, 0.5),  # The client must be safe with Apache too.
         observers=(),
         spares=(),
         asks=(),

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final, Protocol
 
-from tools.harness.clients.client import ConnectionHandler
+from tools.harness.clients.client import ConnectionHandler, FrameLink
 from tools.sim.world.clock import Scheduler
 
 _LATENCY_US: Final = 100
@@ -46,6 +46,9 @@ class SimulatedListener(Protocol):
     def client_came(self, life: int, socket_id: int, data: bytes) -> None:
         """Handle bytes from a client."""
 
+    def client_has_read(self, life: int, socket_id: int) -> None:
+        """Handle room in a socket that was full."""
+
     def client_broke(self, life: int, socket_id: int) -> None:
         """Handle a closed connection."""
 
@@ -65,7 +68,7 @@ class _Direction:
 class SimulatedSocket:
     """The client's end of a connection. `life` is the server incarnation that accepted it, or -1 until then."""
 
-    __slots__ = ("_network", "down", "is_open", "life", "listener", "number", "server", "up")
+    __slots__ = ("_network", "down", "is_full", "is_open", "life", "listener", "number", "server", "up")
 
     def __init__(
         self, network: ClientNetwork, number: int, server: SimulatedListener, listener: ConnectionHandler
@@ -75,6 +78,7 @@ class SimulatedSocket:
         self.server = server
         self.listener = listener
         self.is_open = True
+        self.is_full = False
         self.life = -1
         self.up = _Direction()
         self.down = _Direction()
@@ -89,25 +93,32 @@ class SimulatedSocket:
 
 
 class ClientNetwork:
-    """All connections between clients and servers.
+    """All connections between clients and servers. If `socket_bytes` is set, no more are on their way to one client.
 
     Attributes:
-        counts: the numbers of connections made, connections broken by `cut`, and chunks delivered to servers.
+        counts: the numbers of connections made, of those broken by `cut`, of chunks delivered to servers, and of the
+            times that a socket was full.
     """
 
-    def __init__(self, scheduler: Scheduler, random: Random) -> None:
+    def __init__(self, scheduler: Scheduler, random: Random, socket_bytes: int = 0) -> None:
+        self._socket_bytes = socket_bytes
         self._scheduler = scheduler
         self._random = random
         self._servers: dict[int, SimulatedListener] = {}
         self._sockets: dict[int, SimulatedSocket] = {}
         self._blocked: dict[int, int] = {}
         self._number = 0
-        self.counts = dict.fromkeys(("connections", "cut", "bursts"), 0)
+        self.counts = dict.fromkeys(("connections", "cut", "bursts", "full"), 0)
 
     @property
     def now_us(self) -> int:
         """The simulated time."""
         return self._scheduler.now_us
+
+    @property
+    def blocked(self) -> frozenset[int]:
+        """The servers that no client reaches now."""
+        return frozenset(server_id for server_id, count in self._blocked.items() if count > 0)
 
     def connect(self, server_id: int, listener: ConnectionHandler) -> SimulatedSocket:
         """Start to connect. The socket closes if no process listens, and hangs while the machine is unreachable."""
@@ -126,11 +137,20 @@ class ClientNetwork:
         """Register a server that clients can connect to, whether or not it is up."""
         self._servers[server.server_id] = server
 
-    def send_to_client(self, socket_id: int, data: bytes) -> None:
-        """Send bytes to a client. They are dropped if it is gone."""
+    def send_to_client(self, socket_id: int, data: bytes) -> int:
+        """Send bytes to a client, and return how many its socket has taken. They are dropped if it is gone."""
         found = self._sockets.get(socket_id)
-        if found is not None:
+        if found is None:
+            return len(data)
+        if found.is_full:
+            return 0
+        if self._socket_bytes:
+            room = self._socket_bytes - sum(len(chunk or b"") for _, chunk in found.down.data)
+            found.is_full, data = len(data) > room, data[:room]
+            self.counts["full"] += found.is_full
+        if data:
             self.put(found, found.down, data)
+        return len(data)
 
     def hang_up(self, socket_id: int) -> None:
         """Close a connection. The client receives the data in flight, and then the close."""
@@ -254,3 +274,6 @@ class ClientNetwork:
             socket.listener.closed()
         else:
             socket.listener.received(data)
+            if socket.is_full and not (isinstance(socket.listener, FrameLink) and socket.listener.is_detached):
+                socket.is_full = False
+                socket.server.client_has_read(socket.life, socket.number)

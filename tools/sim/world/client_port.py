@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from tools.harness.turns import take_output
 from tools.sim.world.client_network import ClientNetwork
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.loop import TurnLoop
@@ -58,6 +57,14 @@ class SimulatedClientPort:
             unread = self._unread[connection] = self._unread.get(connection, b"") + data
             self.held_bytes_max = max(self.held_bytes_max, len(unread))
 
+    def on_writable(self, socket_id: int) -> None:
+        """Go on sending to a client whose socket was full. As in the real port, its reading counts as activity."""
+        connection = self._by_socket_id.get(socket_id)
+        if connection is not None:
+            self._replica.ready[connection] = None
+            if connection.session_id:
+                self._replica.touch(connection.session_id)
+
     def on_closed(self, socket_id: int) -> None:
         """Close the connection of a client that has gone."""
         connection = self._by_socket_id.pop(socket_id, None)
@@ -84,8 +91,11 @@ class SimulatedClientPort:
             socket_id = self._socket_id_of.get(connection)
             if socket_id is None:
                 continue
-            if data := take_output(self._replica, connection):
-                self._client_network.send_to_client(socket_id, data)
-            if connection.state == ConnectionState.ENDED:
+            data = b"".join(connection.out)
+            assert len(data) == connection.out_bytes, "the count of unsent bytes is wrong"
+            rest = data and data[self._client_network.send_to_client(socket_id, data) :]
+            connection.out[:], connection.out_bytes = [rest] if rest else [], len(rest)
+            self._replica.gate.on_sent(connection)
+            if connection.state == ConnectionState.ENDED and not rest:
                 self.on_closed(socket_id)
                 self._client_network.hang_up(socket_id)

@@ -11,6 +11,7 @@ from tools.harness.plans.case import Case
 from tools.harness.plans.faults import Fault
 from tools.sim.world import fault_injection
 from tools.sim.world.node import Node
+from tools.sim.world.with_clients import ServingWorld
 from tools.sim.world.world import World
 from zkstore.consensus.effects import Follow, Lead, Look
 from zkstore.protocol.messages import LOOKING
@@ -30,6 +31,7 @@ class LastingWorld(World):
         self._sync_us = 1000 * case.tick_ms * case.sync_limit
         self._kind = ""
         self._sick: Node | None = None
+        self._was_leader = False
         self._progress_us = 0
         self._commits: list[tuple[int, int]] = []  # (when it was first seen, zxid)
         self._step()
@@ -39,10 +41,11 @@ class LastingWorld(World):
         if not isinstance(fault, fx.Lasting):
             super()._inject(fault)
         elif (node := self.find(fault.server)) is not None and len(self.nodes) >= 3 and not self.is_calm:
-            self.record_fault(fault)
             self.counts[f"lasting: {fault.kind}"] += 1
             self._kind, self._sick = fault.kind, node
+            self._was_leader = node.leads
             self._break(node, fault.kind)
+            self.record_fault(fault)
 
     def _break(self, node: Node, kind: str) -> None:
         case, random, me = self.case, self._random, node.server_id
@@ -58,6 +61,9 @@ class LastingWorld(World):
             case lasting.SHORT_OUTAGE:
                 for_ms = self._sync_us // 1000 - 1
                 fault_injection.inject(self, fx.Partition(0, random.choice((for_ms, for_ms // 2)), (me,)))
+            case lasting.DEAF:
+                if (leader := self.find(fx.LEADER)) is not None:
+                    self.network.block(leader.server_id, me)
             case lasting.BROKEN_ROUTES:
                 for pair in random.sample(sorted(routes), random.randint(1, len(routes))):
                     self.network.block(*pair)
@@ -101,7 +107,11 @@ class LastingWorld(World):
 
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:
         super().role_changed(node, effect)
-        self._check("I24", self._kind != lasting.SHORT_OUTAGE, node, f"has changed its role: {effect}")
+        if self._kind == lasting.SHORT_OUTAGE:
+            may_change = self._was_leader and self.nodes.keys().isdisjoint(self.case.disconnecting)
+        else:
+            may_change = self._kind != lasting.DEAF or node is self._sick
+        self._check("I24", may_change, node, f"has changed its role: {effect}")
 
     def _heal_all(self) -> None:
         node = self._sick
@@ -119,3 +129,11 @@ class LastingWorld(World):
         self.observer.counts[invariant] += 1
         if not holds:
             self.observer.violate(invariant, node.server_id, 0, text)
+
+
+class LastingServingWorld(LastingWorld, ServingWorld):
+    """The same with whole servers and clients, whose history is checked too."""
+
+    def _break(self, node: Node, kind: str) -> None:
+        self.may_lose_sessions = kind not in (lasting.SHORT_OUTAGE, lasting.DEAF)
+        super()._break(node, kind)

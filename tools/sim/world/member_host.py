@@ -465,6 +465,10 @@ class ServingNode(Node):
         if isinstance(self.host, MemberHost):
             self.post(life, self.host.client_came, socket_id, data)
 
+    def client_has_read(self, life: int, socket_id: int) -> None:
+        if isinstance(self.host, MemberHost):
+            self.post(life, self.host.client_port.on_writable, socket_id)
+
     def client_broke(self, life: int, socket_id: int) -> None:
         if isinstance(self.host, MemberHost):
             self.post(life, self.host.client_broke, socket_id)

@@ -16,7 +16,7 @@ from tools.sim.world.clock import Clock
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import MemberHost, ServingNode
 from tools.sim.world.network import SimulatedLink
-from tools.sim.world.node import LIFE, NodeWorld
+from tools.sim.world.node import LIFE, NodeWorld, decode
 from zkstore.consensus.effects import Append, DiskEffect, Effect, Gossip
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.frames import LINK
@@ -71,6 +71,8 @@ class MixedNode(ServingNode):
         if disk.ensemble_version > most:
             self._refused(f"its disk may hold version {disk.ensemble_version}, but it supports only {most}")
             return
+        if self.server_id in self.world.case.disconnecting:
+            self.ability = self.ability._replace(keeps_connections=False)
         self.admission = PeerAdmission(self.server_id, _is_member, ability=self.ability)
         self._met.clear()
         self._ensemble_version = 0
@@ -158,7 +160,7 @@ class MixedNode(ServingNode):
 
     def on_gossip(self, life: int, sender: int, data: bytes) -> None:
         """Take a vote as the sender's peer port would have encoded it for this release."""
-        vote = message_codec.decode(data)
+        vote = decode(data)
         if not isinstance(vote, Vote) and self.ability.versions.most < RELEASE_0_6:
             return  # It was sent on a connection of this server's previous process.
         if isinstance(vote, Vote) and not self.ability.takes_lineages:

@@ -69,6 +69,16 @@ class Route:
     bytes_max: int | None = None  # A longer message never arrives, and holds up all behind it.
     drops_dials: bool = False
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether a fault makes messages take longer."""
+        return self.slow > 1 or self.byte_ns > _BYTE_NS
+
+    @property
+    def is_good(self) -> bool:
+        """Whether no fault is in force."""
+        return not (self.blocked or self.lossy or self.bytes_max or self.drops_dials or self.is_slow)
+
 
 class HalfLink:
     """One direction of a connection: the data in flight, in order."""

@@ -150,7 +150,7 @@ class Node:
         self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._dials: dict[int, int] = {}
         self._next_link = 1
-        self._recorded = 0, (0, 0)  # the life and the position for which the disk has the lineage
+        self._recorded = 0, 0  # the life and the zxid for which the disk has the lineage
         self._encoded: tuple[Message | None, bytes] = None, b""
 
     # --- process lifecycle ----------------------------------------------------------------------------
@@ -238,8 +238,9 @@ class Node:
                 self._step(host.tick, ())
                 peer = host.peer
                 self.disk.files.needed_zxid = peer.needed_zxid
-                if self._recorded != (life, host.applied) and peer.role != LOOKING and not self.disk.condition.is_full:
-                    self._recorded, self.disk.epoch_starts = (life, host.applied), peer.committed_starts
+                stored = life, min(peer.committed_zxid, peer.logged_zxid)
+                if self._recorded != stored and peer.role != LOOKING and not self.disk.condition.is_full:
+                    self._recorded, self.disk.epoch_starts = stored, peer.committed_starts
 
     def _is_asleep(self) -> bool:
         """Return whether the process skips its ticks now."""

@@ -12,6 +12,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from tools.harness.checkers.check import Tolerances, check
+from tools.harness.checkers.failover import FailoverChecker
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.mixed_versions import VersionChecker
 from tools.harness.checkers.sick_disk import check_writes_go_on
@@ -19,11 +20,13 @@ from tools.harness.checkers.verdict import Verdict
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
-from tools.harness.plans.faults import ClientsBlocked, ClientsCut, Fault, Replace, Roll
+from tools.harness.plans.failover import CLEAN_CHANGES
+from tools.harness.plans.faults import ClientsBlocked, ClientsCut, Fault, Offer, Replace, Reset, Resign, Roll
 from tools.harness.plans.mixed_versions import is_rolling_only
 from tools.harness.plans.typical import SICK_DISK
 from tools.sim.world.client_network import ClientNetwork
 from tools.sim.world.clock import Clock
+from tools.sim.world.health import Health
 from tools.sim.world.history_reads import SimulatedHistoryStore
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import OUTSTANDING_MAX, HostContext, MemberHost, ServingNode, TreeImages
@@ -52,6 +55,8 @@ _WORK_ON_US: Final = 2_000_000
 _FINAL_READS_US: Final = 1_000_000
 _QUIET_TICKS: Final = 3
 _ASKED_ONE_IN: Final = 8
+_REPEATS_XIDS: Final = 0.3
+_DIES_WITH_SERVER: Final = 0.2
 
 
 class StepLimits(NamedTuple):
@@ -97,6 +102,7 @@ class ServingWorld(World):
     Attributes:
         history: the recorded operations of the clients in `workload`.
         verdict: the checkers' result, once the run is over.
+        may_lose_sessions: whether the faults can keep a live client from finding a server in time.
     """
 
     def __init__(self, case: Case, *, with_trace: bool = False) -> None:
@@ -127,12 +133,25 @@ class ServingWorld(World):
             is_small=case.greedy_clients > 0,
         )
         self.scheduler.call_in(200_000, self.workload.start)
+        self._fates = Random(f"fates {case.seed}")
+        for actor in self.workload.actors:
+            actor.client.repeats_xids = self._fates.random() < _REPEATS_XIDS
+        for since_ms, until_ms in case.idle_phases_ms:
+            self.scheduler.call_at(since_ms * 1000, self.workload.pause, min(until_ms, case.calm_ms) * 1000)
+        self.may_lose_sessions = case.plan != CLEAN_CHANGES
+        has_older = case.older or any(isinstance(one, Replace | Roll) and not one.is_later for one in case.faults)
+        keeps_connections = len(case.servers) > 1 and not (has_older or case.disconnecting)
+        self._health = Health(self, self.client_network) if case.clients and keeps_connections else None
+
+    def _look(self, hit: int = 0) -> None:
+        if self._health is not None:
+            self._health.look(hit)
 
     # --- the servers ------------------------------------------------------------------------------
 
     def make_images(self) -> TreeImages:
         """Build the client network too, because this is the first hook that `World.__init__` calls."""
-        self.client_network = ClientNetwork(self.scheduler, Random(f"doors {self.case.seed}"))
+        self.client_network = ClientNetwork(self.scheduler, Random(f"doors {self.case.seed}"), self.case.socket_bytes)
         self._releases = VersionChecker(self.observer)
         images = TreeImages(first_tree(self.case.children_created))
         self._first = images.blank(self.config)
@@ -209,6 +228,7 @@ class ServingWorld(World):
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:
         """See `World`."""
         super().role_changed(node, effect)
+        self._look()
         if not isinstance(effect, Look):
             self.history.serves(node.server_id, self.scheduler.now_us)
         if isinstance(effect, Lead):
@@ -219,12 +239,22 @@ class ServingWorld(World):
         self.history.disturbed(self.scheduler.now_us)
         self.history.server_stopped(node.server_id, self.scheduler.now_us)
         self.client_network.on_server_crash(node.server_id, node.life, is_power=not node.has_power)
+        self._look()
+        for actor in self.workload.actors:
+            is_there = actor.client.is_connected and actor.client.server_id == node.server_id
+            if is_there and not self.is_calm and self._fates.random() < _DIES_WITH_SERVER:
+                self.counts["clients that died with their server"] += 1
+                actor.die(quietly=True)
 
     # --- faults -----------------------------------------------------------------------------------
 
     def record_fault(self, fault: Fault) -> None:
         """See `World`."""
         super().record_fault(fault)
+        if self._health is not None and isinstance(fault, Offer | Resign):
+            self._health.on_handover()
+        hit = self.find(fault.server) if isinstance(fault, Reset | ClientsCut) else None
+        self._look(hit.server_id if hit else 0)
         self.history.disturbed(self.scheduler.now_us)
 
     def later(self, delay_ms: int, action: Callable[[], None]) -> None:
@@ -233,6 +263,7 @@ class ServingWorld(World):
         def act() -> None:
             self.history.disturbed(self.scheduler.now_us)
             action()
+            self._look()
 
         super().later(delay_ms, act)
 
@@ -268,6 +299,7 @@ class ServingWorld(World):
         self.client_network.heal()
         self.history.disturbed(self.scheduler.now_us)
         super()._heal_all()
+        self._look()
 
     def run(self) -> None:
         """Run the world. If no server invariant was violated, wind down the clients and check their history."""
@@ -304,6 +336,15 @@ class ServingWorld(World):
                 serve_us=SERVE_US_MAX,
             )
             self.verdict = check(self.history, allowances)
+            self._check_failover()
+        self.counts["full sockets"] += self.client_network.counts["full"]
+
+    def _check_failover(self) -> None:
+        if self._health is not None:
+            checker = FailoverChecker(self.case, self.history, self._health.periods, self.observer)
+            checker.check_sessions(may_lose_some=self.may_lose_sessions)
+            if self.case.plan == CLEAN_CHANGES:
+                checker.check_connections_kept()
 
     def _run_for(self, for_us: int) -> None:
         self.scheduler.run(self.scheduler.now_us + for_us, lambda: bool(self.observer.violations))

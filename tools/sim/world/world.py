@@ -68,7 +68,9 @@ class World:
         self.site = ""
         self.is_calm = False
         self.ghosts = 0
-        self.abilities = dict.fromkeys(case.servers, DEFAULT_SUPPORT)  # Without handshakes, all run this release.
+        self.abilities = {  # Without handshakes, all run this release.
+            one: DEFAULT_SUPPORT._replace(keeps_connections=one not in case.disconnecting) for one in case.servers
+        }
         self._probed_from = -1
         for server_id, drift_ppm in zip(case.servers, case.drifts_ppm, strict=True):
             self._add(server_id, drift_ppm)
@@ -114,6 +116,7 @@ class World:
             window_bytes=case.window_bytes,
             in_flight_segments_max=case.in_flight_max,
             epoch_counter_max=case.epoch_counter_max,
+            ability=self.abilities[node.server_id],
             local_members=node.wanted,
             is_standalone=len(case.servers) == 1,
         )

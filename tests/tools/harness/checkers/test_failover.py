@@ -1,0 +1,58 @@
+"""Each rule for sessions and kept connections fails on a history that breaks it, and only there."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from tools.harness.checkers.failover import FailoverChecker, Period
+from tools.harness.checkers.history import RunHistory, SessionClose
+from tools.harness.checkers.invariants import InvariantChecker
+from tools.harness.plans import plan as planning
+from tools.harness.plans.failover import clean_changes
+from zkstore.consensus import membership
+
+CONFIG = membership.parse("\n".join(f"server.{one}=h{one}:2888:3888" for one in (1, 2, 3)))
+ALL = frozenset(CONFIG.voters)
+WELL = Period(0, CONFIG, ALL, True, 1, ALL, frozenset(), False)
+CUT_OFF = WELL._replace(sound=ALL - {1})
+NO_QUORUM = WELL._replace(sound=frozenset({2}))
+
+
+def violated(period: Period, closed_ms: int, expired_ms: int, *, is_dead: bool = False, tried: int = 0) -> set[str]:
+    """Check a session of 3 s, at a tick of 0.5 s, that was last active at server 1 at time 0."""
+    history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
+    channel = history.connected(7, 3_000_000, b"", 1, 0, 0)
+    channel.closed_us, channel.is_lost = closed_ms * 1000, not is_dead
+    if is_dead:
+        history.silenced(7, channel.closed_us)
+    if tried:
+        channel.session.attempts.append((channel.closed_us, tried))
+    history.closings.append(SessionClose(7, 1, expired_ms * 1000, 0, 0, 0))
+    history.ended(60_000_000)
+    checker = FailoverChecker(clean_changes(planning.make(0), Random(0)), history, [period], observer)
+    checker.check_sessions(may_lose_some=True)
+    checker.check_connections_kept()
+    return {violation.invariant for violation in observer.violations}
+
+
+@pytest.mark.parametrize("period", [WELL, CUT_OFF])
+def test_a_dead_clients_session_has_its_timeout_and_one_tick_while_a_quorum_works(period: Period) -> None:
+    assert violated(period, 0, 3_500, is_dead=True) == set()
+    assert violated(period, 0, 3_600, is_dead=True) == {"S1"}
+    assert violated(NO_QUORUM, 0, 9_000, is_dead=True) == set()
+
+
+def test_a_client_that_reaches_a_server_of_the_quorum_keeps_its_session() -> None:
+    assert violated(CUT_OFF, 2_000, 3_300, tried=1) == set()
+    assert violated(CUT_OFF, 2_000, 3_300, tried=2) == {"S2"}
+
+
+def test_a_client_is_sent_away_in_time_and_before_its_session_expires() -> None:
+    assert violated(CUT_OFF, 3_000, 3_300) == {"S2"}
+    assert violated(CUT_OFF, 3_400, 3_300) == {"S2", "S3"}
+
+
+def test_a_server_of_the_quorum_loses_no_connection() -> None:
+    assert violated(WELL, 2_000, 3_300) == {"S4"}

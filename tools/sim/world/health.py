@@ -1,0 +1,91 @@
+"""Records which servers could work together at each time, judging by their machines, disks and routes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from tools.harness.checkers.failover import Period
+from tools.sim.world.client_network import ClientNetwork
+from tools.sim.world.dialling import DiallingNetwork
+from tools.sim.world.node import Node, NodeWorld
+from zkstore.protocol.messages import ENROLLED, LOOKING
+
+_SUSPICION_US_MIN: Final = 500_000
+_HANDOVER_US: Final = 550_000  # A leader proposes nothing while it waits for a successor, and then gives up.
+_RETRANSMISSION_US: Final = 200_000
+_SLOW_MESSAGE_US: Final = 2_500_000  # A message keeps the pace that its route had when it was sent.
+
+
+class Health:
+    """The `periods` of one world. Call `look` whenever a fault begins or ends, or a role changes."""
+
+    def __init__(self, world: NodeWorld, clients: ClientNetwork) -> None:
+        self.periods: list[Period] = []
+        self._world = world
+        self._clients = clients
+        self._tick_us = world.case.tick_ms * 1000
+        self._election_us = max(self._tick_us, _SUSPICION_US_MIN) * 5 // 4
+        self._caught_up: set[int] = set()
+        self._holding: set[object] = set()
+        self._led_us = self._late_until_us = self._unknown_until_us = 0
+        self._handover = 0, 0  # its epoch, and when it ends at the latest
+        self._poll()
+
+    def on_handover(self) -> None:
+        """Count the leader's wait for a successor as part of an election."""
+        self._handover = max(self._world.observer.leaders, default=0), self._world.scheduler.now_us + _HANDOVER_US
+
+    def _poll(self) -> None:
+        self.look()
+        self._world.scheduler.call_in(self._tick_us // (1 if self.periods[-1].epoch else 4), self._poll)
+
+    def look(self, hit: int = 0) -> None:
+        """Begin a new period if anything has changed. `hit` is a server whose connections are reset just now."""
+        world, now_us = self._world, self._world.scheduler.now_us
+        nodes, config = world.nodes, world.observer.config
+        bad_routes = [pair for pair, route in world.network.routes.items() if not route.is_good]
+        running = {one for one, node in nodes.items() if node.host is not None and not node.is_paused and one != hit}
+        sound = {one for one in running if one in config.by_id and self._is_sound(nodes[one])}
+        while ends := Counter(one for pair in bad_routes if sound.issuperset(pair) for one in pair):
+            sound.remove(max(ends, key=lambda one: (ends[one], not nodes[one].leads)))
+        epoch = self._note_roles(sound)
+        if epoch or (self.periods and self.periods[-1].epoch):
+            self._led_us = now_us
+        self._note_delays(bad_routes)
+        works = now_us - self._led_us <= self._election_us and now_us >= self._unknown_until_us
+        blocked, is_late = self._clients.blocked, now_us < self._late_until_us
+        reachable = frozenset(running - blocked)
+        period = Period(now_us, config, frozenset(self._caught_up), works, epoch, reachable, blocked, is_late)
+        if not self.periods or period[1:] != self.periods[-1][1:]:
+            self.periods.append(period)
+
+    def _is_sound(self, node: Node) -> bool:
+        disk, condition = node.disk, node.disk.condition
+        is_slow = condition.factor > 1 or condition.stalled_until_us > self._world.scheduler.now_us
+        is_slow = is_slow or (node.host is not None and node.host.peer.disk_wait_ms * 2_000 > self._tick_us)
+        is_broken = condition.is_full or condition.is_failing or not disk.trusted
+        return not (is_slow or is_broken) and disk.enrolment == ENROLLED and node.observer is self._world.observer
+
+    def _note_roles(self, sound: set[int]) -> int:
+        """Note who has caught up since its last fault. Return the epoch if all those follow one of themselves."""
+        world = self._world
+        peers = {one: host.peer for one in sound if (host := world.nodes[one].host) is not None}
+        epoch = max(world.observer.leaders, default=0)
+        serving = {one for one, peer in peers.items() if peer.role != LOOKING and peer.epoch == epoch}
+        is_led = world.observer.leaders.get(epoch) in serving and world.observer.config.has_quorum(serving)
+        self._caught_up = (self._caught_up & sound) | (serving if is_led else set())
+        is_changing = any(peer.pending_config is not None for peer in peers.values())
+        is_changing = is_changing or (epoch, world.scheduler.now_us) < self._handover
+        return epoch if is_led and serving == self._caught_up and not is_changing else 0
+
+    def _note_delays(self, bad_routes: list[tuple[int, int]]) -> None:
+        world, network, now_us = self._world, self._world.network, self._world.scheduler.now_us
+        holding = {*bad_routes, *self._clients.blocked, *(node for node in world.nodes.values() if node.is_paused)}
+        if self._holding - holding:
+            self._late_until_us = max(self._late_until_us, now_us + _RETRANSMISSION_US + self._tick_us)
+        self._holding = holding
+        if any(network.routes[pair].is_slow for pair in bad_routes):
+            self._late_until_us = now_us + _SLOW_MESSAGE_US
+        if isinstance(network, DiallingNetwork) and network.middleboxes.faults:  # Routes do not show what they break.
+            self._unknown_until_us = now_us + 2 * world.case.sync_limit * self._tick_us
