@@ -154,8 +154,9 @@ class Expiry:
     def _recover(self, check: _Check) -> None:
         now_ms = self._recover_at_ms = self._replica.now_ms
         for session_id, *ends_ms in zip(check.session_ids, *check.ends_ms.values(), strict=True):
-            timeout_ms = self.last_active(session_id)[1]
-            self.promise((session_id,), timeout_ms, now_ms + timeout_ms + self.grace_ms - max(ends_ms))
+            # A voter that has restarted since only presumes too. This server has forgotten nothing that late.
+            timeout_ms, end_ms = self.last_active(session_id)[1], min(self._end_ms(session_id), max(ends_ms))
+            self.promise((session_id,), timeout_ms, now_ms + timeout_ms + self.grace_ms - end_ms)
         assert self._unrecovered is not None, "a new presumption abandons the checks"
         del self._unrecovered[-SESSIONS_PER_MESSAGE:]
         self._checks = {ticket: each for ticket, each in self._checks.items() if not each.is_recovery}
