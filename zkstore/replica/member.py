@@ -420,7 +420,10 @@ class StateMachine:
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
-        return local_config.is_moving(self.peer.local_members, self.members)
+        # Beside a voter that lives by the committed lines, this server's lines only spell the hosts differently.
+        crcs = {learner.local_members_crc for learner in self.peer.learners() if learner.votes}
+        has_stayed = bool(crcs & {0, self.members.members_crc})
+        return not has_stayed and local_config.is_moving(self.peer.local_members, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
 

@@ -171,6 +171,17 @@ def test_while_servers_that_have_moved_do_not_agree_on_where_to_nobody_changes_t
     assert [reply.code for reply in client.replies()] == [ReconfigInProgressError.code]
 
 
+def test_a_leader_with_other_spellings_of_the_hosts_takes_a_reconfig() -> None:
+    ensemble = Ensemble(1, 2, 3, reconfig_enabled=True, skip_acl=True)
+    restart(ensemble, 3, elsewhere(1, 2, 3))
+    while ensemble.leader().server_id != 3:
+        ensemble.leader().call("hand_over")
+        ensemble.pass_time(1_000)
+    ensemble.leader().client().request(Opcode.RECONFIG, ReconfigRequest(None, "2", None, -1).encode())
+    ensemble.settle()
+    assert members_of(ensemble) == {1, 3}
+
+
 def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_found_them_for_long() -> None:
     ensemble = Ensemble(1, 2, 3, 4, 5)
     assert ensemble.leader().client().create(b"/a").code == 0
