@@ -79,6 +79,7 @@ class Observation:
         self.serve = ManualPort(replica).run
         replica.apply_hook = self.witness = DigestCheck(replica, self.differences.append)
         settings = harness.PeerSettings(OBSERVER, bytes(15) + b"o")
+        settings = settings._replace(ability=settings.ability._replace(keeps_connections=False))  # as in `boot`
         self.member = StateMachine(settings, self.config, state, self.disk, replica, tail, names_members=False)
         self.link: int | None = None
         self.interpreter: LeaderAdapter | None = None

@@ -210,7 +210,7 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
     messages.SYNCED: (messages.Synced, (_COUNT, _ZXID)),
     messages.QUERY: (messages.Query, (_COUNT, _BYTES)),
     messages.QUERY_REPLY: (messages.QueryReply, (_COUNT, _is_text, _BYTES)),
-    messages.TOUCH: (messages.Touch, (_COUNT, _COUNT, _rows(_integer(0, _INT_MAX), _list(_LONG)))),
+    messages.TOUCH: (messages.Touch, (_COUNT, _COUNT, _rows(_integer(0, _INT_MAX), _list(_LONG)), _list(_LONG))),
     messages.TOUCHED: (messages.Touched, (_COUNT, _EPOCH)),
     messages.EXPIRY_CHECK: (messages.ExpiryCheck, (_COUNT, _list(_LONG))),
     messages.EXPIRY_REPLY: (messages.ExpiryReply, (_COUNT, _list(_LONG))),

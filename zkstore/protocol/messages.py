@@ -411,12 +411,16 @@ class QueryReply(NamedTuple):
 
 
 class Touch(NamedTuple):
-    """Tells a voter which sessions were active `age_ms` ago, as rows of a timeout in ms and the ids that have it."""
+    """Tells a voter which sessions were active `age_ms` ago, as rows of a timeout in ms and the ids that have it.
+
+    `resumed` has those whose clients are reconnecting. Only they can shorten a promise, by a new timeout.
+    """
 
     kind: int
     ticket: int
     age_ms: int
     sessions: tuple[tuple[int, tuple[int, ...]], ...]
+    resumed: tuple[int, ...] = ()
 
 
 class Touched(NamedTuple):

@@ -165,7 +165,7 @@ class Replica(ReplicaState):
 
     def _close_connections(self, reason: str) -> None:
         self.failover = self._commits.held_writes = None
-        self.gate.reopen()
+        self.gate.is_closed = False
         stay = self.pending_connections if pending_connections.should_hold(self) else {}
         ended = [each for each in self.connections if each.state != ConnectionState.HANDSHAKE and each not in stay]
         for connection in ended:

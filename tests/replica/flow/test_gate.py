@@ -64,7 +64,8 @@ class Scene:
             if hold is Hold.OUTPUT:
                 self.read()
             elif hold is Hold.QUORUM:
-                world.replica.gate.reopen()
+                world.replica.gate.is_closed = False
+                world.replica.leases.release(self.connection)
             elif hold is Hold.RATE:
                 world.replica.limiter.update([])
                 world.enforcer.release()

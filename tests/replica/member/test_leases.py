@@ -8,7 +8,7 @@ import pytest
 
 from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble
-from zkstore.protocol.messages import FOLLOWING
+from zkstore.protocol.messages import FOLLOWING, TOUCH, Touch
 from zkstore.protocol.opcodes import XID_PING, Opcode
 
 TICK_MS = 2_000
@@ -127,6 +127,16 @@ def test_after_an_outage_of_all_links_every_session_has_its_whole_timeout(ensemb
     ms_until(ensemble, lambda: False, *clients, limit_ms=outage_ms)
     ensemble.heal()
     assert TIMEOUT_MS < ms_until(ensemble, lambda: any(is_gone(ensemble, each) for each in clients)) < 2 * TIMEOUT_MS
+
+
+@pytest.mark.parametrize(("before_ms", "after_ms"), [(4_000, 12_000), (12_000, 4_000)])
+def test_a_reconnect_changes_the_timeout_whatever_the_previous_server_still_reports(
+    ensemble: Ensemble, before_ms: int, after_ms: int
+) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=before_ms).reconnect(timeout_ms=after_ms)
+    ensemble[LEADER].call("on_lease_message", OTHER, late := Touch(TOUCH, 1, 0, ((4_000, (client.session_id,)),)))
+    ensemble[FOLLOWER].call("on_lease_message", OTHER, late)
+    assert after_ms < ms_until(ensemble, lambda: is_gone(ensemble, client)) <= after_ms + TICK_MS
 
 
 def test_a_timeout_that_a_reconnect_has_changed_outlives_the_leader(ensemble: Ensemble) -> None:

@@ -88,4 +88,6 @@ class Failover:
             else:
                 replica.role.on_identified(connection)
         self.writes.propose_again()
-        replica.gate.reopen()
+        replica.gate.is_closed = False
+        for connection in list(replica.gate.held):
+            replica.leases.release(connection)

@@ -115,13 +115,6 @@ class Gate:
         self.held[connection].released_ms = self._replica.now_ms
         self.hold(connection, Hold.TURN)
 
-    def reopen(self) -> None:
-        """Release the connections that have waited for a leader."""
-        self.is_closed = False
-        for connection in list(self.held):
-            if connection.hold is Hold.QUORUM:
-                self.release(connection)
-
     @compiled
     def keep(self, connection: ClientConnection, data: bytes, end: i64) -> None:
         """Keep the whole frames up to `end`, which have just arrived for a held connection."""

@@ -50,11 +50,18 @@ class Expiry:
     # --- promises ---------------------------------------------------------------------------------
 
     def promise(self, session_ids: Iterable[int], timeout_ms: int, age_ms: int = 0) -> None:
-        """Record that these sessions were active `age_ms` ago."""
+        """Record that these sessions were active `age_ms` ago. A promise that lasts longer stays."""
         active, entry = self._active, (self._replica.now_ms - self._paused_ms - age_ms, timeout_ms)
-        if age_ms:
-            session_ids = [each for each in session_ids if active.get(each, entry) <= entry]
-        active.update(dict.fromkeys(session_ids, entry))
+        end_ms = sum(entry)
+        for session_id in session_ids:
+            before = active.get(session_id, entry)
+            if before[0] + before[1] <= end_ms:
+                active[session_id] = entry
+
+    def withdraw(self, session_ids: Iterable[int]) -> None:
+        """Drop the promises that were meant for these sessions' previous connections."""
+        for session_id in session_ids:
+            self._active.pop(session_id, None)
 
     def last_active(self, session_id: int) -> tuple[int, int]:
         """Return when a session was last active at the latest, and its timeout, which a reconnect may have changed."""

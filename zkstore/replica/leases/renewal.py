@@ -98,7 +98,7 @@ class Leases:
         for connection in list(self._replica.by_session.values()):
             connection.lease_ms = NO_LEASE_MS
             self.begin(connection, connection.timeout_ms, self._replica.now_ms)
-            self._release(connection)
+            self.release(connection)
         self._admit(newcomers, self._replica.now_ms)
 
     # --- connections ------------------------------------------------------------------------------
@@ -113,13 +113,16 @@ class Leases:
         """Let the new requests of a connection whose lease is ending wait for its renewal, if they have to."""
         if self._replica.now_ms <= connection.lease_ms and not self._reports:
             return
-        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
+        self._hurry(connection)
         if connection.hold is None:
             self._replica.gate.hold(connection, Hold.QUORUM)
 
+    def _hurry(self, connection: ClientConnection) -> None:
+        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
+
     def hold_ping(self, connection: ClientConnection) -> None:
         """Reply to a ping only once the connection's lease is renewed."""
-        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
+        self._hurry(connection)
         self._owed_pings[connection] = self._owed_pings.get(connection, 0) + 1
 
     @compiled
@@ -165,9 +168,10 @@ class Leases:
             if connection.lease_ms < before_ms < NO_LEASE_MS:
                 connection.lease_ms = before_ms  # A later report has overtaken this one.
             if may_be_held:
-                self._release(connection)
+                self.release(connection)
 
-    def _release(self, connection: ClientConnection) -> None:
+    def release(self, connection: ClientConnection) -> None:
+        """Let a connection's held requests and pings go on, or else ask for the lease that they need."""
         replica = self._replica
         if replica.now_ms > connection.lease_quarter_ms():
             if connection.hold is Hold.QUORUM or connection in self._owed_pings:
@@ -238,7 +242,7 @@ class Leases:
             self._due_ms = now_ms + replica.settings.tick_ms // _REPORTS_PER_TICK
         if by_timeout or newcomers:
             sessions = tuple((timeout_ms, tuple(ids)) for timeout_ms, ids in by_timeout.items())
-            message = Touch(TOUCH, next(self._tickets), 0, sessions)
+            message = Touch(TOUCH, next(self._tickets), 0, sessions, tuple(each.session_id for each in newcomers))
             self._reports[message.ticket] = _Report(message, now_ms, now_ms, connections, newcomers)
             self._broadcast(voters, message)
 
@@ -252,6 +256,7 @@ class Leases:
         for report in list(self._reports.values()):
             if now_ms - report.repeated_ms >= self._repeat_ms:
                 report.repeated_ms, message = now_ms, report.message._replace(age_ms=now_ms - report.sent_ms)
+                report.epochs.clear()  # A voter may have restarted since its reply.
                 voters.send_on_links(message)
                 self._broadcast(voters, message)
         since_ms = now_ms - voters.peer.settings.sync_ms
@@ -269,6 +274,7 @@ class Leases:
     def answer(self, voters: Voters, touch: Touch) -> Touched:
         """Promise the sessions of a report their timeout."""
         tracker, now_ms = self._replica.tracker, self._replica.now_ms
+        self.expiry.withdraw(() if touch.age_ms else touch.resumed)
         for timeout_ms, session_ids in touch.sessions:
             self.expiry.promise(session_ids, timeout_ms, touch.age_ms)
             if tracker and not (touch.age_ms and self.is_active):
