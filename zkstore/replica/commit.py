@@ -162,7 +162,7 @@ class Committer:
             if writer is not charged:
                 replica.turns.charge(charged)
                 charged = writer
-            replica.window.size_bytes -= proposal.size
+            replica.window.add_bytes(-proposal.size)
             if proposal.size >= LONG_WRITE_BYTES and replica.ready and replica.send_early is not None:
                 replica.send_early()
             if syncs:

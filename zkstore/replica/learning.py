@@ -128,7 +128,7 @@ class LearnerRole:
             proposal.operations = _operations(body)
             size = OPERATION_BYTES * len(proposal.operations)
             proposal.size += size
-            self._replica.window.size_bytes += size
+            self._replica.window.add_bytes(size)
         return proposal
 
     @compiled
@@ -139,7 +139,7 @@ class LearnerRole:
         is_whole = len(body) <= REQUEST_HEAD_BYTES or replica.audit is not None or replica.leases.is_active
         proposal.request = body if is_whole else body[:REQUEST_HEAD_BYTES]
         self._forwarded[ticket] = proposal
-        replica.window.size_bytes += len(body)
+        replica.window.add_bytes(len(body))
         kind = FORWARD_LOCAL if connection.is_local else FORWARD
         identities, port = connection.identities, connection.peer[1]
         self._unsent.append(Forward(kind, ticket, session_id, xid, opcode, body, identities, port))

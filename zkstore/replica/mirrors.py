@@ -205,7 +205,7 @@ class Mirrors:
                 return False
             self._open(connection, request)
             if children:
-                self._replica.turns.work_ns += SLICE_NS // 2  # Opening must not outrun the walks.
+                self._replica.turns.charge_ahead(SLICE_NS // 2)  # Opening must not outrun the walks.
         return True
 
     def _open(self, connection: ClientConnection, request: MirrorRequest) -> None:

@@ -158,7 +158,7 @@ class Replica(ReplicaState):
         for _, proposals in self.pending:
             proposals[:] = unclaimed(each.txn for each in proposals)
         self.outstanding.clear()
-        self.window.size_bytes = 0
+        self.window.clear_bytes()
         self.tracker = SessionTracker(self.settings.tick_ms)
         self.leases.take_newcomers()  # They are pending connections, which the next role tries again.
         self.leases.expiry.abandon_checks()

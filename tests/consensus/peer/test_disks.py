@@ -20,9 +20,9 @@ def test_a_server_does_not_vote_until_disk_writes_of_its_earlier_role_are_done()
     assert len(follower.pending_disk) == 1 and follower.disk.end[0] == 0
     world.isolate(follower.server_id)
     world.run()
-    assert follower.peer.role == messages.LOOKING and not follower.peer._is_electing
+    assert follower.peer.role == messages.LOOKING and not follower.peer._roles.is_electing
     follower.step_disk()
-    assert follower.peer.logged_zxid == EPOCH + 1 and follower.peer._is_electing
+    assert follower.peer.logged_zxid == EPOCH + 1 and follower.peer._roles.is_electing
     world.heal()
     follower.is_slow = False
     world.run(5_000)
@@ -55,7 +55,7 @@ def test_a_leader_whose_disk_is_full_gives_up_and_comes_back_as_a_follower() -> 
     assert old.peer.role == messages.LOOKING and fx.Dropped(0) in old.story
     assert fx.Look("the disk is full: no space left") in old.story
     world.run(2_000)
-    assert world.leader() is not old and not old.peer._is_electing, "without a disk it does not even vote"
+    assert world.leader() is not old and not old.peer._roles.is_electing, "without a disk it does not even vote"
     old.is_slow = False
     old.call("on_disk_ok")
     world.run(2_000)
@@ -161,6 +161,6 @@ def test_a_disk_that_fails_while_nobody_leads_ends_the_election_here() -> None:
     effect = node.pending_disk.popleft()
     assert effect == fx.Adopt(2)
     node.call("on_disk_failed", effect, False, "input/output error")
-    assert node.notes[-1] == "disk error: input/output error" and not node.peer._is_electing
+    assert node.notes[-1] == "disk error: input/output error" and not node.peer._roles.is_electing
     node.call("on_disk_ok")
     assert node.pending_disk.popleft() == fx.Adopt(2)

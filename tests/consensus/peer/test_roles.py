@@ -146,7 +146,7 @@ def test_a_leader_that_retires_is_succeeded_without_its_vote() -> None:
     world.take(world[3])
     world.deliver()
     assert world[1].peer.role == messages.LEADING, "no time has passed, and nobody has waited for the old one"
-    assert world[3].peer.role == messages.LOOKING and not world[3].peer._is_electing
+    assert world[3].peer.role == messages.LOOKING and not world[3].peer._roles.is_electing
     world.run(10_000)
     assert world[3].peer.role == messages.LOOKING
     assert [world[n].peer.leader_id for n in (1, 2)] == [1, 1]

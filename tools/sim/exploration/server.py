@@ -265,7 +265,7 @@ class ModelServer:
 
     def _begin_to_look(self) -> None:
         self._peer.now_ms += _PAUSE_MS
-        self._peer._abstention.end()
+        self._peer._roles._abstention.end()
         self._peer.tick()
         self._take()
 
@@ -388,7 +388,7 @@ class ModelServer:
         return ServerSummary(
             is_up=peer is not None,
             may_decide=peer is not None and peer.leader_id is None and not self.work,
-            may_join_ahead=peer is not None and peer.leader_id is None and peer._can_join_ahead_of_disk(),
+            may_join_ahead=peer is not None and peer.leader_id is None and peer._roles._can_join_ahead_of_disk(),
             is_disk_slow=peer is not None and self._core.is_disk_slow,
             has_role=peer is not None and peer.leader_id is not None,
             wishes_to_lead=peer is not None and peer.leader_id == self.server_id,

@@ -23,7 +23,7 @@ _IGNORED: Final = frozenset(
         "_dials",
         "settings",
         "abilities",
-        "_election",
+        "election",
         "_gone",
         "_first_choice",
         "_took_part",

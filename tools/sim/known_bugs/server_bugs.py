@@ -23,6 +23,7 @@ from zkstore.consensus.leading.leader import SYNCING, Leader
 from zkstore.consensus.learning import learner
 from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.peer import Peer
+from zkstore.consensus.roles import Roles
 from zkstore.protocol.messages import ENROLLED, FORWARD, POSITION, Forward, Position, Propose, SnapshotEnd, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import sessions
@@ -52,7 +53,7 @@ def refuses_to_boot(patches: Patches) -> None:
     refused to start because of the inconsistent epoch, although it held a prefix of a valid history.
     """
 
-    def elect(self: Peer) -> None:
+    def elect(self: Roles) -> None:
         """Stop the server if its log is ahead of its epoch."""
         core = self._core
         if core.epoch_of_log() > core.adopted_epoch:
@@ -60,7 +61,7 @@ def refuses_to_boot(patches: Patches) -> None:
         else:
             original(self)
 
-    original = patches.set(Peer, "_elect", elect)
+    original = patches.set(Roles, "_elect", elect)
 
 
 @mutant(

@@ -238,7 +238,7 @@ def _serve_request(
         _execute(replica, connection, xid, opcode, body)
     turns.charge(connection)
     if connection.in_flight_ns > in_flight_ns:
-        turns.work_ns = max(turns.work_ns, began_ns + connection.in_flight_ns - in_flight_ns)
+        turns.charge_ahead(began_ns + connection.in_flight_ns - in_flight_ns - turns.work_ns)
     if turns.work_ns >= replica.load.requests.due:
         sent = max(0, connection.out_bytes - out_bytes)
         replica.load.sample_request(connection, opcode, Reader(body.data, start, body.end), began_ns, sent)

@@ -117,6 +117,11 @@ class Turns:
             connection.work_ns += spent_ns
 
     @compiled
+    def charge_ahead(self, forecast_ns: i64) -> None:
+        """Count work in this turn that its request leaves for later, so that new requests cannot outrun it."""
+        self.work_ns += max(0, forecast_ns)
+
+    @compiled
     def begin(self) -> None:
         """Begin a turn, before its input is processed."""
         self._charged_ns = self.clock()

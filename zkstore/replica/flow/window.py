@@ -34,7 +34,7 @@ class WriteWindow:
 
     Attributes:
         count, work_ns: the writes of this server's connections, and their work.
-        size_bytes: the memory of all proposals, including learners' at a leader. The role and the commit keep it.
+        size_bytes: the memory of all proposals, including learners' at a leader.
         overtaken_ns: the work that light clients have added ahead of those who wait for room.
         was_empty: whether the next commit had no queue before it. A leader also sets it for txns of no local client.
     """
@@ -87,6 +87,15 @@ class WriteWindow:
         self.work_ns -= work_ns
         connection.in_flight_count -= count
         connection.in_flight_ns -= work_ns
+
+    @compiled
+    def add_bytes(self, size_bytes: i64) -> None:
+        """Count the memory of a new proposal, or with a negative size, stop counting one that is applied."""
+        self.size_bytes += size_bytes
+
+    def clear_bytes(self) -> None:
+        """Stop counting the memory of all proposals, because they are lost or their role has ended."""
+        self.size_bytes = 0
 
     @compiled
     def note_commit(self, latency_ms: i64) -> None:

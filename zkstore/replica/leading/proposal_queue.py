@@ -107,7 +107,7 @@ class ProposalQueue:
             self._replica.window.was_empty = True
         self.proposed_zxid += 1
         self._open.append(proposal)
-        self._replica.window.size_bytes += proposal.size
+        self._replica.window.add_bytes(proposal.size)
         reserve = self.memory_limit.reserve
         if reserve is not None:
             reserve.refund(proposal.txn)
@@ -141,7 +141,7 @@ class ProposalQueue:
         lost = replica.discard_pending() + self._open
         self._open = []
         replica.outstanding.clear()
-        replica.window.size_bytes = 0
+        replica.window.clear_bytes()
         self.proposed_zxid = self._sealed_zxid = max(replica.tree.zxid, self._base_zxid)
         self.reconfiguration.pending = None
         self.origins = Origins()
