@@ -23,7 +23,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.trials import trials
 from tools.harness import old_releases
-from zkstore.dialling.hosts import HostCache
+from zkstore.consensus.dialling.hosts import HostCache
 from zkstore.net.resolver import RESOLVER
 
 pytest_plugins = [f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process", "python_alone")]

@@ -23,7 +23,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.storage.inspection.directories import make
+from tests.offline.inspection.directories import make
 from tests.waiting import DEADLINE_S
 from zkstore import installation, native
 from zkstore.cli.main import main

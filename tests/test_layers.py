@@ -36,7 +36,7 @@ def test_all_contracts_are_kept() -> None:
 def test_every_package_belongs_to_a_layer() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     (layers,) = [contract["layers"] for contract in contracts if contract["type"] == "layers"]
-    ranked = {name.strip().removeprefix("zkstore.") for layer in layers for name in layer.split(":")}
+    ranked = {name.strip().removeprefix("zkstore.") for layer in layers for name in re.split("[:|]", layer)}
     packages = {
         path.name.removesuffix(".py") for path in PACKAGE.iterdir() if not path.name.startswith(("_", "py.typed"))
     }

@@ -13,7 +13,7 @@ from typing import get_args
 import pytest
 
 from tests import documented
-from tests.storage.backup.apache_server import require_apache
+from tests.offline.backup.apache_server import require_apache
 from tools.release import command_tables, manual_tables
 from tools.sim.exploration.scenarios import SCENARIOS
 from zkstore import client, manual

@@ -14,7 +14,7 @@ from tests.access.callers import WHO, Caller, Target, flags
 from tests.access.cases import CASES, CLIENT, HTTP, listening, markdown, surprises
 from tests.authority import Authority
 from tests.interop.processes import ServerProcess
-from tests.storage.backup.apache_server import require_apache
+from tests.offline.backup.apache_server import require_apache
 from tools.harness.raw_client import RawClient
 from tools.harness.servers import apache_ensemble
 from zkstore import manual

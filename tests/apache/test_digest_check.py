@@ -3,7 +3,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.storage.backup.trees import loaded
+from tests.offline.backup.trees import loaded
 from tests.trials import trials
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.server import Server, copy_tree

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.storage.backup.trees import loaded
+from tests.offline.backup.trees import loaded
 from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion, packets, txns
 from zkstore.apache.digest_check import ApacheDigest

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.storage.backup.trees import loaded
+from tests.offline.backup.trees import loaded
 from tools.harness.fake_apache.server import Server, copy_tree
 from zkstore.apache import conversion
 from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot

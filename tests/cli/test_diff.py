@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
 from tests.interop.processes import ServerProcess
-from tests.storage.inspection.directories import EPOCH, Made, make
+from tests.offline.inspection.directories import EPOCH, Made, make
 from tests.waiting import DEADLINE_S
 from zkstore.cli import diff, restore, undo
 from zkstore.cli.backup import program as backup

@@ -8,7 +8,7 @@ import pytest
 from tests.storage.histories import History, create
 from zkstore.cli import export, import_, main
 from zkstore.cli.backup import program as backup
-from zkstore.storage.backup.apache import layout
+from zkstore.offline.apache import layout
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
 

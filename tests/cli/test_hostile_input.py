@@ -15,8 +15,8 @@ from zkstore.cli.inspect import program as inspect
 from zkstore.cli.serve import program as serve
 from zkstore.cli.shell import program as shell
 from zkstore.model.record import stat_of
+from zkstore.offline.backup import jsonlines_reader
 from zkstore.server.config.value_cleanup import clean_value
-from zkstore.storage.backup import jsonlines_reader
 from zkstore.testing.servers import Server
 
 HEAD = '{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n'

@@ -19,10 +19,10 @@ from tools.harness.fake_apache.server import Server
 from zkstore.cli import import_, main
 from zkstore.cli.common.start_advice import start_advice
 from zkstore.errors import StorageError
-from zkstore.storage.backup.apache import importing, recovery
-from zkstore.storage.backup.apache.layout import ApacheFiles
-from zkstore.storage.backup.apache.recovery import Progress, Recovery
-from zkstore.storage.inspection.backup_file import MAGIC
+from zkstore.offline.apache import importing, recovery
+from zkstore.offline.apache.layout import ApacheFiles
+from zkstore.offline.apache.recovery import Progress, Recovery
+from zkstore.offline.inspection.backup_file import MAGIC
 from zkstore.storage.store import Store
 
 SESSION = 0x0100000000000001

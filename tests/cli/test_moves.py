@@ -89,7 +89,7 @@ def test_lead_says_why_it_refuses(ensemble: Ensemble, capsys: Capture) -> None:
 
 def test_lead_refuses_a_server_that_lags(ensemble: Ensemble, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     leader, (asked, wanted) = ensemble.leader(), ensemble.followers()
-    monkeypatch.setattr("zkstore.server.moves.OFFER_MS", 0)  # Any latency is too long now.
+    monkeypatch.setattr("zkstore.server.commands.moves.OFFER_MS", 0)  # Any latency is too long now.
 
     def refusal() -> str:
         assert main(["lead", wanted.address, asked.address]) == 1

@@ -20,7 +20,7 @@ NEEDED_LATER = {
     "the table of metrics": "zkstore.server.metrics",
     "HTTP": "h11",
     "the page": "zkstore.web",
-    "reading the past": "zkstore.storage.inspection",
+    "reading the past": "zkstore.offline.inspection",
     "clients' history requests": "zkstore.server.history.service",
     "other servers": "zkstore.server.cluster.ensemble_peers",
     "the audit log": "zkstore.server.audit",

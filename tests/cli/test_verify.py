@@ -14,8 +14,8 @@ from tests.storage.histories import History, create
 from tools.crash.corruption.sample_store import checkpoint
 from zkstore.cli import verify
 from zkstore.errors import DamageError, DirectoryUnusableError
-from zkstore.storage.backup import backup_writer
-from zkstore.storage.inspection.source import open_source
+from zkstore.offline.backup import backup_writer
+from zkstore.offline.inspection.source import open_source
 from zkstore.storage.store import Store
 
 

@@ -20,8 +20,8 @@ from tests.waiting import DEADLINE_S
 from zkstore.client import Acl, Address, SessionState, Watch, connect, connect_blocking, dial_tls, loops
 from zkstore.errors import LockLostError, NoWatcherError, SessionLostError
 from zkstore.model.txns import CloseSessionTxn
-from zkstore.storage.inspection.source import open_source
-from zkstore.storage.inspection.txn_listing import ending_of
+from zkstore.offline.inspection.source import open_source
+from zkstore.offline.inspection.txn_listing import ending_of
 from zkstore.testing.ports import HeldPort
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.servers import Ensemble, Server

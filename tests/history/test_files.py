@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.inspection.directories import EPOCH, make
+from tests.offline.inspection.directories import EPOCH, make
 from zkstore.errors import StorageError
 from zkstore.history.files import HistoryFiles
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.inspection.source import Source
 
 
 def test_between_two_epochs_the_tree_is_as_it_was_before(tmp_path: Path) -> None:

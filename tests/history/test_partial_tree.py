@@ -16,8 +16,8 @@ from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, ZnodeT
 from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import TreeHistory, TreeInMemory
 from zkstore.model import record as records
+from zkstore.offline.inspection.source import Source
 from zkstore.protocol.segment import Segment
-from zkstore.storage.inspection.source import Source
 
 pytestmark = pytest.mark.trio
 

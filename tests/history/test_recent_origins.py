@@ -11,9 +11,9 @@ from zkstore.history import recent_origins
 from zkstore.history.recent_origins import RecentOrigins
 from zkstore.model.origins import Origin, OriginNote
 from zkstore.model.txns import CLOSE_SESSION, CloseSessionTxn
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
 from zkstore.protocol.segment import Segment, encode
-from zkstore.storage.inspection.origins import OriginNotes
-from zkstore.storage.inspection.source import Source
 
 NOTES = {1: (1, "first"), 2: (2, "other"), 60: (1, "moved")}
 """A session and its address, by the zxid of the note."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.storage.inspection.directories import EPOCH, Made, make
+from tests.offline.inspection.directories import EPOCH, Made, make
 from zkstore.errors import StorageError
 from zkstore.history import undo
 from zkstore.model import record as records_
 from zkstore.model.txns import CloseSessionTxn, MultiTxn, paths_of
-from zkstore.storage.inspection.source import open_source
+from zkstore.offline.inspection.source import open_source
 
 
 @pytest.fixture(scope="module")

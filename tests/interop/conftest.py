@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 from kazoo.retry import KazooRetry
 
 from tests.interop.processes import ServerProcess
-from tests.storage.backup.apache_server import require_apache
+from tests.offline.backup.apache_server import require_apache
 from tests.waiting import DEADLINE_MS, DEADLINE_S
 from tools.apache.observer.run import ObservingServer
 from tools.harness.raw_client import RawClient, create

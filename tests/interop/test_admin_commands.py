@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from kazoo.client import KazooClient
 
-from tests.storage.backup import apache_server
-from tests.storage.backup.apache_server import ApacheServer, require_apache
+from tests.offline.backup import apache_server
+from tests.offline.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_S
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server

@@ -19,7 +19,7 @@ from typing import Any
 import anyio
 import pytest
 
-from tests.storage.backup.apache_server import ApacheServer, require_apache
+from tests.offline.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore import manual
 from zkstore.client import Address, connect, connect_blocking, dial_tcp

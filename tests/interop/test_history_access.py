@@ -25,10 +25,10 @@ from zkstore.client import History
 from zkstore.client import connect as connect_to
 from zkstore.errors import AuthRequiredError, NoAuthError, NoNodeError
 from zkstore.model.acl import digest_id
+from zkstore.offline.inspection.source import open_source
 from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathRequest
-from zkstore.storage.inspection.source import open_source
 
 pytestmark = pytest.mark.thorough
 

@@ -28,8 +28,8 @@ from zkstore.client.resumable_watch import ResumableWatch
 from zkstore.errors import HistoryError, NoAuthError, NoNodeError, UnimplementedError
 from zkstore.history import walk
 from zkstore.model.acl import digest_id
+from zkstore.offline.inspection.source import open_source
 from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
-from zkstore.storage.inspection.source import open_source
 
 pytestmark = pytest.mark.thorough
 

@@ -16,8 +16,8 @@ from tools.harness.servers.process import ServerProcess
 from zkstore.cli import diff, reset, restore
 from zkstore.cli.main import main as zkstore
 from zkstore.client import connect_blocking
+from zkstore.offline.inspection.source import open_source
 from zkstore.storage import backup_markers
-from zkstore.storage.inspection.source import open_source
 from zkstore.testing.ports import free_ports
 
 pytestmark = pytest.mark.heavy

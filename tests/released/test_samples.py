@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.offline.backup.trees import check_znodes
 from tests.released.sample_files import RELEASED, every_release, unpacked
-from tests.storage.backup.trees import check_znodes
 from tools.harness import old_releases
 from tools.harness.sample_tree import as_json, read_tree
 from tools.release.samples import SUPER_DIGEST
 from zkstore.cli.main import main as zkstore
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of, stat_of
-from zkstore.storage.inspection.source import open_source
+from zkstore.offline.inspection.source import open_source
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Ensemble, Server
 

@@ -17,13 +17,13 @@ from tests.server.service_client import Client
 from tests.waiting import DEADLINE_S, until
 from tools.harness.raw_client import connect_request, create, get_data, request
 from zkstore.errors import ConfigError, DiskFullError, StorageError
+from zkstore.offline.inspection.source import open_source
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import DeleteRequest
 from zkstore.server import service
 from zkstore.server.config.config import Config
 from zkstore.server.runtime import memory
 from zkstore.server.service import Service, open_service
-from zkstore.storage.inspection.source import open_source
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store

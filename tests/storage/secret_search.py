@@ -7,9 +7,9 @@ from pathlib import Path
 
 from tests.storage.histories import History, create, open_session, set_data
 from zkstore.model.txns import Txn
+from zkstore.offline.inspection.checking import check, verify
+from zkstore.offline.inspection.source import open_source
 from zkstore.storage.checked_json import ShutdownMarker
-from zkstore.storage.inspection.checking import check, verify
-from zkstore.storage.inspection.source import open_source
 from zkstore.storage.store import Store
 
 SECRET = b"hunter2!"

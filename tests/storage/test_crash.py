@@ -10,8 +10,8 @@ import pytest
 
 from tests.storage.histories import History, same, zero_page
 from zkstore.errors import DamageError
+from zkstore.offline.inspection.checking import verify
 from zkstore.storage import lmdb_probe
-from zkstore.storage.inspection.checking import verify
 from zkstore.storage.store import Store
 
 # Appends, checkpoints, takes snapshots and purges forever, and prints what is on disk.

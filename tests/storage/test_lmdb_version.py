@@ -15,8 +15,8 @@ import pytest
 
 from tests.storage.histories import History, create
 from zkstore.errors import DamageError, FormatTooNewError, StorageError
+from zkstore.offline.inspection.checking import verify
 from zkstore.storage import lmdb_version
-from zkstore.storage.inspection.checking import verify
 from zkstore.storage.lmdb_env import Environment
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.page_file import PageFile

@@ -13,7 +13,7 @@ import pytest
 
 from tests.storage.histories import History, create, flip, log_zxids, rewrite_segment
 from zkstore.errors import DamageError, DiskFullError, FormatTooNewError, StorageError
-from zkstore.storage.inspection.stored_log import StoredLog
+from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd

@@ -8,8 +8,8 @@ import pytest
 
 from zkstore.model.tree import Tree
 from zkstore.model.zxid import make
+from zkstore.offline.backup.new_directory import create_data_directory
 from zkstore.storage import restored_epochs
-from zkstore.storage.backup.new_directory import create_data_directory
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 

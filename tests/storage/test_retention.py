@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from tests.storage.histories import History as LogHistory
 from tests.storage.histories import same, send, tree_at
+from zkstore.offline.inspection.source import open_source
 from zkstore.protocol import segment as segments_
-from zkstore.storage.inspection.source import open_source
 from zkstore.storage.retention import DropLog, DropSnapshot, RetainedHistory, log_bytes_between_snapshots, next_drop
 from zkstore.storage.snapshots import size_bytes
 from zkstore.storage.store import HistoryExtent, HistoryGauge, Store

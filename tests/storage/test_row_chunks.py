@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from tests.storage.histories import History, create
 from zkstore.errors import DamageError
+from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.storage import row_chunks
-from zkstore.storage.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
 from zkstore.storage.row_chunks import CHUNK_BYTES
 from zkstore.storage.segment_chain import SegmentEnd

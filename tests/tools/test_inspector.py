@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.storage.inspection.directories import make
+from tests.offline.inspection.directories import make
 
 PROGRAM = Path(__file__).parents[2] / "tools" / "inspector.py"
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.web.in_process import live_web_ui
-from zkstore.server.ensemble_reports import EnsembleReports
+from zkstore.server.reports.ensemble_reports import EnsembleReports
 
 pytestmark = pytest.mark.trio
 

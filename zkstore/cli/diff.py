@@ -28,12 +28,12 @@ from zkstore.errors import ConfigError, StorageError
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
-from zkstore.storage.backup import any_source
-from zkstore.storage.inspection import diff
-from zkstore.storage.inspection.diff import Aspect, ZnodeDifference
-from zkstore.storage.inspection.folding import FoldedTotals
-from zkstore.storage.inspection.report import Report
-from zkstore.storage.inspection.tree_usage import progress_text
+from zkstore.offline import any_source
+from zkstore.offline.inspection import diff
+from zkstore.offline.inspection.diff import Aspect, ZnodeDifference
+from zkstore.offline.inspection.folding import FoldedTotals
+from zkstore.offline.inspection.report import Report
+from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\

@@ -16,11 +16,11 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.model.sessions import without_tombstones
-from zkstore.storage.backup import jsonlines
-from zkstore.storage.backup.apache import snapshot_writer
-from zkstore.storage.backup.content import TreeContent
-from zkstore.storage.inspection.report import Report
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.apache import snapshot_writer
+from zkstore.offline.backup import jsonlines
+from zkstore.offline.backup.content import TreeContent
+from zkstore.offline.inspection.report import Report
+from zkstore.offline.inspection.source import Source
 from zkstore.storage.log_metadata import Epochs
 
 _EPILOG: Final = """\
@@ -126,7 +126,7 @@ def _write_lines(
 def _write_sqlite(
     options: argparse.Namespace, source: Source, zxid: int, progress: Callable[[str], None]
 ) -> dict[str, Any]:
-    from zkstore.storage.backup import sqlite_export  # It imports sqlite3, which the other formats do not need.
+    from zkstore.offline import sqlite_export  # It imports sqlite3, which the other formats do not need.
 
     counts = sqlite_export.write(source, zxid, options.out, progress)
     notes = [] if source.info.has_whole_tree else ["there is no snapshot, so the table znodes is empty"]

@@ -16,16 +16,16 @@ from zkstore.cli.common.verdict import Result, conclude
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import parse_long
+from zkstore.offline.apache import importing, layout, snappy, snapshot_reader
+from zkstore.offline.apache.importing import ImportResult
+from zkstore.offline.backup import compressed_files, jsonlines_reader, new_directory
+from zkstore.offline.backup.new_directory import NewDirectory
+from zkstore.offline.inspection import source_kind
+from zkstore.offline.inspection.backup_file import MAGIC
+from zkstore.offline.inspection.report import Report
 from zkstore.server.config import settings, sources
 from zkstore.server.config.value_parsers import directory
-from zkstore.storage.backup import compressed_files, jsonlines_reader, new_directory
-from zkstore.storage.backup.apache import importing, layout, snappy, snapshot_reader
-from zkstore.storage.backup.apache.importing import ImportResult
-from zkstore.storage.backup.new_directory import NewDirectory
 from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
-from zkstore.storage.inspection import source_kind
-from zkstore.storage.inspection.backup_file import MAGIC
-from zkstore.storage.inspection.report import Report
 from zkstore.storage.tree_image import gc_paused
 
 _EPILOG: Final = """\

@@ -22,13 +22,13 @@ from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.zxid import counter_of
 from zkstore.net.listeners import listen
+from zkstore.offline.inspection.source import open_source
 from zkstore.protocol import versions
 from zkstore.server.cluster.leader_search import STANDALONE_ADVICE
 from zkstore.server.config import server_lines, settings, sources
 from zkstore.server.config.config import Config
 from zkstore.server.config.sources import RawSetting
 from zkstore.storage import directory, history_archive
-from zkstore.storage.inspection.source import open_source
 from zkstore.storage.lock import holder_of
 
 logger = logging.getLogger(__name__)

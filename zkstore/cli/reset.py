@@ -10,9 +10,9 @@ from typing import Final
 from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.errors import StorageError, ZkStoreError
+from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.storage import directory, history_archive
 from zkstore.storage.durable_files import disk_usage_bytes
-from zkstore.storage.inspection.stored_log import StoredLog
 from zkstore.storage.journal import JOURNAL_BYTES
 from zkstore.storage.lock import holder_of
 

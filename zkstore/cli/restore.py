@@ -24,9 +24,9 @@ from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.model import paths
 from zkstore.model import record as records_
-from zkstore.storage.backup import restore
-from zkstore.storage.inspection.report import Report
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.backup import restore
+from zkstore.offline.inspection.report import Report
+from zkstore.offline.inspection.source import Source
 
 _EPILOG: Final = """\
 SOURCE is a backup, a data directory (also that of a running server) or one folder below its snapshots/. --at chooses

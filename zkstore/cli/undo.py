@@ -23,9 +23,9 @@ from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError
 from zkstore.history import undo
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import parent_of
-from zkstore.storage.inspection import time_parsing
-from zkstore.storage.inspection.report import Kind
-from zkstore.storage.inspection.source import open_source
+from zkstore.offline.inspection import time_parsing
+from zkstore.offline.inspection.report import Kind
+from zkstore.offline.inspection.source import open_source
 
 _EPILOG: Final = """\
 SOURCE holds the history: a data directory (its server may be running) or a backup made with --history.

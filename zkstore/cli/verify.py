@@ -17,11 +17,11 @@ from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model.paths import text_of
-from zkstore.storage.backup import any_source
-from zkstore.storage.backup.restore import RepairResult, repair
-from zkstore.storage.inspection.checking import CheckResult, verify
-from zkstore.storage.inspection.report import Report
-from zkstore.storage.inspection.source import open_source
+from zkstore.offline import any_source
+from zkstore.offline.backup.restore import RepairResult, repair
+from zkstore.offline.inspection.checking import CheckResult, verify
+from zkstore.offline.inspection.report import Report
+from zkstore.offline.inspection.source import open_source
 from zkstore.storage.segment_chain import MEMBER_ADVICE
 
 _EPILOG = """\

@@ -11,5 +11,5 @@
     tree_at         the interface of those trees
     files           the files of a data directory, kept open between queries
 
-`storage.inspection` reads the files, `server.history` replies to clients, and `web` makes JSON for the browser.
+`offline.inspection` reads the files, `server.history` replies to clients, and `web` makes JSON for the browser.
 """

@@ -24,7 +24,7 @@ _CACHE_SIZE: Final = 16  # The number of results in the cache.
 
 
 class FullTree(Protocol):
-    """The complete tree at one zxid, such as a `storage.inspection.view.View`."""
+    """The complete tree at one zxid, such as a `offline.inspection.view.View`."""
 
     zxid: int
     digest: int

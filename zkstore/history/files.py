@@ -13,10 +13,10 @@ from typing import Final
 
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.zxid import lag_text
+from zkstore.offline.inspection.overlay import GUARD
+from zkstore.offline.inspection.source import Source, open_source
+from zkstore.offline.inspection.view import View
 from zkstore.protocol.segment import Segment
-from zkstore.storage.inspection.overlay import GUARD
-from zkstore.storage.inspection.source import Source, open_source
-from zkstore.storage.inspection.view import View
 
 Guard = Callable[[str, str], Callable[..., None]]
 """The type of `server.runtime.memory.guard`, which aborts building a view before it exhausts memory."""

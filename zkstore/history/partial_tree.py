@@ -27,10 +27,10 @@ from zkstore.model import record as records_
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.quota_paths import QUOTA_ROOT, STATS_NAME
 from zkstore.model.stat import Stat, wrap32
+from zkstore.offline.inspection.overlay import partial_tree
+from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage.inspection.overlay import partial_tree
-from zkstore.storage.inspection.source_info import SourceInfo
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _PREFETCHED_CHILDREN_MAX: Final = 1000  # How many children of a listed znode are prefetched.

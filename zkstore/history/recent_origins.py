@@ -11,9 +11,9 @@ from itertools import islice
 from typing import Final
 
 from zkstore.limits import ORIGINS_REPEAT_BYTES
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
 from zkstore.protocol.segment import Segment
-from zkstore.storage.inspection.origins import OriginNotes
-from zkstore.storage.inspection.source import Source
 
 _OLDER_SEGMENTS_MAX: Final = 5_000
 _NOTES_MAX: Final = 20_000

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
 
 from zkstore.errors import StorageError
-from zkstore.storage.inspection import time_parsing
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.inspection import time_parsing
+from zkstore.offline.inspection.source import Source
 from zkstore.storage.lmdb_file.page_file import Rows
 
 RecordOf = Callable[[bytes], bytes | None]
@@ -44,7 +44,7 @@ class TreeAt(Protocol):
 def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:
     """Resolve a point in time to a zxid, or raise StorageError.
 
-    `storage.inspection.time_parsing` defines the syntax. `source` is called only if the point is not a zxid already.
+    `offline.inspection.time_parsing` defines the syntax. `source` is called only if the point is not a zxid already.
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
     zxid = time_parsing.zxid_of(when)

@@ -21,8 +21,8 @@ from zkstore.model import record as records_
 from zkstore.model.large_table import parts_of
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.view import View
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.view import View
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.log_metadata import ErasureRecord
 

@@ -23,9 +23,9 @@ from zkstore.model import zxid as zxids
 from zkstore.model.paths import CONFIG, parent_of, text_of
 from zkstore.model.record import acl_of, czxid_of
 from zkstore.model.txns import paths_of
-from zkstore.storage.inspection import diff, txn_listing
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.view import View
+from zkstore.offline.inspection import diff, txn_listing
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.view import View
 
 _NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
 

@@ -20,10 +20,10 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.record import acl_of
 from zkstore.model.watches import EventType
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage.inspection.origins import OriginNotes
-from zkstore.storage.inspection.source import Source
 
 if TYPE_CHECKING:
     from zkstore.history.trees import TreeHistory

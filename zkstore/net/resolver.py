@@ -19,7 +19,7 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from zkstore.common.ipv6_zones import with_numeric_zone
-from zkstore.dialling.hosts import HostCache
+from zkstore.consensus.dialling.hosts import HostCache
 
 logger = logging.getLogger(__name__)
 

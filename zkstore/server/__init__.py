@@ -3,16 +3,15 @@
 Start with `service`, then read `member.host`, which takes a write to the disk and back.
 
     process, service   signals; startup, main loop and shutdown
-    ticker             runs the periodic work, and lets an idle server sleep
     config/            settings from files, flags and environment variables
-    member/            drives the replicated state machine: recovery, log writes, checkpoints
+    member/            drives the replicated state machine: recovery, ticks, log writes, checkpoints
     cluster/           connections to the other servers, zkstore's or Apache's
     takeover/          replaces a running Apache ensemble without downtime
     client_ports       the listening sockets for clients
     access/            authentication of clients, peers and the owner; `http_rights` authorises HTTP callers
     history/, audit/   history requests and erasure; the audit log
     view, stats        what a server reports about itself; `metrics/` turns that into metrics
-    ensemble_reports   asks the other servers for their reports, and passes an operator's orders on
+    health/, load/     what is wrong, and who causes load; `reports/` gathers that from all members
+    commands/          an operator's orders over HTTP: moving the leader and the clients, and limits
     runtime/           the operating system: memory and descriptor limits, logging, systemd
-    crash_dump         saves the evidence when a bug or a broken invariant stops the server
 """

@@ -36,25 +36,26 @@ from zkstore.replica.connection import FourLetterWordHandler
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.tick_schedule import TickSchedule
-from zkstore.server import addresses_file, crash_dump, health_reports
+from zkstore.server import addresses_file
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
 from zkstore.server.cluster.cluster import Cluster, after_takeover
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.ensemble_reports import EnsembleReports
-from zkstore.server.health_word import HealthWord
 from zkstore.server.history.workers import HistoryWorkers
-from zkstore.server.limiting.worker import LimitWorker
-from zkstore.server.load_monitor import LoadMonitor
-from zkstore.server.member import boot
+from zkstore.server.load.load_monitor import LoadMonitor
+from zkstore.server.member import boot, crash_dump
 from zkstore.server.member.checkpoints import Checkpoints
 from zkstore.server.member.closing_sessions import finish_closing_sessions
 from zkstore.server.member.host import Host
+from zkstore.server.member.limit_worker import LimitWorker
 from zkstore.server.member.scrubber import Scrubber
+from zkstore.server.member.ticker import Ticker
+from zkstore.server.reports import health_reports
+from zkstore.server.reports.ensemble_reports import EnsembleReports
+from zkstore.server.reports.health_word import HealthWord
 from zkstore.server.runtime import descriptors, memory
-from zkstore.server.ticker import Ticker
 from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered

@@ -12,6 +12,4 @@ Read in this order: `durable_files`, `directory`, `lock`, `lmdb_env`; `journal_g
 For files that rot or vanish under a server, go on with `damage`, `image_check`, `scrub`, `repair` and `missing_files`.
 
     lmdb_file/    a reader of LMDB's pages that works without LMDB, for corrupt files and those of a running server
-    inspection/   read-only queries on a data directory, a snapshot or a backup
-    backup/       backups, restores, and the import and export of Apache's files and of JSON lines
 """

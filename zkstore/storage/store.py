@@ -27,8 +27,7 @@ from zkstore.errors import DamageError, DiskFullError, MisplacedError, StorageEr
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.model.zxid import epoch_of
-from zkstore.protocol import segment as segments_
-from zkstore.protocol import versions
+from zkstore.protocol import segment, versions
 from zkstore.protocol.segment import Segment
 from zkstore.storage import (
     backup_markers,
@@ -588,7 +587,7 @@ class HistoryGauge:
     def _time_ms_after(self, zxid: int) -> int | None:
         try:
             segments = self._store.log.read_some(zxid, 1)
-            return segments_.txns(segments[0])[0].time_ms if segments else None
+            return segment.txns(segments[0])[0].time_ms if segments else None
         except DamageError:
             self._store.damage.suspect()
             return None

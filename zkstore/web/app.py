@@ -36,8 +36,8 @@ from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.replica.replica import Replica
-from zkstore.server.ensemble_reports import EnsembleReports
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.reports.ensemble_reports import EnsembleReports
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import parameters

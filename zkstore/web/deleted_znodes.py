@@ -15,7 +15,7 @@ from zkstore.history.walk import BackwardScan
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_at_or_below, parent_of
 from zkstore.model.txns import CreateTxn, DeleteTxn, parts_of
-from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.web import values
 from zkstore.web.history import who
 from zkstore.web.reading import UserView

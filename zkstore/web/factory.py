@@ -9,14 +9,14 @@ from typing import NamedTuple, Protocol
 from zkstore.history.trees import TreeHistory
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.http.routes import Route
+from zkstore.offline.inspection.source import Source
 from zkstore.replica.replica import Replica
-from zkstore.server import load_report, moves
-from zkstore.server.ensemble_reports import EnsembleReports, Reporter
+from zkstore.server.commands import limiting, moves
 from zkstore.server.history.forgetting import ForgetWorker
-from zkstore.server.limiting import commands as limiting
+from zkstore.server.load import load_report
+from zkstore.server.reports.ensemble_reports import EnsembleReports, Reporter
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
-from zkstore.storage.inspection.source import Source
 from zkstore.web import assets, limits_api, session_table
 from zkstore.web.app import LiveServer, WebApp
 from zkstore.web.read_api import ReadApi

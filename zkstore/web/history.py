@@ -13,10 +13,10 @@ from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
 from zkstore.model.txns import MultiTxn, Txn
-from zkstore.storage.inspection import txn_listing, znode_versions
-from zkstore.storage.inspection.origins import OriginNotes
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.znode_versions import ChangeKind, ZnodeVersion
+from zkstore.offline.inspection import txn_listing, znode_versions
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.znode_versions import ChangeKind, ZnodeVersion
 from zkstore.web import values
 from zkstore.web.reading import UserView
 

@@ -1,4 +1,4 @@
-"""The web UI's routes that end a session, and that set, lift and list limits. See `server.limiting.commands`."""
+"""The web UI's routes that end a session, and that set, lift and list limits. See `server.commands.limiting`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from functools import partial
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.server.limiting.commands import COMMANDS
-from zkstore.server.operator_commands import BODY_BYTES_MAX, Command, CommandError
+from zkstore.server.commands.limiting import COMMANDS
+from zkstore.server.commands.operator_commands import BODY_BYTES_MAX, Command, CommandError
 from zkstore.server.view import ServerView
 from zkstore.web.app import WebApp, json_handler
 

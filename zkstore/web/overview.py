@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import trio
 
-from zkstore.server import health_reports, load_merging, load_report
-from zkstore.server.ensemble_reports import EnsembleReports, Fields
 from zkstore.server.health.judgement import Health, judge, judge_reports
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.load import load_merging, load_report
+from zkstore.server.reports import health_reports
+from zkstore.server.reports.ensemble_reports import EnsembleReports, Fields
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import server_status

@@ -18,7 +18,7 @@ from zkstore.model import zxid as zxids
 from zkstore.net.http import events, json_text, memory, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response, Send
 from zkstore.net.http.routes import Route
-from zkstore.storage.backup import jsonlines
+from zkstore.offline.backup import jsonlines
 from zkstore.web import (
     deleted_znodes,
     history,

@@ -16,7 +16,7 @@ from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import ROOT, join, parent_of
 from zkstore.model.stat import Stat
-from zkstore.storage.inspection.origins import OriginNotes
+from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.web import values
 from zkstore.web.reading import UserView
 

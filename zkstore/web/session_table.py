@@ -11,9 +11,9 @@ from zkstore.consensus.membership import host_and_port
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.net.http.messages import Request
 from zkstore.replica.replica import Replica
-from zkstore.server.ensemble_reports import EnsembleReports, Fields
 from zkstore.server.http_rights import HttpRights, PathFilter
-from zkstore.server.load_merging import USAGE
+from zkstore.server.load.load_merging import USAGE
+from zkstore.server.reports.ensemble_reports import EnsembleReports, Fields
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import parameters, values

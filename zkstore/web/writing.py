@@ -32,8 +32,8 @@ from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat
 from zkstore.net.http import memory
+from zkstore.offline.backup import jsonlines_reader
 from zkstore.protocol.records import DeleteRequest, SetAclRequest, SetDataRequest
-from zkstore.storage.backup import jsonlines_reader
 from zkstore.web.users import WebUser
 
 

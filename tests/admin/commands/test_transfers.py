@@ -16,7 +16,7 @@ from trio.testing import MockClock
 
 from tests.admin.recorded_server import RecordedServer
 from tests.admin.route_calls import ask
-from tests.storage.backup.trees import loaded
+from tests.offline.backup.trees import loaded
 from tests.waiting import DEADLINE_S
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.transfers import RateLimit, RestoreCommand
@@ -25,9 +25,9 @@ from zkstore.model.acl import digest_id
 from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree
 from zkstore.net.http.messages import Request
+from zkstore.offline.apache import snapshot_writer
 from zkstore.server.config.config import Config
 from zkstore.server.http_rights import HttpRights
-from zkstore.storage.backup.apache import snapshot_writer
 from zkstore.storage.log_metadata import Epochs
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server

@@ -23,8 +23,8 @@ from zkstore.cli.main import main as zkstore
 from zkstore.client import Acl, connect_blocking
 from zkstore.errors import HistoryError, NoAuthError
 from zkstore.model.acl import ALL, digest_id
+from zkstore.offline.inspection.source import open_source
 from zkstore.storage import backup_markers
-from zkstore.storage.inspection.source import open_source
 from zkstore.storage.lock import DirectoryLock
 from zkstore.testing.servers import Ensemble, Server
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.inspection.directories import make
+from tests.offline.inspection.directories import make
 from zkstore.cli import main
 from zkstore.cli.common import progress, terminal
 

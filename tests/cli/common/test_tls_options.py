@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.authority import Authority
-from tests.storage.inspection.directories import make
+from tests.offline.inspection.directories import make
 from zkstore.cli.common import tls_options
 from zkstore.cli.common.tls_flags import add_arguments
 from zkstore.cli.common.tls_options import TlsOptions, from_arguments, make_context

@@ -17,10 +17,10 @@ from tests.storage.histories import History, create, flip, flip_in_file
 from zkstore.cli.backup import program
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.main import main
+from zkstore.offline.backup.atomic_files import flush_for_reading_back
+from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.protocol.segment import Segment
 from zkstore.storage import backup_markers
-from zkstore.storage.backup.atomic_files import flush_for_reading_back
-from zkstore.storage.inspection.stored_log import StoredLog
 from zkstore.storage.store import Store
 from zkstore.testing.servers import Server
 

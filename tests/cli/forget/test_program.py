@@ -16,8 +16,8 @@ from zkstore.client import Client, connect
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import digest_id
 from zkstore.model.forget_requests import FORGOTTEN, ForgetReport
+from zkstore.offline.inspection.source import open_source
 from zkstore.storage import forgetting
-from zkstore.storage.inspection.source import open_source
 from zkstore.testing.servers import Server
 
 pytestmark = pytest.mark.thorough

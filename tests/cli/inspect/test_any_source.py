@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from tests.storage.inspection.command_line import run
+from tests.offline.inspection.command_line import run
 from tools.harness.fake_apache import formats as f
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore import manual
@@ -27,10 +27,10 @@ from zkstore.apache.translation import failed_codes, translate
 from zkstore.cli import diff, export, restore, verify
 from zkstore.history.trees import TreeHistory
 from zkstore.model import record as records_
-from zkstore.storage.backup import archives
-from zkstore.storage.backup.any_source import open_any
-from zkstore.storage.backup.apache import layout
-from zkstore.storage.backup.apache.log_reader import LogSequence
+from zkstore.offline import archives
+from zkstore.offline.any_source import open_any
+from zkstore.offline.apache import layout
+from zkstore.offline.apache.log_reader import LogSequence
 from zkstore.testing.servers import Server
 
 SAMPLES = CHECKOUT / "data/samples/apache-3.8.0"

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.inspection.command_line import run
-from tests.storage.inspection.directories import EPOCH, Made, make
+from tests.offline.inspection.command_line import run
+from tests.offline.inspection.directories import EPOCH, Made, make
 from zkstore.cli.inspect.history import data_difference
 
 

@@ -11,7 +11,7 @@ from zkstore.cli.top import layout
 from zkstore.cli.top.layout import GROUPS, VIEWS, Choices
 from zkstore.cli.top.live import KEYS, press
 from zkstore.cli.top.program import parse_minute
-from zkstore.server.load_merging import USAGE, Row, merged
+from zkstore.server.load.load_merging import USAGE, Row, merged
 
 NOW_MS = 1_700_000_040_000
 EARLIER_MS = NOW_MS - 600_000

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from tests.client.recipes.mirror_steps import CHANGED, CREATED, DELETED, Dialler, read_tree, run, take
 from tests.interop.processes import run_zkstore
-from tests.storage.backup.apache_server import ApacheServer, require_apache
+from tests.offline.backup.apache_server import ApacheServer, require_apache
 from tests.trials import trials
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import OPEN_ACL, Acl, ChangeKind, Client, Watch, Znode, connect

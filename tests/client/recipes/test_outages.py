@@ -12,7 +12,7 @@ import anyio
 import pytest
 
 from tests.client.recipes.mirror_steps import CHANGED, CREATED, DELETED, Dialler, read_tree, take
-from tests.storage.backup.apache_server import ApacheServer, require_apache
+from tests.offline.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import Client, connect, connect_blocking
 from zkstore.client.recipes import mirror_sources

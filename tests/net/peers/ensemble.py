@@ -16,7 +16,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from zkstore.dialling.race import Address
+from zkstore.consensus.dialling.race import Address
 from zkstore.net.listeners import Encryption, listen
 from zkstore.net.peers.frames import LINK, FrameReader, Hello, encode_hello, frames_of
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings

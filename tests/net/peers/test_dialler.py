@@ -12,7 +12,7 @@ import trio
 from trio.testing import MockClock
 
 from tests.waiting import DEADLINE_S
-from zkstore.dialling.gossip import Backoff
+from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.net.listeners import listen
 from zkstore.net.peers import dialler as dials
 from zkstore.net.peers.dialler import Dialler

@@ -10,11 +10,11 @@ from tests.replica.world import World
 from zkstore import limits
 from zkstore.model.acl import Identity, digest_id
 from zkstore.model.origins import AS_BEFORE, Origin, OriginNote, make
+from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.protocol import segment
 from zkstore.protocol.messages import REVALIDATE, Revalidate
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.segment import Segment
-from zkstore.storage.inspection.origins import OriginNotes
 
 SECRET = b"user:a secret word"
 USER = ("digest", digest_id(SECRET))

@@ -17,7 +17,7 @@ from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.server import copy_tree
 from zkstore.apache import conversion
-from zkstore.dialling.gossip import Backoff
+from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.errors import DiskFullError
 from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import apache_peers

@@ -11,7 +11,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from tests.storage.inspection.directories import EPOCH, LONG, Made, make
+from tests.offline.inspection.directories import EPOCH, LONG, Made, make
 from zkstore.errors import BadArgumentsError, NoAuthError, NoNodeError, SystemFailureError
 from zkstore.history.access import HistoryAccess
 from zkstore.history.files import HistoryFiles

@@ -14,10 +14,9 @@ from tests.storage.histories import History, create, flip, rewrite_segment
 from zkstore.consensus.membership import Membership
 from zkstore.errors import DamageError, DirectoryInUseError, StorageError
 from zkstore.protocol.messages import ENROLLED, LOST
-from zkstore.server import transfer_files
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
-from zkstore.server.member import boot
+from zkstore.server.member import boot, transfer_files
 from zkstore.storage.lmdb_file import page_file
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store

@@ -12,7 +12,7 @@ from tools.harness.load_requests import Nodes
 from tools.harness.servers import apache_data, under_test
 from tools.harness.servers.under_test import RunningServer
 from zkstore.apache import conversion
-from zkstore.storage.backup.apache import layout, snapshot_reader
+from zkstore.offline.apache import layout, snapshot_reader
 
 
 def test_lag_runs_from_a_writes_reply_until_a_reader_sees_its_zxid() -> None:

@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.apache.txns import Header
 from zkstore.model.zxid import epoch_of
-from zkstore.storage.backup.apache import layout
-from zkstore.storage.backup.apache.log_reader import LogReader
+from zkstore.offline.apache import layout
+from zkstore.offline.apache.log_reader import LogReader
 from zkstore.testing import environment
 
 _MAJORITY: Final = 2

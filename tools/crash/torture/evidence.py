@@ -17,9 +17,9 @@ from zkstore.apache import txns as apache_txns
 from zkstore.model import txns
 from zkstore.model.acl import Acl
 from zkstore.model.zxid import epoch_of
+from zkstore.offline.apache import layout
+from zkstore.offline.apache.log_reader import LogReader
 from zkstore.protocol import segment as segments
-from zkstore.storage.backup.apache import layout
-from zkstore.storage.backup.apache.log_reader import LogReader
 from zkstore.storage.directory import locate
 from zkstore.storage.log import Log
 

@@ -18,10 +18,10 @@ from tools.harness.checkers.verdict import Verdict
 from tools.harness.servers.clock import ClockOffset
 from zkstore.errors import StorageError
 from zkstore.model.zxid import epoch_of
+from zkstore.offline.inspection.checking import verify
 from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
 from zkstore.storage.directory import locate
-from zkstore.storage.inspection.checking import verify
 from zkstore.storage.log import Log
 from zkstore.storage.store import Store
 

@@ -15,7 +15,7 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.sessions import SessionRecord
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
-from zkstore.storage.backup.apache import snapshot_writer
+from zkstore.offline.apache import snapshot_writer
 from zkstore.storage.log_metadata import Epochs
 
 _EPOCH: Final = 1

@@ -6,9 +6,9 @@ from functools import partial
 
 from tools.harness.plans import lasting, middleboxes
 from tools.sim.known_bugs.mutant import Patches, mutant
-from zkstore.dialling import race
-from zkstore.dialling.gossip import GossipState
-from zkstore.dialling.hosts import HostCache, HostEntry
+from zkstore.consensus.dialling import race
+from zkstore.consensus.dialling.gossip import GossipState
+from zkstore.consensus.dialling.hosts import HostCache, HostEntry
 
 _of_0_4_0 = partial(mutant, origin="zkstore 0.4.0", violates={"I22"}, seeds_max=20)
 

@@ -1,4 +1,4 @@
-"""A network on which servers look names up, dial and gossip by the production code of `zkstore.dialling`.
+"""A network on which servers look names up, dial and gossip by the production code of `zkstore.consensus.dialling`.
 
 Votes travel on connections here, beside heartbeats. The plain `Network` instead loses, doubles and reorders them at
 will, which is harder on the election, and costs fewer events.
@@ -17,9 +17,9 @@ from tools.sim.world.clock import Scheduler
 from tools.sim.world.middleboxes import Middleboxes
 from tools.sim.world.network import Endpoint, HalfLink, Network, SimulatedLink
 from tools.sim.world.node import Node, decode
-from zkstore.dialling.gossip import GossipState
-from zkstore.dialling.hosts import HostCache
-from zkstore.dialling.race import DIAL_TIMEOUT_S, Destination, Race, Target
+from zkstore.consensus.dialling.gossip import GossipState
+from zkstore.consensus.dialling.hosts import HostCache
+from zkstore.consensus.dialling.race import DIAL_TIMEOUT_S, Destination, Race, Target
 from zkstore.limits import PEER_HANDSHAKE_TIMEOUT_MS
 from zkstore.protocol import message_codec
 from zkstore.protocol.messages import Message, Vote

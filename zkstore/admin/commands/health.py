@@ -9,10 +9,10 @@ from zkstore.admin import server_info
 from zkstore.admin.commands.responses import access_denied, command_response
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.server import health_reports
 from zkstore.server.health.facts import PROBE
 from zkstore.server.health.judgement import judge_reports
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.reports import health_reports
 from zkstore.server.view import ServerView
 
 NAME: Final = "health"

@@ -1,4 +1,4 @@
-"""The routes of the admin commands for super and the owner. See `server.operator_commands`."""
+"""The routes of the admin commands for super and the owner. See `server.commands.operator_commands`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,9 @@ from zkstore.errors import NoAuthError
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.net.locality import HOW_TO_PROVE
-from zkstore.server import moves
+from zkstore.server.commands import limiting, moves
+from zkstore.server.commands.operator_commands import BODY_BYTES_MAX, Command, CommandError
 from zkstore.server.http_rights import HttpRights
-from zkstore.server.limiting import commands as limiting
-from zkstore.server.operator_commands import BODY_BYTES_MAX, Command, CommandError
 from zkstore.server.view import ServerView
 
 COMMANDS: Final = (*limiting.COMMANDS, *moves.COMMANDS, *scrub.COMMANDS)

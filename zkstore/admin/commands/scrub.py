@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkstore.server.operator_commands import Call, Command, Fields
+from zkstore.server.commands.operator_commands import Call, Command, Fields
 
 
 class _Call(Call):

@@ -8,8 +8,8 @@ from typing import Final
 from zkstore.admin.commands.responses import access_denied, command_response, not_serving
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.server import load_report
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.load import load_report
 from zkstore.server.view import ServerView
 
 NAME: Final = "top"

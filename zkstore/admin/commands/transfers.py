@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import trio
 
+from zkstore import errors
 from zkstore.admin.commands.responses import access_denied, command_response, not_serving
 from zkstore.apache import conversion
 from zkstore.client.client import connect
@@ -29,15 +30,6 @@ from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.client.session.connection import dial_in_process
 from zkstore.common import child_python
 from zkstore.common.slicing import sorted_in_steps
-from zkstore.errors import (
-    BadArgumentsError,
-    DamageError,
-    InvalidAclError,
-    NoAuthError,
-    RequestTooLargeError,
-    StorageError,
-    ZkStoreError,
-)
 from zkstore.model.acl import SUPER, Acl, Identity, digest_id
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, quoted, shorten
 from zkstore.model.paths import ROOT, invalid_reason, is_reserved, parent_of, text_of
@@ -46,15 +38,15 @@ from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.http.routes import Route
 from zkstore.net.locality import HOW_TO_PROVE
-from zkstore.server import transfer_files
+from zkstore.offline.apache import snapshot_reader
+from zkstore.offline.apache.layout import ApacheFile
+from zkstore.offline.inspection.report import Kind
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.member import transfer_files
 from zkstore.server.runtime import memory
 from zkstore.server.view import ServerView
 from zkstore.storage import backup_markers
-from zkstore.storage.backup.apache import snapshot_reader
-from zkstore.storage.backup.apache.layout import ApacheFile
 from zkstore.storage.durable_files import owner_only_opener
-from zkstore.storage.inspection.report import Kind
 
 logger = logging.getLogger(__name__)
 
@@ -103,7 +95,7 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
         begin_s = trio.current_time()
         try:
             response = await transfer(request, rights)
-        except NoAuthError as error:
+        except errors.NoAuthError as error:
             return access_denied(
                 name, request, rights, "; ".join([_NO_ACCESS_ADVICE, *getattr(error, "__notes__", ())])
             )
@@ -119,13 +111,13 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
 async def _require_readable(rights: HttpRights, acls: Iterable[tuple[Acl, ...]]) -> None:
     """Raise NoAuthError unless the caller may take a snapshot of znodes with these ACLs."""
     if not rights.is_admin and not await trio.to_thread.run_sync(all, map(rights.may_copy, acls)):
-        raise NoAuthError
+        raise errors.NoAuthError
 
 
 async def _require_replaceable(rights: HttpRights, znodes: Iterable[tuple[bytes, tuple[Acl, ...]]]) -> None:
     """Raise NoAuthError unless the caller has all permissions on these znodes."""
     if not rights.is_admin and not await trio.to_thread.run_sync(all, starmap(rights.may_replace, znodes)):
-        raise NoAuthError
+        raise errors.NoAuthError
 
 
 class _Snapshots:
@@ -171,7 +163,7 @@ class _Snapshots:
                 size = path.stat().st_size
                 # An open file stays readable after it is removed below, which frees the name for the next snapshot.
                 file = await trio.open_file(path, "rb")
-            except (OSError, StorageError, subprocess.CalledProcessError) as error:
+            except (OSError, errors.StorageError, subprocess.CalledProcessError) as error:
                 logger.error("a snapshot requested over HTTP failed: %s", _reason(error))
                 self._view.warnings.scrubs.damage.suspect()
                 return command_response("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
@@ -190,7 +182,7 @@ class _Snapshots:
                 return
             try:
                 await trio.to_thread.run_sync(backup_markers.write_last_backup, config.data_dir)
-            except StorageError as error:
+            except errors.StorageError as error:
                 logger.warning("the time of this backup cannot be recorded: %s", error)
 
         name = f'attachment; filename="{path.name}"'
@@ -260,13 +252,13 @@ class RateLimit:
         return True
 
 
-class _NoSpaceError(StorageError):
+class _NoSpaceError(errors.StorageError):
     """A snapshot is too large for this server's disk or memory."""
 
 
 _CLIENT_ERROR_STATUSES: Final = (
-    ((_NoSpaceError, RequestTooLargeError), 413),
-    ((StorageError, BadArgumentsError, InvalidAclError), 400),
+    ((_NoSpaceError, errors.RequestTooLargeError), 413),
+    ((errors.StorageError, errors.BadArgumentsError, errors.InvalidAclError), 400),
 )
 
 
@@ -307,8 +299,8 @@ class RestoreCommand:
                 async with connect(_SERVER, dial=dial) as client:
                     warnings = await executor.execute(client, plan, bytes_max=config.frame_bytes_max)
                     zxid = self._view.overview().zxid
-            except (OSError, ZkStoreError) as error:
-                if isinstance(error, NoAuthError) and not rights.is_admin:
+            except (OSError, errors.ZkStoreError) as error:
+                if isinstance(error, errors.NoAuthError) and not rights.is_admin:
                     raise
                 text = "; ".join([str(error), *getattr(error, "__notes__", ())])
                 text = shorten(text.replace(str(temp_path), "the snapshot"), MESSAGE_CHARACTERS_MAX)
@@ -352,7 +344,7 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
     def check_memory(needed_bytes: int = 0) -> None:
         try:
             guard(needed_bytes)
-        except StorageError as error:
+        except errors.StorageError as error:
             raise _NoSpaceError(str(error)) from None
 
     check_memory(2 * temp_path.stat().st_size)
@@ -362,7 +354,7 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
     wanted = subtrees.relocated(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
     for path in wanted:
         if fault := invalid_reason(path):
-            raise DamageError(f"{quoted(text_of(path))} is no path of a znode: {fault}", where=temp_path)
+            raise errors.DamageError(f"{quoted(text_of(path))} is no path of a znode: {fault}", where=temp_path)
     return wanted
 
 

@@ -19,11 +19,11 @@ from zkstore.cli.common.tls_flags import tls_context
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import connect_string
 from zkstore.errors import ConfigError, DirectoryUnusableError, MovedOnError, StorageError, ZkStoreError
+from zkstore.offline.backup import backup_writer
+from zkstore.offline.backup.atomic_files import atomic_write, flush_for_reading_back
+from zkstore.offline.backup.backup_writer import BackupSummary
+from zkstore.offline.inspection.report import Report
 from zkstore.storage import backup_markers
-from zkstore.storage.backup import backup_writer
-from zkstore.storage.backup.atomic_files import atomic_write, flush_for_reading_back
-from zkstore.storage.backup.backup_writer import BackupSummary
-from zkstore.storage.inspection.report import Report
 
 _EPILOG: Final = """\
 SOURCE is one of these:

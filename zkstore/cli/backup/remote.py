@@ -30,12 +30,12 @@ from zkstore.errors import (
 )
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
+from zkstore.offline.backup import backup_writer
+from zkstore.offline.backup.backup_writer import BackupSummary
+from zkstore.offline.inspection.report import Kind, Report
+from zkstore.offline.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage.backup import backup_writer
-from zkstore.storage.backup.backup_writer import BackupSummary
-from zkstore.storage.inspection.report import Kind, Report
-from zkstore.storage.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 

@@ -21,13 +21,13 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import duration_text
 from zkstore.common.clock import wall_ms
 from zkstore.model import zxid as zxids
+from zkstore.offline import any_source
+from zkstore.offline.inspection import time_parsing
+from zkstore.offline.inspection.report import Kind, Report
+from zkstore.offline.inspection.source import Source, open_source
+from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.server import addresses_file
 from zkstore.storage import backup_markers
-from zkstore.storage.backup import any_source
-from zkstore.storage.inspection import time_parsing
-from zkstore.storage.inspection.report import Kind, Report
-from zkstore.storage.inspection.source import Source, open_source
-from zkstore.storage.inspection.source_info import SourceInfo
 
 COMMIT_WAIT_S: Final = 5.0
 """How long a member gets for its sync, and then again for its log."""

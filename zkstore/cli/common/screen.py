@@ -18,7 +18,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
-from zkstore.storage.inspection.tree_usage import progress_text
+from zkstore.offline.inspection.tree_usage import progress_text
 
 _CODES: Final = {"bold": "1", "dim": "2", "red": "31", "green": "32", "yellow": "33", "blue": "34", "cyan": "36"}
 _UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB")

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.cli.common import credentials, terminal
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
-from zkstore.storage.inspection.report import Finding, Kind, Report, UnprovedError
+from zkstore.offline.inspection.report import Finding, Kind, Report, UnprovedError
 
 _SHOWN_MAX: Final = 20
 _LISTED_MAX: Final = 1000

@@ -8,9 +8,9 @@ from typing import Final
 from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
 from zkstore.model.paths import ROOT, text_of
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.tree_usage import ProgressCounter
-from zkstore.storage.inspection.view import View
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.tree_usage import ProgressCounter
+from zkstore.offline.inspection.view import View
 
 PATH_HELP: Final = "the znode's path (default: /)"
 

@@ -33,10 +33,10 @@ from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.origins import Origin
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of
-from zkstore.storage.inspection import znode_versions
-from zkstore.storage.inspection.origins import OriginNotes
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
+from zkstore.offline.inspection import znode_versions
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
 
 _DIFF_LINES_MAX: Final = 12
 _DIFF_BYTES_MAX: Final = 20_000

@@ -12,8 +12,8 @@ from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.view import View
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.view import View
 
 _ROWS_PER_BATCH: int = 500
 

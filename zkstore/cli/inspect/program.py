@@ -17,9 +17,9 @@ from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.errors import StorageError
-from zkstore.storage.backup import any_source
-from zkstore.storage.inspection import time_parsing
-from zkstore.storage.inspection.report import Report
+from zkstore.offline import any_source
+from zkstore.offline.inspection import time_parsing
+from zkstore.offline.inspection.report import Report
 
 COMMANDS: Final = {
     "summary": ("zkstore.cli.inspect.summary", "a summary of the data and its history (the default)"),

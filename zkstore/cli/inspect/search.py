@@ -8,8 +8,8 @@ from zkstore.cli.common.screen import Screen, data_value, path_text, preview
 from zkstore.cli.inspect.arguments import cursor_of, path_of, read_progress, record_of, view_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.model import record as records_
-from zkstore.storage.inspection import searching
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.inspection import searching
+from zkstore.offline.inspection.source import Source
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:

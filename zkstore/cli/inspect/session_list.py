@@ -14,11 +14,11 @@ from zkstore.model import record as records_
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.sessions import without_tombstones
 from zkstore.model.txns import paths_of
-from zkstore.storage.inspection.origins import OriginNotes
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.time_parsing import require_zxid
-from zkstore.storage.inspection.txn_listing import list_txns
-from zkstore.storage.inspection.znode_versions import SessionTracker
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.time_parsing import require_zxid
+from zkstore.offline.inspection.txn_listing import list_txns
+from zkstore.offline.inspection.znode_versions import SessionTracker
 
 _OWNER = Struct(">44xq")
 _SHOWN = 3

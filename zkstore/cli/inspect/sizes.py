@@ -8,10 +8,10 @@ from typing import Final
 from zkstore.cli.common import parsing
 from zkstore.cli.common.screen import Screen, bar, path_text, size_text, table
 from zkstore.cli.inspect.arguments import PATH_HELP, path_of, read_progress, record_of, view_of
-from zkstore.storage.inspection import tree_usage
-from zkstore.storage.inspection.folding import FoldedTotals
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.tree_usage import Rank
+from zkstore.offline.inspection import tree_usage
+from zkstore.offline.inspection.folding import FoldedTotals
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.tree_usage import Rank
 
 _BAR_WIDTH: Final = 20
 _TOP: Final = 20

@@ -11,10 +11,10 @@ from zkstore.cli.inspect.arguments import view_of
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.sessions import without_tombstones
-from zkstore.storage.inspection.report import Kind
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.source_info import ImageInfo, SourceInfo
-from zkstore.storage.inspection.view import View
+from zkstore.offline.inspection.report import Kind
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source_info import ImageInfo, SourceInfo
+from zkstore.offline.inspection.view import View
 from zkstore.storage.log_metadata import ErasureRecord
 from zkstore.storage.tree_image import TreeCounts
 

@@ -18,9 +18,9 @@ from zkstore.model.integers import hex_text, signed64
 from zkstore.model.origins import Origin
 from zkstore.model.record import ttl_ms_of
 from zkstore.model.txns import CreateTxn, SetDataTxn, Txn
-from zkstore.storage.inspection import time_parsing, txn_listing
-from zkstore.storage.inspection.origins import OriginNotes
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.inspection import time_parsing, txn_listing
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:

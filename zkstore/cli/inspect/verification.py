@@ -7,8 +7,8 @@ import argparse
 from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result
-from zkstore.storage.backup.any_source import check
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.any_source import check
+from zkstore.offline.inspection.source import Source
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:

@@ -19,9 +19,9 @@ from zkstore.errors import StorageError
 from zkstore.net.http.routes import Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import listen
+from zkstore.offline.apache.source import ApacheSource
+from zkstore.offline.inspection.source import Source
 from zkstore.server.access import owner_token
-from zkstore.storage.backup.apache.source import ApacheSource
-from zkstore.storage.inspection.source import Source
 from zkstore.web import factory
 
 _HOST: Final = "127.0.0.1"

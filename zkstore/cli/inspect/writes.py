@@ -10,8 +10,8 @@ from zkstore.cli.inspect import txn_log
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
-from zkstore.storage.inspection.source import Source
-from zkstore.storage.inspection.write_counts import GROUPS, PERIODS_MS, Key, count_writes
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.write_counts import GROUPS, PERIODS_MS, Key, count_writes
 
 _BAR_WIDTH: Final = 20
 _TOP: Final = 20

@@ -12,7 +12,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
-from zkstore.storage.inspection.source import Source
+from zkstore.offline.inspection.source import Source
 
 _PERMS = (("c", 4), ("d", 8), ("r", 1), ("w", 2), ("a", 16))
 

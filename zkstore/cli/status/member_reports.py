@@ -18,7 +18,7 @@ from zkstore.server.health.facts import PROBE, PROBE_S_MAX, WORD
 from zkstore.server.health.judgement import judge_reports
 
 Report: TypeAlias = dict[str, Any]
-"""See `server.health_reports`."""
+"""See `server.reports.health_reports`."""
 
 FAILURES: Final = (OSError, trio.BrokenResourceError, ValueError, LookupError, TypeError, AttributeError)
 """What a broken connection or a malformed response raises."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
-from zkstore.server.load_merging import Row, merged
+from zkstore.server.load.load_merging import Row, merged
 
 
 class Collector:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from zkstore.model.escaping import escape_line
-from zkstore.server.load_merging import Row, grouped
+from zkstore.server.load.load_merging import Row, grouped
 
 SORTS: Final = {"time": "work_ms", "requests": "requests", "bytes": "bytes", "events": "events", "watches": "watches"}
 GROUPS: Final = ("session", "address", "identity")

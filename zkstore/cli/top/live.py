@@ -19,7 +19,7 @@ from zkstore.cli.common.screen import Screen
 from zkstore.cli.top import layout
 from zkstore.cli.top.collecting import Collector
 from zkstore.cli.top.layout import GROUPS, SORTS, VIEWS, Choices, Line
-from zkstore.server.load_merging import Row
+from zkstore.server.load.load_merging import Row
 
 KEYS: Final = """\
   1 2 3 4 5    overview, clients, paths, slow log, each minute of the last hour

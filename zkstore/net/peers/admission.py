@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from zkstore.common.clock import monotonic_ms
 from zkstore.common.packing import pack
+from zkstore.consensus.dialling.race import Address
 from zkstore.consensus.membership import PeerAddress
 from zkstore.consensus.wildcard_hosts import is_routable
-from zkstore.dialling.race import Address
 from zkstore.errors import PeerMessageError, ProtocolError
 from zkstore.native import compiled, use_compiled
 from zkstore.net.peers.authentication import EnsembleSecret

@@ -18,8 +18,8 @@ import trio
 
 from zkstore import limits
 from zkstore.common import failpoints, system
+from zkstore.consensus.dialling.race import Target
 from zkstore.consensus.membership import ClientAddress
-from zkstore.dialling.race import Target
 from zkstore.errors import ProtocolError
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.peers.frames import Frame, FrameReader, split, urgent_frame

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
-from zkstore.dialling.race import Address
+from zkstore.consensus.dialling.race import Address
 from zkstore.net.listeners import Encryption
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.connection import PeerConnection

@@ -1,6 +1,6 @@
 """Dials other servers, each in its own task, so that an unresponsive one does not delay the rest.
 
-`dialling.race` decides which addresses are tried, and when.
+`consensus.dialling.race` decides which addresses are tried, and when.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import trio
 
 from zkstore.common import failpoints, system
 from zkstore.common.alarm import Alarm
+from zkstore.consensus.dialling.race import Address, Destination, Race, Target
 from zkstore.consensus.membership import ClientAddress
-from zkstore.dialling.race import Address, Destination, Race, Target
 from zkstore.net.resolver import RESOLVER, SocketAddress, reason, socket_address
 
 Connect: TypeAlias = Callable[[SocketAddress], Awaitable[socket.socket]]

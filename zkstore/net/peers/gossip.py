@@ -13,9 +13,9 @@ import trio
 
 from zkstore import limits
 from zkstore.common.alarm import Alarm
+from zkstore.consensus.dialling.gossip import GossipState
+from zkstore.consensus.dialling.race import DIAL_TIMEOUT_S, Address
 from zkstore.consensus.wildcard_hosts import is_routable
-from zkstore.dialling.gossip import GossipState
-from zkstore.dialling.race import DIAL_TIMEOUT_S, Address
 from zkstore.net.listeners import unmapped
 from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.dialler import Connect, Dialler

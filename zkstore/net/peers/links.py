@@ -33,7 +33,7 @@ from zkstore import limits
 from zkstore.common import failpoints, system
 from zkstore.common.alarm import Alarm
 from zkstore.common.clock import monotonic_ms
-from zkstore.dialling.race import Address
+from zkstore.consensus.dialling.race import Address
 from zkstore.errors import ProtocolError
 from zkstore.native import compiled, use_compiled
 from zkstore.net.acceptor import Acceptor

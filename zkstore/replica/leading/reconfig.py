@@ -8,19 +8,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from zkstore import errors
 from zkstore.consensus import membership, reconfiguration
 from zkstore.consensus.membership import Membership
-from zkstore.errors import (
-    BadArgumentsError,
-    BadVersionError,
-    ConfigError,
-    MarshallingError,
-    MemberIdError,
-    NewConfigNoQuorumError,
-    ReconfigDisabledError,
-    ReconfigInProgressError,
-    UnimplementedError,
-)
 from zkstore.model import downgrade_request
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import CONFIG
@@ -66,13 +56,13 @@ class Reconfiguration:
         """Validate a client's reconfig in ZooKeeper's order, and return its txn. Raises RequestError."""
         settings, members = self._replica.settings, self.members
         if not settings.reconfig_enabled:
-            raise ReconfigDisabledError
+            raise errors.ReconfigDisabledError
         if members is None:
-            raise UnimplementedError
+            raise errors.UnimplementedError
         if self.pending is not None or self._ensemble.is_moving():
-            raise ReconfigInProgressError
+            raise errors.ReconfigInProgressError
         if request.config_version not in (-1, members.version):
-            raise BadVersionError(CONFIG)
+            raise errors.BadVersionError(CONFIG)
         voters_min = 2 if settings.standalone_enabled else 1
         try:
             if request.new_members is not None:
@@ -81,17 +71,17 @@ class Reconfiguration:
                 wanted = reconfiguration.apply_incremental(
                     members, request.joining, request.leaving, version=context.zxid, voters_min=voters_min
                 )
-        except MemberIdError as error:
+        except errors.MemberIdError as error:
             self._replica.notice(f"reconfig refused: {error}")
-            raise MarshallingError from error
-        except ConfigError as error:
+            raise errors.MarshallingError from error
+        except errors.ConfigError as error:
             self._replica.notice(f"reconfig refused: {error}")
-            raise BadArgumentsError from error
+            raise errors.BadArgumentsError from error
         wanted = replace(wanted, ensemble_version=members.ensemble_version)
         # Current observers do not count, as in Apache's server, where they send no acks. One that was removed first
         # does count.
         if not self._ensemble.has_synced_quorum(wanted, without=members.observers):
-            raise NewConfigNoQuorumError
+            raise errors.NewConfigNoQuorumError
         txn = preparation.reconfig(context, wanted.format().encode())
         self.pending = txn, wanted
         return txn

@@ -29,8 +29,8 @@ from zkstore.apache.adapter import (
 from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
 from zkstore.apache.same_ensemble import check_same_ensemble, has_user_znodes
+from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.consensus.effects import CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
-from zkstore.dialling.gossip import Backoff
 from zkstore.errors import DamageError, PeerMessageError, ProtocolError, StorageError
 from zkstore.model.txns import Txn, paths_of
 from zkstore.model.zxid import counter_of

@@ -12,27 +12,19 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import msgpack
 
-from zkstore.errors import (
-    BadArgumentsError,
-    DamageError,
-    MovedOnError,
-    NoAuthError,
-    RequestError,
-    StorageError,
-    SystemFailureError,
-)
+from zkstore import errors
 from zkstore.history import tree_at, walk
 from zkstore.history.access import HistoryAccess
 from zkstore.history.copy_check import CopyCheck, FullTree
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
+from zkstore.offline.inspection.source import Source
 from zkstore.protocol.history import NEWEST, HistoryRequest, Kind
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.segment import Segment
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import HistoryRead
-from zkstore.storage.inspection.source import Source
 
 REPLY_BYTES: Final = 512 << 10
 
@@ -102,23 +94,23 @@ class HistoryReader:
         try:
             kind = self._kinds.get(query.request.kind)
             if kind is None:
-                raise StorageError("this server does not know this kind of request for history")
+                raise errors.StorageError("this server does not know this kind of request for history")
             code, found = 0, self._run_with_retry(kind, query)
-        except RequestError as error:
+        except errors.RequestError as error:
             code, found = error.code, error.path or ""
-        except (DamageError, OSError, MemoryError) as error:
+        except (errors.DamageError, OSError, MemoryError) as error:
             # The error may name a damaged znode, which not every client may see.
             reason = str(error) if query.access.is_super else "`zkstore inspect` tells why, on the server's machine"
-            code, found = SystemFailureError.code, f"history cannot be read here: {reason}"
+            code, found = errors.SystemFailureError.code, f"history cannot be read here: {reason}"
             self.close()
-        except StorageError as error:
-            code, found = BadArgumentsError.code, str(error)
+        except errors.StorageError as error:
+            code, found = errors.BadArgumentsError.code, str(error)
         return code, msgpack.packb(found)
 
     def _run_with_retry(self, kind: Callable[[HistoryQuery], Any], query: HistoryQuery) -> Any:
         try:
             return kind(query)
-        except (DamageError, MovedOnError):
+        except (errors.DamageError, errors.MovedOnError):
             self.close()  # The open files may belong to a checkpoint that has since been replaced.
             return kind(query)
 
@@ -183,7 +175,7 @@ class HistoryReader:
     def _slice(self, query: HistoryQuery) -> dict[str, Any]:
         view, access = self._view(query), query.access
         if not self._copy_check.may_copy_all(access, view, query.end_zxid):
-            raise NoAuthError(ROOT)
+            raise errors.NoAuthError(ROOT)
         rows: list[tuple[bytes, bytes]] = []
         size, is_last = 0, True
         for path, record in view.znodes(after=query.request.after):
@@ -191,7 +183,7 @@ class HistoryReader:
                 is_last = False
                 break
             if not access.may_copy(view.zxid, record, self._live_record(path)):
-                raise NoAuthError(ROOT)  # The ACL was tightened after the check above.
+                raise errors.NoAuthError(ROOT)  # The ACL was tightened after the check above.
             rows.append((path, record))
             size += len(path) + len(record) + 10
         self._store.check_intact(view)
@@ -205,7 +197,7 @@ class HistoryReader:
 
     def _segments(self, query: HistoryQuery) -> tuple[list[bytes], bool]:
         if not query.access.is_super:
-            raise NoAuthError(ROOT)  # Segments contain session passwords.
+            raise errors.NoAuthError(ROOT)  # Segments contain session passwords.
         found: list[bytes] = []
         size = 0
         for segment in self._store.segments(query.request.zxid, query.end_zxid):
@@ -218,7 +210,7 @@ class HistoryReader:
     def _backed_up(self, query: HistoryQuery) -> None:
         access = query.access
         if not access.is_super and not self._copy_check.may_copy_all(access, self._view(query), query.end_zxid):
-            raise NoAuthError(ROOT)  # Otherwise any client could suppress the warning of an old backup.
+            raise errors.NoAuthError(ROOT)  # Otherwise any client could suppress the warning of an old backup.
         self._record_backup()
 
     def _events(self, query: HistoryQuery) -> tuple[list[walk.Event], int, int]:

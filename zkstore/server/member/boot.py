@@ -28,10 +28,9 @@ from zkstore.replica import standalone
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.member import StateMachine
 from zkstore.replica.replica import Replica
-from zkstore.server import transfer_files
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.member import lone_start
+from zkstore.server.member import lone_start, transfer_files
 from zkstore.server.runtime import network_interfaces, start_memory
 from zkstore.storage import directory as directory_
 from zkstore.storage import quarantine, restored_epochs

@@ -11,19 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
 from zkstore.common import failpoints
-from zkstore.consensus.effects import (
-    Adopt,
-    Append,
-    DiskEffect,
-    Install,
-    InstallAll,
-    InstallBegin,
-    InstallRows,
-    Promise,
-    SetEnsembleId,
-    SetEnsembleVersion,
-    TruncateLog,
-)
+from zkstore.consensus import effects
 from zkstore.errors import ConfigError, DamageError, DiskFullError, LogRepairError, MissingFileError, StorageError
 from zkstore.model.tree import SessionRecord
 from zkstore.protocol.messages import EpochStart
@@ -70,9 +58,9 @@ class MarkEpochStarts(NamedTuple):
 MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled | MarkOldServers | MarkEpochStarts
 """Tasks that record metadata. Nothing waits for them."""
 
-_InstallTask: TypeAlias = InstallBegin | InstallRows | InstallAll | Install
+_InstallTask: TypeAlias = effects.InstallBegin | effects.InstallRows | effects.InstallAll | effects.Install
 
-Task: TypeAlias = DiskEffect | Probe | MetadataTask | SetEnsembleVersion
+Task: TypeAlias = effects.DiskEffect | Probe | MetadataTask | effects.SetEnsembleVersion
 
 
 @dataclass(slots=True)
@@ -112,19 +100,21 @@ class Writer:
         self.free_tree: Callable[[], None] | None = None
         self._store = store
         self._tree_lock = tree_lock
-        self._incoming: tuple[InstallBegin, Checkpoint] | None = None
-        self._pending_version: SetEnsembleVersion | None = None
+        self._incoming: tuple[effects.InstallBegin, Checkpoint] | None = None
+        self._pending_version: effects.SetEnsembleVersion | None = None
 
     def execute(self, tasks: Sequence[Task], *, is_retry: bool = False) -> list[TaskReport]:
         """Execute one task, or several appends that share a commit. On return, either all are on disk or none is."""
         started_s = time.perf_counter()
         recovered: Recovered | None = None
         try:
-            if self._pending_version is not None and not isinstance(tasks[0], MetadataTask | SetEnsembleVersion):
+            if self._pending_version is not None and not isinstance(
+                tasks[0], MetadataTask | effects.SetEnsembleVersion
+            ):
                 self._record_version()
-            if type(tasks[0]) is Append:
+            if type(tasks[0]) is effects.Append:
                 failpoints.hit("write.before_append")
-                self._store.append([task.segment for task in tasks if type(task) is Append])
+                self._store.append([task.segment for task in tasks if type(task) is effects.Append])
             else:
                 recovered = self._apply(tasks[0])
         except StorageError as error:
@@ -134,7 +124,7 @@ class Writer:
                 with suppress(StorageError):  # The scrubber tries again, and logs what hinders it.
                     missing_files.restore(self._store)
                 return self.execute(tasks, is_retry=True)
-            if self._is_standalone and isinstance(error, DamageError) and type(tasks[0]) is Append:
+            if self._is_standalone and isinstance(error, DamageError) and type(tasks[0]) is effects.Append:
                 # The log is unchanged, as on a full disk. Stopping would give up the only whole copy of the data.
                 self._store.report_damage(error)
                 return [TaskReport(tasks[0], LogRepairError("The log is damaged, and is being repaired"))]
@@ -153,40 +143,40 @@ class Writer:
 
     def _is_fatal(self, task: Task, error: StorageError) -> bool:
         if isinstance(task, _InstallTask):
-            return self._incoming is None and isinstance(task, Install)
+            return self._incoming is None and isinstance(task, effects.Install)
         return not isinstance(error, DiskFullError)
 
     def _apply(self, task: Task) -> Recovered | None:
         """Execute any task other than an append. Raises StorageError."""
         log = self._store.log
         match task:
-            case Promise():
+            case effects.Promise():
                 failpoints.hit("discovery.promise.before")
                 log.set_epochs(log.epochs._replace(accepted=task.epoch))
                 failpoints.hit("discovery.promise.after")
-            case Adopt():
+            case effects.Adopt():
                 failpoints.hit("discovery.adopt.before")
                 log.set_epochs(Epochs(max(task.epoch, log.epochs.accepted), task.epoch), enrols=task.enrols)
                 if task.settles:
                     log.set_committed_epoch(task.epoch)
                 failpoints.hit("discovery.adopt.after")
-            case SetEnsembleId():
+            case effects.SetEnsembleId():
                 failpoints.hit("discovery.belong")
                 log.set_ensemble_id(task.ensemble_id)
-            case TruncateLog():
+            case effects.TruncateLog():
                 failpoints.hit("sync.cut.before")
                 log.truncate_after(task.zxid)
-            case InstallBegin():
+            case effects.InstallBegin():
                 self.close()
                 self._incoming = task, self._store.begin_incoming()
-            case InstallRows():
+            case effects.InstallRows():
                 assert self._incoming is not None, "rows of no tree"
                 self._incoming[1].put_incoming(task.rows)
-            case InstallAll():
+            case effects.InstallAll():
                 assert self._incoming is not None, "a tree that has not begun"
                 for rows in task.slices():
                     self._incoming[1].put_incoming(rows)
-            case Install():
+            case effects.Install():
                 return self._install(task)
             case Probe():
                 log.set_epochs(log.epochs)
@@ -202,11 +192,11 @@ class Writer:
             case MarkEpochStarts():
                 with suppress(StorageError):  # The next start finds in the log what is not purged by then.
                     log.set_epoch_starts(task.starts)
-            case SetEnsembleVersion():
+            case effects.SetEnsembleVersion():
                 self._pending_version = task
                 with suppress(StorageError):  # The next task retries it.
                     self._record_version()
-            case Append():
+            case effects.Append():
                 raise AssertionError("segments go another way")
         return None
 
@@ -226,7 +216,7 @@ class Writer:
             if wanted.version > known.version or wanted.overflowed_zxid > known.overflowed_zxid:
                 raise
 
-    def _install(self, task: Install) -> Recovered:
+    def _install(self, task: effects.Install) -> Recovered:
         assert self._incoming is not None, "the end of no tree"
         begin, incoming = self._incoming
         sessions = {number: SessionRecord(timeout_ms, password) for number, timeout_ms, password in task.sessions}

@@ -29,7 +29,7 @@ from zkstore.storage import directory
 from zkstore.storage.log import Log
 
 if TYPE_CHECKING:
-    from zkstore.storage.inspection.stored_log import StoredLog
+    from zkstore.offline.inspection.stored_log import StoredLog
 
 logger = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ def is_survivor(data_dir: Path, log_dir: Path | None, line: Member) -> bool:
     path = directory.locate(data_dir, log_dir).log
     with suppress(StorageError, OSError):  # The start reports it.
         if path.exists():
-            from zkstore.storage.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
+            from zkstore.offline.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
 
             hosts_file.load(data_dir)
             with closing(StoredLog(path)) as log:

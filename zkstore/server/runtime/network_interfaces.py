@@ -15,9 +15,9 @@ from collections.abc import Collection, Iterable
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from zkstore.consensus.dialling.hosts import is_name
 from zkstore.consensus.membership import WILDCARDS
 from zkstore.consensus.wildcard_hosts import is_routable
-from zkstore.dialling.hosts import is_name
 from zkstore.net.listeners import ALL_INTERFACES
 from zkstore.net.resolver import RESOLVER, SocketAddress, ip_of, reason
 

@@ -51,7 +51,7 @@ def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
         file_bytes = (path / "data.mdb").stat().st_size
         if memory.resident_bytes() + _EXPANSION_MAX * file_bytes <= limit_bytes:
             return True
-        from zkstore.storage.inspection.stored_image import StoredImage  # Most starts can do without this import.
+        from zkstore.offline.inspection.stored_image import StoredImage  # Most starts can do without this import.
 
         with closing(StoredImage(path, "checkpoint")) as image:
             znodes, counts = image.znodes, image.counts

@@ -19,18 +19,8 @@ from typing import Final
 
 from zkstore.common import failpoints
 from zkstore.errors import DamageError, StorageError
+from zkstore.storage.lmdb_file import page_file
 from zkstore.storage.lmdb_file.leaves import Columns, decode_uniform_leaves
-from zkstore.storage.lmdb_file.page_file import (
-    DEPTH_MAX,
-    NAMED,
-    NO_PAGE,
-    ROOT_BYTES,
-    Meta,
-    PageFile,
-    Root,
-    TreePage,
-    decode_root,
-)
 
 _NUMBER: Final = Struct("<Q")
 _INTEGER_KEY, _NO_SUBDIR = 0x08, 0x4000  # LMDB's flags MDB_INTEGERKEY and MDB_NOSUBDIR
@@ -54,7 +44,7 @@ def opened(file: Path) -> Iterator[StructureCheck]:
 
     Raises DamageError, FormatTooNewError, and StorageError if the file cannot be read.
     """
-    with PageFile(file) as pages:
+    with page_file.PageFile(file) as pages:
         yield StructureCheck(pages)
 
 
@@ -65,7 +55,7 @@ class StructureCheck:
         tables: the roots of the tables that have not been checked yet, by name.
     """
 
-    def __init__(self, file: PageFile, meta: Meta | None = None) -> None:
+    def __init__(self, file: page_file.PageFile, meta: page_file.Meta | None = None) -> None:
         self._file = file
         self._size = file.size_bytes
         self._page_bytes = file.page_bytes
@@ -75,7 +65,7 @@ class StructureCheck:
         self._counts = [0, 0, 0, 0]  # branch, leaf and overflow pages, and entries, of the current table
         self._free_lists: list[int] = []
         self._keeps_large = True
-        self.tables: dict[bytes, Root] = {}
+        self.tables: dict[bytes, page_file.Root] = {}
         if self._size:
             self._begin(meta or self._newest())
 
@@ -100,7 +90,7 @@ class StructureCheck:
         if self._pages > 2 * known + _STRAY_PAGES_MAX:
             raise self._file.damage(f"its metadata counts {self._pages} pages, of which {known} are known")
 
-    def _begin(self, meta: Meta) -> None:
+    def _begin(self, meta: page_file.Meta) -> None:
         """Read the free list and the list of tables."""
         self._pages = meta.last_page + 1
         self._used = bytearray(min(self._pages, self._size // self._page_bytes + _METAS))
@@ -108,12 +98,12 @@ class StructureCheck:
         for _, values in self._columns(FREE_LIST, meta.free):
             for value in values:
                 self._free_lists += self._free_pages(value)
-        for names, values in self._columns(_TABLE_LIST, meta.main, flags_known=NAMED):
+        for names, values in self._columns(_TABLE_LIST, meta.main, flags_known=page_file.NAMED):
             self.tables |= {name: self._table(name, value) for name, value in zip(names, values, strict=True)}
 
-    def _newest(self) -> Meta:
+    def _newest(self) -> page_file.Meta:
         """Return the newer meta page. Both must be valid."""
-        metas: list[Meta] = []
+        metas: list[page_file.Meta] = []
         for meta in self._file.metas():
             if isinstance(meta, DamageError):
                 raise meta
@@ -131,7 +121,7 @@ class StructureCheck:
 
     # --- a table's pages, level by level ------------------------------------------------------------
 
-    def _columns(self, what: str, root: Root, flags_known: int = 0) -> Iterator[Columns]:
+    def _columns(self, what: str, root: page_file.Root, flags_known: int = 0) -> Iterator[Columns]:
         """Check all pages of a table, and yield its rows in slices."""
         self._counts = [0, 0, 0, 0]
         yield from self._slices(what, root, flags_known)
@@ -141,10 +131,10 @@ class StructureCheck:
                 f"{what} should have {counted} branch, leaf and overflow pages and entries; it has {self._counts}"
             )
 
-    def _slices(self, what: str, root: Root, flags_known: int) -> Iterator[Columns]:
-        if root.page == NO_PAGE:
+    def _slices(self, what: str, root: page_file.Root, flags_known: int) -> Iterator[Columns]:
+        if root.page == page_file.NO_PAGE:
             level: list[int] = []
-        elif not 1 <= root.depth <= DEPTH_MAX:
+        elif not 1 <= root.depth <= page_file.DEPTH_MAX:
             raise self._file.damage(f"{what} is {root.depth} pages deep")
         else:
             level = [root.page]
@@ -188,7 +178,7 @@ class StructureCheck:
         self._counts[3] += len(columns[0])
         return count, columns
 
-    def _page(self, number: int, content: bytes, at: int, *, is_leaf: bool) -> TreePage:
+    def _page(self, number: int, content: bytes, at: int, *, is_leaf: bool) -> page_file.TreePage:
         page = self._file.decoded(number, content[at * self._page_bytes : (at + 1) * self._page_bytes])
         if page.is_leaf != is_leaf:
             raise self._file.page_damage(number, "it is at the wrong level of the tree")
@@ -210,14 +200,14 @@ class StructureCheck:
             raise self._file.damage(f"a list of {count} free pages has {len(value)} bytes")
         return list(Struct(f"<{count}Q").unpack_from(value, _NUMBER.size))
 
-    def _table(self, name: bytes, value: bytes) -> Root:
-        if len(value) != ROOT_BYTES:
+    def _table(self, name: bytes, value: bytes) -> page_file.Root:
+        if len(value) != page_file.ROOT_BYTES:
             raise self._file.damage(f"database {name!r} is described in {len(value)} bytes")
-        root = decode_root(value)
+        root = page_file.decode_root(value)
         self._check_flags(f"database {name!r}", root)
         return root
 
-    def _check_flags(self, what: str, root: Root) -> None:
+    def _check_flags(self, what: str, root: page_file.Root) -> None:
         if root.flags or root.value_bytes:
             size = f" and a value size of {root.value_bytes}" if root.value_bytes else ""
             raise self._file.damage(f"{what} has flags {root.flags:#x}{size}")

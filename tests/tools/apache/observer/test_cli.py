@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.storage.backup.apache_server import require_apache
+from tests.offline.backup.apache_server import require_apache
 from tools.apache.observer import cli, history
 from tools.apache.observer.history import CommittedHistory, ObservedHistory, Txn
 from tools.apache.observer.run import QuorumProxy

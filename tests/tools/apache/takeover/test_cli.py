@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from tests.storage.backup.apache_server import require_apache
+from tests.offline.backup.apache_server import require_apache
 from tools.apache.takeover import cli
 from tools.apache.takeover.run import Attempt, TakeoverRound, violations
 from tools.harness.real_runs.loads import COUNTER, PRESENT, WRITTEN, AcknowledgedWrites, LockHold

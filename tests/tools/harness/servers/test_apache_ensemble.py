@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.backup.apache_server import require_apache
+from tests.offline.backup.apache_server import require_apache
 from tests.waiting import wait_until
 from tools.harness.servers import apache_ensemble
 

@@ -1,0 +1,9 @@
+"""Reads and writes data without a server. The commands, the history and the web UI all build on this.
+
+Each part imports only those below it:
+
+    any_source, archives   open whatever a user names, packed or not; `sqlite_export` turns that into a database
+    apache/                Apache ZooKeeper's snapshots and logs
+    backup/                backups, exports and imports
+    inspection/            read-only queries on a data directory, a snapshot or a backup; checks and repairs
+"""

@@ -1,0 +1,125 @@
+"""Opens what people have, by its content: zkstore's files, Apache's, or an archive of either."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore.errors import DirectoryUnusableError, StorageError
+from zkstore.offline.apache import by_content
+from zkstore.offline.apache.layout import VERSION_DIRECTORY
+from zkstore.offline.apache.source import ApacheSource
+from zkstore.offline.archives import Unpacker, head_of, is_archive
+from zkstore.offline.inspection import backup_file, checking
+from zkstore.offline.inspection.source import Source, open_source
+from zkstore.offline.inspection.source_kind import recognise
+from zkstore.storage.directory import locate
+from zkstore.storage.tree_image import Progress
+
+_LMDB_MAGIC: Final = 0xBEEFC0DE.to_bytes(4, sys.byteorder)
+_LMDB_MAGIC_AT: Final = 16
+
+
+class Opened(NamedTuple):
+    """An open source, and a function that opens it again without unpacking or scanning anything twice."""
+
+    source: Source
+    reopen: Callable[[], Source]
+
+
+@contextmanager
+def open_any(path: Path, log_directory: Path | None = None, progress: Progress = lambda _: None) -> Iterator[Opened]:
+    """Open a source of any kind. For anything else, raise a StorageError that says what it is."""
+    with closing(Unpacker(progress)) as unpacker:
+        try:
+            reopen = _opener(path, log_directory, unpacker, progress)
+        except OSError as error:
+            raise StorageError(
+                f"cannot be read: {error.strerror}", where=error.filename or path, advice="Check its owner and mode"
+            ) from error
+        with reopen() as source:
+            if not is_own(path, log_directory):
+                source.info.path = path
+            source.report.include(unpacker.report)
+            yield Opened(source, reopen)
+
+
+def is_own(path: Path, log_directory: Path | None = None) -> bool:
+    """Return whether `open_source` takes this path as it is."""
+    try:
+        recognise(path, backup_file.MAGIC, log_directory)
+    except DirectoryUnusableError:
+        return False
+    return not (path.is_file() and by_content.kind_of(path))
+
+
+def check(source: Source, progress: Progress) -> checking.CheckResult:
+    """Check an open source of any kind. Damage is reported in the result, not raised."""
+    return source.check() if isinstance(source, ApacheSource) else checking.check(source, progress)
+
+
+def _opener(path: Path, log_directory: Path | None, unpacker: Unpacker, progress: Progress) -> Callable[[], Source]:
+    as_named = partial(open_source, path, log_directory=log_directory)  # It also says what a wrong path is.
+    if is_own(path, log_directory) or not os.access(path, os.R_OK):
+        return as_named
+    files = _files(path, unpacker)
+    if path.is_file() and (own := _own_opener(path, files, log_directory, unpacker)):
+        return own
+    found = by_content.find(path, files, None if log_directory is None else _files(log_directory, unpacker))
+    if found.snapshots or found.logs:
+        logs = [file for log in found.logs for file in _files(log, unpacker)]
+        source = ApacheSource(path, found._replace(logs=logs), progress)
+        return lambda: source
+    if messages := [finding.message for finding in unpacker.report.findings] or (
+        found.unread if path.is_dir() else None
+    ):
+        raise DirectoryUnusableError(messages[0], advice="Take another copy of it")
+    if is_archive(path):
+        raise DirectoryUnusableError("this archive holds no data directory, snapshot, log or backup", where=path)
+    return as_named
+
+
+def _files(path: Path, unpacker: Unpacker) -> list[Path]:
+    """Return the files that a path stands for. A directory is not searched in depth, since it may be a whole disk."""
+    if is_archive(path):
+        files = _unpacked(path, unpacker)
+        return _unpacked(files[0], unpacker) if len(files) == 1 and is_archive(files[0]) else files
+    if not path.is_dir():
+        path.stat()  # A missing log directory must not pass for an empty one.
+        return [path] if path.is_file() else []
+    homes = [*path.glob(VERSION_DIRECTORY), *path.glob(f"*/{VERSION_DIRECTORY}")] or [path]
+    if len(homes) > 1 and any(path.glob(f"{VERSION_DIRECTORY}/log.*")):
+        homes = homes[:1]  # It is whole, so the others are copies.
+    return sorted(file for home in homes for file in home.iterdir() if file.is_file())
+
+
+def _unpacked(archive: Path, unpacker: Unpacker) -> list[Path]:
+    return sorted(file for file in unpacker.unpack(archive).rglob("*") if file.is_file())
+
+
+def _own_opener(
+    path: Path, files: list[Path], log_directory: Path | None, unpacker: Unpacker
+) -> Callable[[], Source] | None:
+    """Find zkstore's data directory, backup or tree image among unpacked or renamed files."""
+    images = [file for file in files if head_of(file).startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT)]
+    homes = [file.parent for file in images if file.name == "data.mdb"]
+    logs = [home.parent for home in homes if (home / "generation").exists()]
+    roots = [home.parent for home in homes if home == locate(home.parent).tree and (home.parent / "format").exists()]
+    roots = [root for root in roots if not set(root.parents) & set(roots)] or logs
+    places = roots or [file for file in files if head_of(file).startswith(backup_file.MAGIC)] or images
+    if not places:
+        return None
+    by_content.require_one(path, places)
+    (place,) = places
+    if place in images and place.name != "data.mdb":
+        folder = unpacker.new_folder()
+        (folder / "data.mdb").symlink_to(place.absolute())
+        place = folder
+    elif log_directory is None and len(logs) == 1 and logs != places:
+        (log_directory,) = logs
+    return partial(open_source, place, log_directory=log_directory)

@@ -1,0 +1,197 @@
+"""An index of the intact txns in Apache's logs, so that they can be read from any zxid. `log_reader` has the format.
+
+An import stops at the first damage. This looks for the next intact entry instead, and says what it has skipped.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator
+from operator import attrgetter
+from pathlib import Path
+from struct import Struct
+from typing import BinaryIO, Final, NamedTuple
+from zlib import adler32
+
+from zkstore.apache.txns import ERROR, HEADER_BYTES, header_of
+from zkstore.errors import DamageError
+from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.offline.apache.log_reader import REPEATED
+from zkstore.offline.apache.snapshot_reader import check_version
+from zkstore.offline.apache.streams import FIELD_BYTES_MAX
+from zkstore.offline.inspection.report import Kind, Report
+from zkstore.storage.durable_files import to_storage_error
+from zkstore.storage.tree_image import Progress
+
+_FILE_HEADER_BYTES: Final = 16
+_ENTRY: Final = Struct(">qi12xq")  # checksum, length, zxid
+_BODY_AT: Final = 12
+_TRAILER: Final = ord("B")
+_BLOCK_BYTES: Final = 1 << 17
+_LIKE_AN_ENTRY: Final = re.compile(rb"(?=\0{4}(?!\0{4}).{4}[\0-\3])", re.DOTALL)
+
+
+class Block(NamedTuple):
+    """Adjacent entries with consecutive zxids. Those before `first_zxid` are in another block too."""
+
+    first_zxid: int
+    last_zxid: int
+    file: Path
+    offset: int
+    size_bytes: int
+
+    def bodies(self) -> list[bytes]:
+        """Read the txns. Raises StorageError if the file has changed."""
+        try:
+            with self.file.open("rb") as content:
+                content.seek(self.offset)
+                bodies, last_zxid, size = _entries(content.read(self.size_bytes))
+        except OSError as error:
+            raise to_storage_error(error, self.file) from error
+        if (last_zxid, size) != (self.last_zxid, self.size_bytes):
+            raise DamageError("this file changed while it was read", where=self.file, advice="Try again")
+        return bodies[self.first_zxid - last_zxid - 1 :]
+
+
+def follows(before_zxid: int, zxid: int) -> bool:
+    """Return whether no txn is known to be missing between these two."""
+    return zxid <= before_zxid + 1 or (epoch_of(zxid) > epoch_of(before_zxid) and counter_of(zxid) <= 1)
+
+
+class LogIndex:
+    """The txns of some uncompressed logs, each once and in order. Raises OSError and StorageError.
+
+    Attributes:
+        report: names corrupt entries and cut files, and warns of torn and repeated entries.
+    """
+
+    def __init__(self, files: list[Path], progress: Progress) -> None:
+        self.blocks: list[Block] = []
+        self.report = Report()
+        found: list[Block] = []
+        done, total = 0, sum(file.stat().st_size for file in files)
+        for file in files:
+            for block in self._scan(file):
+                found.append(block)
+                progress(f"{done + block.offset >> 10:,} of {total >> 10:,} KiB of the logs checked")
+            done += file.stat().st_size
+        last_zxid = 0
+        for block in sorted(found, key=attrgetter("first_zxid")):
+            # Apache 3.9 logs an unparsable request as an error txn without a zxid of its own.
+            is_news = block.first_zxid <= last_zxid and REPEATED not in self.report.warnings
+            if is_news and header_of(block.bodies()[0]).kind != ERROR:
+                self.report.warn(REPEATED)
+            if block.last_zxid > last_zxid:
+                self.blocks.append(block._replace(first_zxid=max(block.first_zxid, last_zxid + 1)))
+                last_zxid = block.last_zxid
+
+    def between(self, after_zxid: int, up_to_zxid: int) -> range:
+        """Return the numbers of the blocks that hold the zxids after `after_zxid` up to `up_to_zxid`."""
+        return range(
+            bisect_left(self.blocks, after_zxid + 1, key=attrgetter("last_zxid")),
+            bisect_left(self.blocks, up_to_zxid + 1, key=attrgetter("first_zxid")),
+        )
+
+    def bodies(self, after_zxid: int, up_to_zxid: int) -> Iterator[tuple[int, bytes]]:
+        """Yield (zxid, body) for the txns after `after_zxid` up to `up_to_zxid`."""
+        for number in self.between(after_zxid, up_to_zxid):
+            block = self.blocks[number]
+            skipped = max(after_zxid + 1 - block.first_zxid, 0)
+            bodies = block.bodies()[skipped : up_to_zxid + 1 - block.first_zxid]
+            yield from enumerate(bodies, block.first_zxid + skipped)
+
+    def gaps(self, after_zxid: int, up_to_zxid: int) -> list[tuple[int, int]]:
+        """Return the zxids on both sides of each gap that begins in this range."""
+        gaps: list[tuple[int, int]] = []
+        for block in self.blocks[self.between(after_zxid, up_to_zxid).start :]:
+            if after_zxid >= up_to_zxid:
+                return gaps
+            if not follows(after_zxid, block.first_zxid):
+                gaps.append((after_zxid, block.first_zxid))
+            after_zxid = block.last_zxid
+        return gaps if follows(after_zxid, up_to_zxid + 1) else [*gaps, (after_zxid, up_to_zxid + 1)]
+
+    def _scan(self, file: Path) -> Iterator[Block]:
+        with file.open("rb") as content:
+            header = content.read(_FILE_HEADER_BYTES)
+            if len(header) < _FILE_HEADER_BYTES:
+                self.report.warn(f"{file.name} is cut short within its header")
+                return
+            check_version(int.from_bytes(header[4:8]), file)
+            at: int | None = _FILE_HEADER_BYTES
+            while at is not None:
+                bodies, last_zxid, size = _entries_at(content, at, _BLOCK_BYTES)
+                if bodies:
+                    yield Block(last_zxid - len(bodies) + 1, last_zxid, file, at, size)
+                at = at + size if bodies else self._skip(file, content, at)
+
+    def _skip(self, file: Path, content: BinaryIO, at: int) -> int | None:
+        """Note why there is no entry at `at`, and return where the next one is."""
+        content.seek(at)
+        head = content.read(_BODY_AT)
+        content.seek(at + _BODY_AT + int.from_bytes(head[8:]))
+        trailer = content.read(1)
+        following = _next_entry(content, at)
+        if _entries_at(content, at, _BODY_AT)[0]:  # A running server has written on.
+            return None
+        if following is not None or (any(head) and any(trailer)):
+            until = "its end" if following is None else f"byte {following}"
+            self.report.add(
+                Kind.MISSING, f"{file.name} is corrupt from byte {at} to {until}; the txns there are left out"
+            )
+        elif any(head):
+            text = (
+                f"{file.name} is {'torn' if trailer else 'cut short'} within the entry at byte {at};"
+                " that txn, and any that followed it in this file, are left out"
+            )
+            if trailer:  # A crash leaves preallocated zeros there.
+                self.report.warn(text)
+            else:
+                self.report.add(Kind.MISSING, text)
+        return following
+
+
+def _entries(data: bytes) -> tuple[list[bytes], int, int]:
+    """Return the bodies of the leading entries that are intact and consecutive, their last zxid, and their size."""
+    bodies: list[bytes] = []
+    at = last_zxid = 0
+    size, unpack = len(data), _ENTRY.unpack_from
+    last_at = size - _ENTRY.size
+    while at < last_at:
+        checksum, length, zxid = unpack(data, at)
+        end = at + _BODY_AT + length
+        if length < HEADER_BYTES or end >= size or data[end] != _TRAILER or (at and zxid != last_zxid + 1):
+            break
+        body = data[at + _BODY_AT : end]
+        if adler32(body) != checksum:
+            break
+        bodies.append(body)
+        at, last_zxid = end + 1, zxid
+    return bodies, last_zxid, at
+
+
+def _entries_at(content: BinaryIO, at: int, size_bytes: int) -> tuple[list[bytes], int, int]:
+    """Return `_entries` for that many bytes of a file, or for more if its first entry is longer."""
+    content.seek(at)
+    data = content.read(size_bytes)
+    length = int.from_bytes(data[8:_BODY_AT])
+    if len(data) - _BODY_AT <= length <= FIELD_BYTES_MAX:
+        content.seek(at + _BODY_AT + length)
+        if content.read(1) == b"B":
+            content.seek(at)
+            data = content.read(_BODY_AT + length + 1)
+    return _entries(data)
+
+
+def _next_entry(content: BinaryIO, at: int) -> int | None:
+    while True:
+        content.seek(at)
+        data = content.read(_BLOCK_BYTES + _BODY_AT)
+        if not data:
+            return None
+        if data != bytes(len(data)):
+            for match in _LIKE_AN_ENTRY.finditer(data):
+                if _entries_at(content, at + match.start(), _BODY_AT)[0]:
+                    return at + match.start()
+        at += _BLOCK_BYTES

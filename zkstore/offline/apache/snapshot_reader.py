@@ -1,0 +1,139 @@
+"""Reads an Apache snapshot into an `ApacheTree`, and verifies every checksum.
+
+    magic "ZKSN", int version, long dbid
+    sessions, ACLs and znodes; see `zkstore.apache.snapshot_records`
+    the seal: long checksum, string "/"
+    3.6 and later: long zxid, int version, long digest; and another seal
+    3.9 and later: long last zxid; and another seal
+
+Only the remaining length of the file shows which of the last two parts are present.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore.apache import snapshot_records
+from zkstore.apache.tree import ApacheTree
+from zkstore.apache.txns import DIGEST_VERSION
+from zkstore.errors import DamageError, FormatTooNewError, ProtocolError
+from zkstore.model.acl import Acl
+from zkstore.offline.apache.layout import ApacheFile
+from zkstore.offline.apache.streams import FIELD_BYTES_MAX, StreamWindow, pieces
+from zkstore.offline.backup.compressed_files import read_so_far
+from zkstore.storage.durable_files import to_storage_error
+from zkstore.storage.tree_image import gc_paused
+
+MAGIC: Final = 0x5A4B534E
+FORMAT_VERSION: Final = 2
+_SEAL_BYTES: Final = 13
+_DIGEST_BYTES: Final = 20
+_LAST_ZXID_BYTES: Final = 8
+_ENDINGS: Final = {
+    0: (False, False),
+    _DIGEST_BYTES + _SEAL_BYTES: (True, False),
+    _LAST_ZXID_BYTES + _SEAL_BYTES: (False, True),
+    _DIGEST_BYTES + _LAST_ZXID_BYTES + 2 * _SEAL_BYTES: (True, True),
+}
+"""Maps the number of bytes after the first seal to whether they hold a digest, and whether they hold the last zxid."""
+
+
+class SnapshotDigest(NamedTuple):
+    """The digest in a snapshot: that of the tree at `zxid`, when the snapshot's last znode was written."""
+
+    zxid: int
+    digest: int
+
+
+class LoadedSnapshot(NamedTuple):
+    """A loaded snapshot: its tree, which may be fuzzy, and its digest, if it has one."""
+
+    tree: ApacheTree
+    digest: SnapshotDigest | None
+
+
+def read(file: ApacheFile, progress: Callable[[str], None], into: ApacheTree | None = None) -> LoadedSnapshot:
+    """Read a snapshot, and report to `progress` periodically.
+
+    Raises DamageError if the file is corrupt, and FormatTooNewError. The empty tree `into` then has what was read.
+    """
+    tree = ApacheTree() if into is None else into
+    try:
+        with file.path.open("rb") as content, gc_paused():
+            window = StreamWindow(
+                pieces(content, file.path), file.path, lambda: progress(f"{file.path.name}: {read_so_far(content)}")
+            )
+            _read_header(window)
+            _feed(window, snapshot_records.read(window, tree, FIELD_BYTES_MAX))
+            _check_seal(window)
+            return LoadedSnapshot(tree, _read_ending(window))
+    except OSError as error:
+        raise to_storage_error(error, file.path) from error
+    except ProtocolError as error:
+        raise DamageError(f"a record cannot be read ({error})", where=file.path) from error
+
+
+def acls(path: Path) -> Iterator[tuple[Acl, ...]]:
+    """Yield a snapshot's ACLs without reading its znodes, which come later. Raises OSError and DamageError."""
+    tree = ApacheTree()
+    with path.open("rb") as content:
+        window = StreamWindow(pieces(content, path), path, lambda: None)
+        _read_header(window)
+        _feed(window, snapshot_records.read_up_to_znodes(window, tree, FIELD_BYTES_MAX))
+    yield from tree.acls.values()
+
+
+def _read_header(window: StreamWindow) -> None:
+    magic, version = window.int32(), window.int32()
+    window.int64()
+    if magic != MAGIC:
+        raise DamageError(
+            f"this does not begin as a snapshot does, but with {magic & 0xFFFFFFFF:08x}", where=window.where
+        )
+    check_version(version, window.where)
+
+
+def check_version(version: int, where: Path) -> None:
+    """Raise unless the header of a snapshot or log has version 2, the only one in use since 2008."""
+    if version > FORMAT_VERSION:
+        raise FormatTooNewError(
+            f"file format {version}; only {FORMAT_VERSION} is known, which Apache ZooKeeper 3.0 to 3.9 write",
+            where=where,
+            advice="Use a newer zkstore, or a snapshot from ZooKeeper 3.9 or earlier",
+        )
+    if version != FORMAT_VERSION:
+        raise DamageError(f"file format {version} instead of {FORMAT_VERSION}", where=where)
+
+
+def _feed(window: StreamWindow, reading: Iterator[int]) -> None:
+    try:
+        for needed in reading:
+            window.need(needed)
+    except ProtocolError as error:
+        raise window.damage(str(error)) from error
+
+
+def _read_ending(window: StreamWindow) -> SnapshotDigest | None:
+    """Read the parts that newer servers write after the znodes, and return the digest, if there is one."""
+    left = window.available(_DIGEST_BYTES + _LAST_ZXID_BYTES + 2 * _SEAL_BYTES + 1)
+    if left not in _ENDINGS:
+        raise window.damage(f"{left} bytes or more follow, which is no known ending")
+    has_digest, has_last_zxid = _ENDINGS[left]
+    digest = None
+    if has_digest:
+        zxid, version, value = window.int64(), window.int32(), window.int64()
+        _check_seal(window)
+        if zxid and version == DIGEST_VERSION:
+            digest = SnapshotDigest(zxid, value & 0xFFFFFFFFFFFFFFFF)
+    if has_last_zxid:
+        window.int64()  # The zxid in the file's name is used instead.
+        _check_seal(window)
+    return digest
+
+
+def _check_seal(window: StreamWindow) -> None:
+    computed, written = window.checksum(), window.int64()
+    if window.buffer() != b"/" or computed != written:
+        raise window.damage(f"the checksum of the content is {computed:08x}, but the file says {written:08x}")

@@ -1,0 +1,272 @@
+"""Apache's snapshots and logs as a `Source`, so that every question about zkstore's files works on them too."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from functools import lru_cache
+from operator import attrgetter
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from zkstore.apache.txns import header_of
+from zkstore.errors import DamageError, ProtocolError, StorageError
+from zkstore.model.paths import text_of
+from zkstore.model.txns import Txn
+from zkstore.model.zxid import epoch_of
+from zkstore.offline.apache import as_logged, layout, past_trees, recovery, snapshot_reader
+from zkstore.offline.apache.by_content import FoundFiles, zxid_in_name
+from zkstore.offline.apache.log_index import Block, LogIndex
+from zkstore.offline.apache.past_trees import ConvertedImage, PastTree
+from zkstore.offline.apache.translated_log import TranslatedLog
+from zkstore.offline.inspection.checking import CheckResult
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.report import Kind
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source_info import SourceInfo, ZxidRange
+from zkstore.offline.inspection.view import View
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.tree_image import Progress, gc_paused
+
+_FIRST_ZXIDS: Final = (0x1, 0x100000001)
+"""The first txn of a new server, and of a new ensemble. Before 3.5 no snapshot precedes it."""
+
+_PROGRESS_TXNS: Final = 8192
+_ATTEMPTS: Final = 3
+"""How many intact snapshots are tried for an exact tree. If the server's own digest was wrong, none gives one."""
+
+
+class _Base(NamedTuple):
+    """Where a replay can begin: at a snapshot, or without a file at the start of the logs."""
+
+    zxid: int
+    file: Path | None
+
+
+class ApacheSource(Source):
+    """The files of one Apache server. Trees are held in memory, and no file stays open, so it is usable after `close`.
+
+    Raises OSError and StorageError.
+    """
+
+    def __init__(self, path: Path, files: FoundFiles, progress: Progress) -> None:
+        count = len(files.snapshots) + len(files.logs)
+        kind = "data directory" if path.is_dir() or count > 1 else "log" if files.logs else "snapshot"
+        info = SourceInfo(path, f"Apache {kind}", formats={"apache": snapshot_reader.FORMAT_VERSION})
+        self._progress = progress
+        self._index = index = LogIndex(files.logs, progress)
+        self._bodies = lru_cache(1)(Block.bodies)
+        index.report.where = path
+        info.report.include(index.report)
+        self._loaded: dict[_Base, PastTree] = {}
+        self._latest: dict[int, ConvertedImage] = {}
+        bases = [self._base_of(file, is_alone=count == 1) for file in files.snapshots]
+        first_zxid = index.blocks[0].first_zxid if index.blocks else 0
+        if first_zxid in _FIRST_ZXIDS and all(base.zxid >= first_zxid for base in bases):
+            bases.append(_Base(0, None))
+        info.has_whole_tree = bool(bases)
+        starts = [_Base(block.first_zxid - 1, None) for block in index.blocks[:1]]
+        self._bases = sorted(bases or starts, key=attrgetter("zxid"))
+        if not self._bases:
+            reasons = [
+                "there is no snapshot here, and no txn",
+                *(each.message for each in index.report.findings),
+                *index.report.warnings,
+            ]
+            raise StorageError(". ".join(reasons), where=path)
+        info.start = SegmentEnd(min(base.zxid for base in bases + starts), 0)
+        info.end = SegmentEnd(max([self._bases[-1].zxid, *(block.last_zxid for block in index.blocks[-1:])]), 0)
+        self._txn_log = TranslatedLog(index, info.start.zxid, self._first_owners) if index.blocks else None
+        super().__init__(info, [], self._txn_log, lambda: None)
+        self._describe_files(files)
+        self._describe_history()
+        if kind == "data directory" and not files.logs:
+            self.report.warn(
+                "there is no log, so later writes are missing. If there is a dataLogDir, give --log-directory"
+            )
+
+    def view(self, zxid: int | None = None) -> View:
+        """See `Source.view`. What is uncertain about the tree goes to the report."""
+        image = self._image(self._wanted(zxid))
+        return View([lambda: image], None, image.mark.zxid, self.damage)
+
+    def whole_view(self, zxid: int | None = None) -> View:
+        if lacks := self._image(self._wanted(zxid)).lacks:
+            raise DamageError(lacks[0], advice="Try an earlier --at, or the data directory of another server")
+        return super().whole_view(zxid)
+
+    def origins(self, wanted: Collection[int] | None = None, up_to_zxid: int | None = None) -> OriginNotes:
+        """Return no origins, because Apache logs none."""
+        return OriginNotes(wanted)
+
+    def txns(
+        self,
+        after_zxid: int = 0,
+        up_to_zxid: int | None = None,
+        *,
+        containing: bytes | None = None,
+        origins: OriginNotes | None = None,
+    ) -> Iterator[tuple[int, Txn]]:
+        """See `Source.txns`. Making segments only to skip them would cost more than it saves."""
+        end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
+        txns = iter(()) if self._txn_log is None else self._txn_log.txns(after_zxid, end, self.damage)
+        return txns if containing is None else self._counted(txns)
+
+    def as_logged(self, zxid: int, txn: Txn) -> dict[str, Any] | None:
+        block = self._index.blocks[self._index.between(zxid - 1, zxid).start]
+        try:
+            return as_logged.describe(self._bodies(block)[zxid - block.first_zxid], txn)
+        except ProtocolError:  # An operation of a failed multi is unreadable, so only the error is known.
+            return None
+
+    def _counted(self, txns: Iterator[tuple[int, Txn]]) -> Iterator[tuple[int, Txn]]:
+        for count, each in enumerate(txns, 1):
+            if count % _PROGRESS_TXNS == 0:
+                self._progress(f"{count:,} txns read")
+            yield each
+
+    def check(self) -> CheckResult:
+        """Check all checksums and txns, and that each snapshot and the txns after it give the digest in the log."""
+        info, index = self.info, self._index
+        znodes = 0
+        txns = sum(1 for _ in self._counted(self.txns()))
+        ends = [*(base.zxid for base in self._bases[1:]), info.end.zxid]
+        for base, end in zip(self._bases if info.has_whole_tree else (), ends, strict=False):
+            # A gap right before a snapshot is no damage: a leader sends a snapshot to a member that is far behind.
+            if base is not self._bases[-1] and (gaps := index.gaps(base.zxid, end)) and gaps[-1][1] > end:
+                end = gaps[-1][0]
+            past = self._replayed(base, end)
+            znodes += len(past.tree.nodes)
+            self._report_doubts(past)
+            if base is self._bases[-1]:
+                self._warn_of(past)
+            del past
+        return CheckResult(0, len(info.snapshot_files), znodes, len(index.blocks), txns, 0, self.report)
+
+    # --- opening ------------------------------------------------------------------------------------
+
+    def _base_of(self, file: Path, *, is_alone: bool) -> _Base:
+        """Find a snapshot's zxid. Only its name says when it began; its content says when it ended."""
+        named = zxid_in_name(file)
+        if named is not None and not is_alone:
+            return _Base(named, file)
+        self._loaded.clear()
+        past = past_trees.from_snapshot(file, 0, self._progress)
+        past.zxid = past.held_zxid if named is None or past.digest is not None else named
+        if past.fails_digest and self._index.blocks:  # Replaying too much does no harm.
+            past.zxid = min(past.zxid, self._index.blocks[0].first_zxid - 1)
+        base = _Base(past.zxid, file)
+        self._loaded[base] = past
+        return base
+
+    def _describe_files(self, files: FoundFiles) -> None:
+        info, index = self.info, self._index
+        for message in files.unread:
+            self.report.add(Kind.MISSING, message)
+        info.snapshot_files = [(zxid, file.name, file.stat().st_size) for zxid, file in self._bases if file]
+        info.log_file_bytes = sum(file.stat().st_size for file in files.logs)
+        info.log_used_bytes = sum(block.size_bytes for block in index.blocks)
+        info.total_bytes = info.log_file_bytes + sum(size for _, _, size in info.snapshot_files)
+        for file in files.snapshots[:1] if files.logs else ():
+            try:
+                accepted, current = (
+                    layout.epoch_in(file.with_name(name)) for name in ("acceptedEpoch", "currentEpoch")
+                )
+                info.epochs = None if accepted is None or current is None else Epochs(accepted, current)
+            except StorageError as error:
+                self.report.add(Kind.REDUNDANT, error.problem)
+
+    def _describe_history(self) -> None:
+        info, index = self.info, self._index
+        for zxid, _ in self._bases:
+            if not info.reach or zxid > info.reach[-1].last_zxid:
+                gaps = index.gaps(zxid, info.end.zxid)
+                info.reach.append(ZxidRange(zxid, gaps[0][0] if gaps else info.end.zxid))
+        if index.blocks:
+            info.has_segments = True
+            info.first_time_ms = header_of(index.blocks[0].bodies()[0]).time_ms
+            info.last_time_ms = header_of(index.blocks[-1].bodies()[-1]).time_ms
+            for before, after in index.gaps(info.start.zxid, info.end.zxid):
+                self.report.warn(f"the logs have a gap: the txns between {before:#x} and {after:#x} are missing")
+                if 0 < epoch_of(before) < epoch_of(after):  # A member that is sent a snapshot keeps its old log whole.
+                    self.report.warn(
+                        f"the leader changed within that gap, so the last txns up to {before:#x} may never have been"
+                        " committed. Compare the log of another member"
+                    )
+            if epoch_of(info.end.zxid):
+                # Apache does not log commits. But a leader commits all earlier epochs before its first proposal.
+                earlier = index.between(0, epoch_of(info.end.zxid) << 32)
+                info.is_member = True
+                info.committed_zxid = max([self._bases[-1].zxid, *(index.blocks[at].last_zxid for at in earlier[-1:])])
+
+    # --- trees --------------------------------------------------------------------------------------
+
+    def _image(self, zxid: int) -> ConvertedImage:
+        if zxid not in self._latest:
+            self._latest.clear()
+            with gc_paused():
+                past = self._best_tree(zxid)
+                if self._warn_of(past):
+                    past.make_presentable()
+                    self.report.warn(*past.lacks)
+                self._progress(f"sorting {len(past.tree.nodes):,} znodes")
+                self._latest[zxid] = ConvertedImage(past)
+        return self._latest[zxid]
+
+    def _best_tree(self, zxid: int) -> PastTree:
+        """Return the first exact tree, going back through the snapshots, or else the newest that lacks the least."""
+        bases = [base for base in reversed(self._bases) if base.zxid <= zxid]
+        if not bases or any(zxid < after for _, after in self._index.gaps(bases[0].zxid, zxid)):
+            raise self._out_of_reach(zxid)
+        best, attempts = None, 0
+        for base in bases:
+            if best is not None and (attempts == _ATTEMPTS or self._index.gaps(base.zxid, zxid)):
+                break
+            past = self._replayed(base, zxid)
+            if b"" not in past.tree.nodes:
+                continue
+            if not past.doubts():
+                return past
+            attempts += not past.lacks
+            if best is None or (best.lacks and not past.lacks):
+                best = past
+        if best is None:
+            reasons = [finding.message for finding in self.report.findings[:3]]
+            raise DamageError(". ".join(["no tree can be read", *reasons]), where=self.info.path)
+        return best
+
+    def _replayed(self, base: _Base, zxid: int) -> PastTree:
+        if base.file is not None:
+            past = self._loaded.pop(base, None) or past_trees.from_snapshot(base.file, base.zxid, self._progress)
+            for lack in past.lacks:
+                self.report.add(Kind.REDUNDANT, lack)
+        elif self.info.has_whole_tree:
+            past = PastTree("the empty tree", recovery.first_tree(), 0)
+        else:
+            past = past_trees.from_log_alone(self._index, base.zxid, self._progress)
+        past.replay(self._index, zxid, self._progress)
+        return past
+
+    def _first_owners(self) -> dict[bytes, int]:
+        owners: dict[bytes, int] = {}
+        firsts = {reach.first_zxid for reach in self.info.reach}
+        for zxid, file in self._bases:
+            if file is not None and zxid in firsts:
+                owners |= past_trees.from_snapshot(file, zxid, self._progress).tree.owners()
+        return owners
+
+    def _warn_of(self, past: PastTree) -> bool:
+        """Warn of all that is odd about a tree, and return whether it is doubtful."""
+        doubts = past.doubts()
+        self.report.warn(*doubts)
+        self._report_doubts(past)
+        if self.info.has_whole_tree and (orphans := past.tree.orphans()):
+            more = f" and {len(orphans) - 1:,} more" if len(orphans) > 1 else ""
+            self.report.warn(f"ephemeral without a session at {past.zxid:#x}: {text_of(orphans[0])}{more}")
+        return bool(doubts)
+
+    def _report_doubts(self, past: PastTree) -> None:
+        """A fuzzy snapshot is an ordinary file, and so is a log without its snapshot."""
+        if self.info.has_whole_tree and (past.lacks or not past.is_fuzzy):
+            for doubt in past.doubts():
+                self.report.add(Kind.DAMAGED if past.lacks else Kind.UNVERIFIED, doubt)

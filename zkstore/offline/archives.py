@@ -1,0 +1,154 @@
+"""Unpacks tar and zip archives, and single compressed files, into a temporary folder.
+
+Archives come from other people. So only ordinary files are written, never links or devices, and their size is limited.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import tarfile
+import zipfile
+import zlib
+from importlib import import_module
+from pathlib import Path
+from tempfile import TemporaryDirectory, mkdtemp
+from typing import Any, Final
+
+from zkstore.errors import DirectoryUnusableError
+from zkstore.offline.apache.by_content import zxid_in_name
+from zkstore.offline.inspection import source_kind
+from zkstore.offline.inspection.report import Kind, Report
+from zkstore.storage.tree_image import Progress
+
+BYTES_MAX: Final = 16 << 30
+FILES_MAX: Final = 100_000
+
+_DEPTH_MAX: Final = 64
+_PIECE_BYTES: Final = 1 << 16
+_TAR: Final = "a tar archive"
+_ZIP: Final = "a zip archive"
+# The modules that open them. Each is imported on use, because a Python may be built without bz2 or lzma.
+_STREAMS: Final = {_TAR: "io", "a gzip archive": "gzip", "a bzip2 archive": "bz2", "an xz archive": "lzma"}
+# zipfile raises RuntimeError for a password or an unknown compression, and bz2 raises OSError for bad data.
+_ERRORS: Final = (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OSError)
+_OPTIONAL_ERRORS: Final = {"lzma": "LZMAError", "compression.zstd": "ZstdError"}
+_ADVICE: Final = "If you trust it, unpack it yourself and name the folder"
+
+
+def _errors() -> tuple[type[Exception], ...]:
+    """Return what the modules that are imported by now raise for a damaged archive."""
+    return *_ERRORS, *(getattr(sys.modules.get(module), name, OSError) for module, name in _OPTIONAL_ERRORS.items())
+
+
+def head_of(file: Path) -> bytes:
+    """Return enough of a file's first bytes to tell its kind."""
+    with file.open("rb") as content:
+        return content.read(tarfile.BLOCKSIZE)
+
+
+def is_archive(path: Path) -> bool:
+    """Return whether this is a file that can be unpacked."""
+    return path.is_file() and source_kind.archive(head_of(path)) in (_ZIP, *_STREAMS)
+
+
+class Unpacker:
+    """Owns a temporary folder, which is made on first use. The limits hold for all its archives together.
+
+    Attributes:
+        report: names the archives that could be read only in part, and warns of links, which are left out.
+    """
+
+    def __init__(self, progress: Progress) -> None:
+        self.report = Report()
+        self._progress = progress
+        self._root: TemporaryDirectory[str] | None = None
+        self._bytes = self._files = 0
+
+    def close(self) -> None:
+        """Remove all that was unpacked."""
+        if self._root is not None:
+            self._root.cleanup()
+
+    def new_folder(self) -> Path:
+        """Return an empty folder that lasts until `close`."""
+        self._root = self._root or TemporaryDirectory(prefix="zkstore-")
+        return Path(mkdtemp(dir=self._root.name))
+
+    def unpack(self, archive: Path) -> Path:
+        """Return a folder with what can be read of the archive. Raises DirectoryUnusableError."""
+        folder, kind = self.new_folder(), source_kind.archive(head_of(archive))
+        try:
+            if kind == _ZIP:
+                self._unzip(archive, folder)
+            else:
+                with import_module(_STREAMS[kind]).open(archive, "rb") as content:
+                    self._unpack_stream(archive, content, folder)
+        except _errors() as error:
+            if isinstance(error, OSError) and error.errno is not None:
+                raise DirectoryUnusableError(
+                    f"cannot be unpacked into {folder.parents[1]}: {error.strerror}",
+                    where=archive,
+                    advice="If there is no room, set TMPDIR to a folder that has some",
+                ) from error
+            self.report.add(Kind.MISSING, f"this is {kind} that cannot be read to its end ({error})", archive)
+        return folder
+
+    def _unzip(self, archive: Path, folder: Path) -> None:
+        with zipfile.ZipFile(archive) as zipped:
+            self._check_room(archive, sum(member.file_size for member in zipped.infolist()))
+            for member in zipped.infolist():
+                name = member.filename.replace("\\", "/")  # as some programs on Windows write it
+                target = self._target(archive, folder, name)
+                if not name.endswith("/"):
+                    with zipped.open(member) as content:
+                        self._copy(archive, content, target)
+
+    def _unpack_stream(self, archive: Path, content: Any, folder: Path) -> None:
+        is_tar = source_kind.archive(content.read(tarfile.BLOCKSIZE)) == _TAR
+        content.seek(0)
+        if not is_tar:
+            self._copy(archive, content, folder / archive.name)
+            return
+        with tarfile.open(fileobj=content, mode="r:") as tar:
+            for member in tar:
+                self._check_room(archive, member.size)
+                target = self._target(archive, folder, member.name)
+                if member.isfile():
+                    self._copy(archive, tar.extractfile(member), target)
+                elif not member.isdir():
+                    text = f"{archive}: {member.name!r} is a link or a device, and is left out"
+                    self.report.warn(text)
+                    if zxid_in_name(target) is not None:
+                        self.report.add(Kind.MISSING, text)
+            # tarfile takes a cut header for the end. This read also reaches the checksum of a compressed stream.
+            if not content.read(_PIECE_BYTES):
+                raise EOFError("it is cut short")
+
+    def _target(self, archive: Path, folder: Path, name: str) -> Path:
+        self._files += 1
+        parts = name.split("/")
+        if ".." in parts:
+            raise DirectoryUnusableError(f"{name!r} leads out of this archive", where=archive, advice=_ADVICE)
+        if self._files > FILES_MAX or len(parts) > _DEPTH_MAX:
+            message = f"this archive has more than {FILES_MAX:,} files, or more than {_DEPTH_MAX} levels"
+            raise DirectoryUnusableError(message, where=archive, advice=_ADVICE)
+        return folder.joinpath(*parts)
+
+    def _check_room(self, archive: Path, more_bytes: int) -> None:
+        if self._bytes + more_bytes > BYTES_MAX:
+            message = f"this archive unpacks to more than {BYTES_MAX >> 30} GiB"
+            raise DirectoryUnusableError(message, where=archive, advice=_ADVICE)
+
+    def _copy(self, archive: Path, content: Any, target: Path) -> None:
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with target.open("wb") as out:
+            while piece := content.read1(_PIECE_BYTES):
+                self._check_room(archive, len(piece))
+                self._bytes += len(piece)
+                if piece == bytes(len(piece)):  # A log is mostly preallocated zeros.
+                    out.seek(len(piece), os.SEEK_CUR)
+                else:
+                    out.write(piece)
+                self._progress(f"{archive.name}: {self._bytes >> 20:,} MiB unpacked")
+            out.truncate()

@@ -1,0 +1,264 @@
+"""Writes a backup: the tree at one exact zxid and, with `with_history`, all the history that the source has.
+
+The source may be the directory of a running server. All data is verified while it is copied, so a completed backup is
+known to be consistent.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from io import BytesIO
+from pathlib import Path
+from typing import Any, BinaryIO, Final, NamedTuple, Protocol
+
+from zkstore.errors import DamageError, MovedOnError, StorageError
+from zkstore.model import record as records_
+from zkstore.model.sessions import closing_session_id
+from zkstore.offline.backup.content import TreeContent, verified_znodes, znode_count
+from zkstore.offline.inspection import backup_format
+from zkstore.offline.inspection.backup_format import BLOCK_BYTES, SEGMENTS, ZNODES, ImageEntry, Index, LogEntry
+from zkstore.offline.inspection.source import open_source
+from zkstore.offline.inspection.source_info import SourceInfo
+from zkstore.offline.inspection.tree_usage import progress_text
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.version import VERSION
+
+PURGE_ADVICE: Final = "Try again, raise zkstore.historyBytesMax, or leave out --history"
+
+
+class BackupSource(Protocol):
+    """The source of a backup: a `offline.inspection.source.Source`, or a server that is queried over the network."""
+
+    @property
+    def info(self) -> SourceInfo:
+        """The summary of the source."""
+        ...
+
+    def whole_view(self, zxid: int | None = None) -> TreeContent:
+        """Return the tree at `zxid`, or the newest tree for None."""
+        ...
+
+    def segments(self, after_zxid: int = 0, up_to_zxid: int | None = None) -> Iterator[Segment]:
+        """Yield the segments that hold the zxids after `after_zxid` up to `up_to_zxid`."""
+        ...
+
+    def time_ms_at(self, zxid: int) -> int | None:
+        """Return when a txn was proposed, or None if that is unknown."""
+        ...
+
+
+class BackupSummary(NamedTuple):
+    """A summary of a new backup.
+
+    `first_zxid` is the oldest zxid that it covers. Its txns up to `committed_zxid` are known to be committed.
+    """
+
+    zxid: int
+    committed_zxid: int
+    digest: int
+    znodes: int
+    sessions: int
+    first_zxid: int
+    segments: int
+    size_bytes: int
+
+
+def write(
+    source: BackupSource,
+    file: BinaryIO,
+    *,
+    zxid: int | None = None,
+    with_history: bool = False,
+    progress: Callable[[str], None] = lambda _: None,
+    znodes_expected: int | None = None,
+) -> BackupSummary:
+    """Write a backup of `source` at `zxid`, or at its newest zxid. The file need not be seekable.
+
+    `znodes_expected` is the total for progress reports, if the source does not know it. Raises DamageError if the
+    source is damaged, and StorageError if it does not cover `zxid`.
+    """
+    writer = _Writer(file, progress, znodes_expected)
+    view = source.whole_view(zxid)
+    writer.put(backup_format.MAGIC)
+    images: list[ImageEntry] = []
+    log: LogEntry | None = None
+    segments = 0
+    reach = source.info.reach[-1] if source.info.reach else None
+    if with_history and reach is not None and reach.first_zxid < view.zxid:
+        oldest = source.whole_view(reach.first_zxid)
+        # The log goes first, because a purge would take it away, while an open snapshot stays readable.
+        segments, log = writer.log(source, oldest.zxid, view.zxid)
+        images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
+    crc = log.end[1] if log is not None and log.end[0] == view.zxid else _crc_at(source, view.zxid)
+    images.append(writer.image(view, crc))
+    info = source.info
+    info.report.require()  # Without the index, nobody takes what a pipe has got for a backup.
+    committed_zxid = view.zxid if info.is_committed else min(view.zxid, info.committed_zxid)
+    index = Index(
+        made_ms=time.time_ns() // 1_000_000,
+        maker=f"zkstore {VERSION}",
+        store_id=info.store_id,
+        ensemble_id=bytes.fromhex(info.ensemble_id) if info.ensemble_id else None,
+        epochs=(0, 0) if info.epochs is None else (info.epochs.accepted, info.epochs.current),
+        images=tuple(images),
+        log=log,
+        committed_zxid=committed_zxid,
+    )
+    writer.end(index)
+    if writer.has_overflowed and file.seekable():
+        file.seek(0)
+        file.write(backup_format.MAGIC_OF_OVERFLOWED)
+        file.flush()
+    newest = images[-1]
+    return BackupSummary(
+        newest.zxid,
+        committed_zxid,
+        newest.digest,
+        newest.znodes,
+        sum(closing_session_id(*session) is None for session in newest.sessions.values()),
+        images[0].zxid if log is not None else newest.zxid,
+        segments,
+        writer.at,
+    )
+
+
+def read_back(path: Path, progress: Callable[[str], None]) -> None:
+    """Check a new backup's blocks, the digests of its trees and the chain of its log. Raises DamageError."""
+    try:
+        with open_source(path) as backup:
+            deque(backup.segments(), maxlen=0)
+            for image in backup.info.snapshots:
+                count = 0
+                for rows in backup.whole_view(image.zxid).slices():
+                    count += len(rows)
+                    progress(f"{progress_text(count, image.znodes)} znodes read back")
+    except StorageError as error:
+        raise DamageError(f"the new backup cannot be read back: {error.problem}", advice="Check that disk") from error
+
+
+def _crc_at(source: BackupSource, zxid: int) -> int:
+    """Return the CRC of the segment that ends at `zxid`, or 0 if it is unknown or no segment ends there."""
+    info = source.info
+    known = {info.end.zxid: info.end.crc, info.start.zxid: info.start.crc}
+    for image in (info.checkpoint, *info.snapshots):
+        if image is not None:
+            known.setdefault(image.zxid, image.crc)
+    return known.get(zxid, 0)
+
+
+def _cut(segment: Segment, zxid: int) -> Segment:
+    """Return the segment truncated after `zxid`. The requested zxid may be in the middle of a group commit."""
+    return segments_.encode(
+        segments_.txns(segment)[: zxid - segment.first_zxid + 1],
+        prev_zxid=segment.prev_zxid,
+        first_zxid=segment.first_zxid,
+        digest_zxid=segment.digest_zxid,
+        digest=segment.digest,
+        prev_crc=segment.prev_crc,
+        notes=[note for note in segments_.notes(segment) if note.zxid <= zxid],
+    )
+
+
+class _Writer:
+    """Appends blocks to the file. It tracks the offset, and whether any znode has an overflowed counter."""
+
+    def __init__(self, file: BinaryIO, progress: Callable[[str], None], znodes_expected: int | None) -> None:
+        self._is_stream = not file.readable()  # Then each block is read back before it leaves.
+        self.at = 0
+        self.has_overflowed = False
+        self._file = file
+        self._progress = progress
+        self._znodes_expected = znodes_expected
+
+    def put(self, data: bytes) -> int:
+        """Append to the file, and return the offset at which the data starts."""
+        at = self.at
+        self._file.write(data)
+        self.at += len(data)
+        return at
+
+    def _put_block(self, kind: int, rows: list[Any]) -> int:
+        block = backup_format.pack(kind, rows)
+        if self._is_stream and backup_format.read(BytesIO(block), 0, kind, Path("-")) != tuple(rows):
+            raise DamageError("a block of the backup reads back differently", advice="Check this machine's memory")
+        return self.put(block)
+
+    def image(self, content: TreeContent, crc: int) -> ImageEntry:
+        """Write a whole tree. Raises DamageError if it does not match its digest."""
+        blocks: list[tuple[bytes, int]] = []
+        znodes = data_bytes = ephemerals = 0
+        for rows in _blocks(verified_znodes(content)):
+            blocks.append((rows[0][0], self._put_block(ZNODES, rows)))
+            znodes += len(rows)
+            for path, record in rows:
+                stat = records_.stat_of(record)
+                data_bytes += len(path) + stat.data_length
+                ephemerals += stat.ephemeral_owner != 0
+                if record[-1] == records_.OVERFLOWED_END and records_.counter_has_overflowed(record):
+                    self.has_overflowed = True
+            self._progress(f"{progress_text(znodes, znode_count(content) or self._znodes_expected)} znodes written")
+        sessions = {number: (one.timeout_ms, one.password) for number, one in content.sessions.items()}
+        return ImageEntry(content.zxid, content.digest, crc, znodes, data_bytes, ephemerals, sessions, tuple(blocks))
+
+    def log(self, source: BackupSource, after_zxid: int, up_to_zxid: int) -> tuple[int, LogEntry]:
+        """Write all segments between two zxids. Return their count and the log's index entry."""
+        blocks: list[tuple[int, int]] = []
+        start = end = (after_zxid, _crc_at(source, after_zxid))
+        count = size = written = 0
+        waiting: list[bytes] = []
+        first_zxid = 0
+        first_time_ms = None
+        for whole in source.segments(after_zxid, up_to_zxid):
+            if whole.prev_zxid != end[0]:
+                break
+            segment = whole if whole.last_zxid <= up_to_zxid else _cut(whole, up_to_zxid)
+            if not count:
+                first_time_ms = segments_.txns(segment)[0].time_ms
+            if not waiting:
+                first_zxid = segment.first_zxid
+            waiting.append(segment.data)
+            size += len(segment.data)
+            count, end = count + 1, (segment.last_zxid, segment.crc)
+            if size >= BLOCK_BYTES:
+                blocks.append((first_zxid, self._put_block(SEGMENTS, waiting)))
+                written += size
+                size, waiting = 0, []
+                self._progress(
+                    f"{progress_text(written >> 10, source.info.log_used_bytes >> 10)} KiB of history written"
+                )
+        if waiting:
+            blocks.append((first_zxid, self._put_block(SEGMENTS, waiting)))
+        source.info.report.require()
+        if end[0] != up_to_zxid:
+            raise MovedOnError(
+                f"the server has purged the txns after {end[0]:#x} before they were copied",
+                where=source.info.path,
+                advice=PURGE_ADVICE,
+            )
+        return count, LogEntry(start, end, first_time_ms, source.time_ms_at(end[0]), tuple(blocks))
+
+    def end(self, index: Index) -> None:
+        """Write the index and the trailer."""
+        content = index._asdict()
+        content["images"] = [image._asdict() for image in index.images]
+        content["log"] = None if index.log is None else index.log._asdict()
+        at = self.put(backup_format.pack(backup_format.INDEX, content))
+        self.put(backup_format.pack_end(at))
+        self._file.flush()
+
+
+def _blocks(znodes: Iterator[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Group the znodes into blocks of about `BLOCK_BYTES`."""
+    rows: list[tuple[bytes, bytes]] = []
+    size = 0
+    for row in znodes:
+        rows.append(row)
+        size += len(row[0]) + len(row[1])
+        if size >= BLOCK_BYTES:
+            yield rows
+            rows, size = [], 0
+    if rows:
+        yield rows

@@ -1,0 +1,54 @@
+"""The input of an export: one tree at one zxid. A `View` of `zkstore.offline.inspection` implements it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Protocol
+
+from zkstore.common.checksum import crc32
+from zkstore.errors import DamageError
+from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
+from zkstore.offline.inspection.view import View
+
+
+class TreeContent(Protocol):
+    """A tree that can be iterated more than once."""
+
+    @property
+    def zxid(self) -> int:
+        """The zxid of its last txn."""
+        ...
+
+    @property
+    def digest(self) -> int:
+        """The digest of all its znodes and sessions."""
+        ...
+
+    @property
+    def sessions(self) -> Mapping[int, SessionRecord]:
+        """All sessions, by id."""
+        ...
+
+    def znodes(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield every znode as (path, record) in path order, which puts parents before children."""
+        ...
+
+
+def znode_count(content: TreeContent) -> int | None:
+    """Return the number of znodes, or None if that would require reading them."""
+    return content.znodes_expected if isinstance(content, View) else None
+
+
+def verified_znodes(content: TreeContent) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the znodes, and raise DamageError after the last one if they do not match the digest."""
+    actual = sum(session_digest(number, session) for number, session in content.sessions.items())
+    for path, record in content.znodes():
+        actual += crc32(record, crc32(path))
+        yield path, record
+    actual &= DIGEST_MASK
+    if actual != content.digest:
+        raise DamageError(
+            f"the tree's digest is {actual:016x}, and should be {content.digest:016x}",
+            zxid=content.zxid,
+            advice="Nothing was written; `zkstore verify` lists the damage",
+        )

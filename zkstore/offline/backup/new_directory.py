@@ -1,0 +1,183 @@
+"""Creates a new data directory from an imported or restored tree, atomically.
+
+The data is built in a hidden subdirectory, read back, and then moved into place. A crash in between leaves nothing that
+a server would start from. Existing files are never overwritten.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore import limits
+from zkstore.common.checksum import crc32
+from zkstore.errors import DirectoryUnusableError, StorageError
+from zkstore.model import record as records_
+from zkstore.model.client_limits import LIMITS
+from zkstore.model.paths import CONFIG
+from zkstore.model.sessions import without_tombstones
+from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
+from zkstore.model.zxid import epoch_of
+from zkstore.offline.inspection.tree_usage import progress_text
+from zkstore.storage.checked_json import ShutdownMarker
+from zkstore.storage.directory import IMPORT_TEMP_NAME
+from zkstore.storage.durable_files import make_directory, sync_directory, to_storage_error
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.restored_epochs import promise_after
+from zkstore.storage.store import Store
+from zkstore.storage.tree_image import ImageMark
+
+_ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", IMPORT_TEMP_NAME})
+"""The entries that the target may already contain."""
+
+_MOVE_ORDER: Final = ("snapshots", "log", "tree", "clean")
+"""The order in which the parts are moved into place; the format file follows last. With only the log, a server refuses
+to start. Once the tree is there, the data is complete.
+"""
+
+_LIMIT_PREFIX: Final = LIMITS + b"/"
+_BATCH_ZNODES: Final = 20_000
+
+
+class NewDirectory(NamedTuple):
+    """A summary of the new data directory."""
+
+    zxid: int
+    digest: int
+    znodes: int
+    sessions: int
+
+
+def require_empty(root: Path) -> None:
+    """Raise DirectoryUnusableError if the directory contains anything that could be lost."""
+    try:
+        names = sorted({entry.name for entry in root.iterdir()} - _ALLOWED_NAMES) if root.exists() else []
+    except OSError as error:
+        raise DirectoryUnusableError(
+            f"cannot be used: {error.strerror or error}", where=root, advice="Name a new directory"
+        ) from error
+    if names:
+        shown = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+        raise DirectoryUnusableError(
+            f"this directory is not empty ({shown}), and nothing is ever overwritten",
+            where=root,
+            advice="Name a new directory, or move away what is in this one",
+        )
+
+
+def create_data_directory(
+    root: Path,
+    znodes: Iterable[tuple[bytes, bytes]],
+    sessions: dict[int, SessionRecord],
+    zxid: int,
+    epochs: Epochs,
+    progress: Callable[[str], None] = lambda _: None,
+    *,
+    expected: int | None = None,
+    gives_up_later: bool = False,
+) -> NewDirectory:
+    """Make `root` the data directory of a cleanly stopped server that holds these znodes at `zxid`.
+
+    `znodes` are (path, record), preferably in path order. `expected` is their approximate number, for progress reports.
+    The data of /zookeeper/config is cleared, because it lists the members of the old ensemble. The first leader of a
+    new ensemble writes its own. Limits on clients are emptied too, so that no file can bring one along.
+
+    `gives_up_later` means that the old history may have had later zxids, which clients may have seen. The new servers
+    then start in a higher epoch than all of those, so that no zxid is reused and such clients can reconnect.
+
+    Raises StorageError, and whatever the iterable raises. A failure leaves nothing behind.
+    """
+    require_empty(root)
+    epochs = _epochs_after(zxid, epochs, gives_up_later, root)
+    was_there = root.exists()
+    make_directory(root)
+    temporary = root / IMPORT_TEMP_NAME
+    shutil.rmtree(temporary, ignore_errors=True)
+    is_done = False
+    try:
+        landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
+        for name in (*_MOVE_ORDER, "format"):
+            if (temporary / name).exists():
+                (temporary / name).rename(root / name)
+                sync_directory(root)
+        is_done = True
+        return landed
+    except OSError as error:
+        raise to_storage_error(error, root) from error
+    finally:
+        shutil.rmtree(temporary, ignore_errors=True)
+        if not is_done and not was_there:
+            shutil.rmtree(root, ignore_errors=True)
+
+
+def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -> Epochs:
+    """Return the epochs with which a server continues after `zxid`. Raises StorageError if no epoch is left."""
+    current = max(epochs.current, epoch_of(zxid))
+    accepted = max(epochs.accepted, current)
+    if gives_up_later:
+        accepted = promise_after(accepted)
+    if accepted >= limits.EPOCH_MAX:
+        raise StorageError(
+            f"no server could start on this tree, as of zxid {zxid:#x} and epoch {max(epochs.accepted, current):#x},"
+            f" and the last epoch is {limits.EPOCH_MAX:#x}",
+            where=root,
+            advice="If you wrote the zxids or epochs in lines of JSON yourself, write lower ones",
+        )
+    return Epochs(accepted, current)
+
+
+def _without_settings(znode: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
+    path, record = znode
+    if (path != CONFIG and not path.startswith(_LIMIT_PREFIX)) or not records_.data_of(record):
+        return znode
+    stat = records_.stat_of(record)._replace(data_length=0)
+    return path, records_.make(b"", stat, owner=stat.ephemeral_owner) + record[records_.image_end(record) :]
+
+
+def _build(
+    temporary: Path,
+    znodes: Iterable[tuple[bytes, bytes]],
+    sessions: dict[int, SessionRecord],
+    zxid: int,
+    epochs: Epochs,
+    progress: Callable[[str], None],
+    expected: int | None,
+    gives_up_later: bool,
+) -> NewDirectory:
+    store = Store.open(temporary)
+    marker = None
+    try:
+        store.recover()
+        incoming = store.begin_incoming()
+        digest = sum(session_digest(number, session) for number, session in sessions.items())
+        count, batch = 0, []
+        for znode in map(_without_settings, znodes):
+            batch.append(znode)
+            digest += crc32(znode[1], crc32(znode[0]))
+            if len(batch) == _BATCH_ZNODES:
+                count += len(batch)
+                incoming.put_incoming(batch)
+                batch = []
+                progress(f"{progress_text(count, expected)} znodes written")
+        count += len(batch)
+        incoming.put_incoming(batch)
+        digest &= DIGEST_MASK
+        if not zxid and digest != Tree.new().digest:
+            zxid = 1  # At zxid 0, each server assumes that all others have the same empty tree.
+        # There is no log, so derive the CRC from the digest. Equal trees at equal zxids then continue the same chain.
+        crc = crc32(digest.to_bytes(8, "big")) if zxid else 0
+        incoming.finish(ImageMark(zxid, digest, crc, restarts_log=True), sessions)
+        store.log.set_epochs(epochs)
+        if gives_up_later:
+            store.log.set_discarded_zxids(zxid, epochs.accepted + 1 << 32)
+        of_all = f" of {count:,} znodes"
+        incoming.progress = lambda text: progress(f"reading back: {text.replace(' znodes', of_all)}")
+        store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")
+        store.install(incoming)
+        marker = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
+        return NewDirectory(zxid, digest, count, len(without_tombstones(sessions)))
+    finally:
+        store.close(marker)

@@ -1,0 +1,368 @@
+"""Collects the `SourceInfo` of a data directory. Each part is opened separately, so damage does not hide the rest."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
+from zkstore.model import zxid as zxids
+from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
+from zkstore.offline.inspection.report import Kind, Report
+from zkstore.offline.inspection.source_info import ImageInfo, SourceInfo, ZxidRange
+from zkstore.offline.inspection.stored_image import EmptyImage, StoredImage, UnfinishedImageError
+from zkstore.offline.inspection.stored_log import JournalAlone, StoredLog
+from zkstore.offline.inspection.view import Opener
+from zkstore.protocol import segment as segments_
+from zkstore.storage import backup_markers, directory, durable_files, history_archive
+from zkstore.storage.checked_json import read_shutdown_marker
+from zkstore.storage.directory import DataDirectory
+from zkstore.storage.lock import holder_of
+from zkstore.storage.recovery import is_install_unfinished
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.snapshots import Snapshots
+
+SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None, Callable[[], None]]
+
+_ATTEMPTS: Final = 100
+_PAUSES_S: Final = (0.0, 0.01, 0.02, 0.05)
+
+
+def open_image(path: Path) -> SourceParts:
+    """Open a single checkpoint or snapshot. Raises StorageError if it cannot be read."""
+    kind = "snapshot" if (path / "checksum").exists() else "checkpoint"
+    info = SourceInfo(path, kind)
+    image_info = _read_image_info(path, kind, info.report, Kind.MISSING)
+    info.formats["image"] = image_info.format_version
+    info.start = info.end = SegmentEnd(image_info.zxid, image_info.crc)
+    if kind == "snapshot":
+        info.snapshots = [image_info]
+    else:
+        info.checkpoint = image_info
+    info.total_bytes = durable_files.disk_usage_bytes(path)
+    info.reach = [ZxidRange(image_info.zxid, image_info.zxid)]
+    return info, [(image_info.zxid, _opener(path, kind))], None, lambda: None
+
+
+def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
+    """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
+    for pause_s in _PAUSES_S:
+        info, _, _, close = parts = _open_directory(path, log_directory)
+        if not info.report.findings or (pause_s and not info.holder):
+            return parts
+        close()  # A file may look damaged while a server writes or replaces it.
+        time.sleep(pause_s)
+    return _open_directory(path, log_directory)
+
+
+def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
+    layout = directory.locate(path, log_directory)
+    info = SourceInfo(path, "data directory")
+    report = info.report
+    try:
+        store_id = directory.store_id(layout)
+        if store_id is None:
+            report.add(Kind.REDUNDANT, "there is no format file", layout.format)
+        else:
+            info.formats["directory"], info.store_id = directory.format_version(layout), store_id.hex()
+    except FormatTooNewError:
+        raise
+    except StorageError as error:
+        report.add(Kind.REDUNDANT, error)
+    _read_markers(layout, info)
+    applied_zxid = backup_markers.read_committed(layout.root)
+    images = _images(layout, info)
+    losses: list[StorageError] = []
+    table = _open_log(layout, info, losses)  # Open the log last, so that a running server's log covers all the images.
+    if info.unfinished and (table is None or table.start.zxid or images):  # The first checkpoint may be unfinished.
+        report.add(Kind.REDUNDANT, info.unfinished)
+    if table is not None and info.store_id and table.store_id is not None and table.store_id.hex() != info.store_id:
+        report.add(Kind.MISSING, "this log belongs to another data directory", layout.log)
+    if table is not None:
+        _check_checkpoint_zxid(table, images, info)
+    log = _journal_alone(layout, info) if table is None else _unless_restarted(table, images, info)
+    if log is None and not images:
+        reasons = [*map(str, losses), *(finding.message for finding in report.findings)]
+        raise DamageError(". ".join(["nothing in this data directory can be read", *reasons]), where=path)
+    if log is not None and max((zxid for zxid, _ in images), default=0) < info.start.zxid:
+        text = f"no checkpoint or snapshot has the writes up to {info.start.zxid:#x}, where the log begins"
+        report.add(Kind.DAMAGED, text, layout.tree)
+    _measure(layout, log, images, info)
+    _judge_end(info, losses)
+    # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
+    if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
+        info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
+    return info, images, log, (lambda: None) if log is None else log.close
+
+
+def time_text(time_ms: int) -> str:
+    """Format a time in the local zone, with its offset: 2026-03-01 14:00:05+01:00."""
+    try:
+        return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(" ", "seconds")
+    except (ValueError, OverflowError, OSError):
+        return f"{time_ms} ms"
+
+
+def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
+    """Return when a txn was proposed, or None if the log does not have it or cannot be read there."""
+    try:
+        segment = log.segment_at(zxid)
+        if segment is None or segment.last_zxid < zxid:
+            return None
+        return segments_.txns(segment)[zxid - segment.first_zxid].time_ms
+    except DamageError:
+        return None
+
+
+# --- the parts ------------------------------------------------------------------------------------
+
+
+def _judge_end(info: SourceInfo, losses: list[StorageError]) -> None:
+    """Report the doubts about the end of the log. After a clean shutdown, the marker says where that is."""
+    clean = info.clean
+    is_proved = clean is not None and clean.zxid == info.end.zxid and not info.stranded
+    for loss in losses:
+        info.report.add(Kind.REDUNDANT if is_proved else Kind.MISSING, loss)
+    if clean is not None and clean.zxid > info.end.zxid:
+        text = f"the server shut down cleanly at {clean.zxid:#x}, but its data ends at {info.end.zxid:#x}"
+        info.report.add(Kind.MISSING, f"{text}: files were lost or replaced", info.path)
+
+
+def _journal_alone(layout: DataDirectory, info: SourceInfo) -> JournalAlone | None:
+    ends = [SegmentEnd(image.zxid, image.crc) for image in (info.checkpoint, *info.snapshots) if image is not None]
+    try:
+        log = JournalAlone(layout.log, max(ends, default=info.start))
+    except StorageError:  # The log is already reported as unreadable.
+        return None
+    info.stranded = log.stranded
+    if not log.unflushed:
+        return None
+    info.start, info.end, info.has_segments, info.awaiting = log.start, log.end, True, len(log.unflushed)
+    return log
+
+
+def _open_log(layout: DataDirectory, info: SourceInfo, losses: list[StorageError]) -> StoredLog | None:
+    if not (layout.log / "data.mdb").exists():
+        advice = "If it is kept elsewhere, name that directory with --log-directory"
+        losses.append(StorageError("there is no log", where=layout.log, advice=advice))
+        return None
+    info.log_path = layout.log
+    try:
+        log = StoredLog(layout.log)
+    except FormatTooNewError:
+        raise
+    except StorageError as error:
+        losses.append(error)
+        return None
+    info.formats["log"] = log.format_version
+    info.formats["segment"] = segments_.FORMAT_VERSION
+    info.epochs = log.epochs
+    info.ensemble_id = "" if log.ensemble_id is None else log.ensemble_id.hex()
+    info.start, info.end = log.start, log.end
+    info.has_segments, info.awaiting = log.has_segments, len(log.unflushed)
+    info.log_used_bytes, info.log_file_bytes = log.used_bytes, log.size_bytes
+    info.history_bytes_max, info.forgotten = log.history_bytes_max, log.forgotten
+    info.stranded = log.stranded
+    losses += log.losses
+    for damage in log.damage:
+        info.report.add(Kind.REDUNDANT, damage)
+    return log
+
+
+def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]:
+    images: list[tuple[int, Opener]] = []
+    checkpoint = layout.tree
+    if not checkpoint.exists() and (layout.root / f".{checkpoint.name}.doomed").exists():
+        checkpoint = layout.incoming  # A crash interrupted `Checkpoint.replace_by` between its two renames.
+    places = [(checkpoint, "checkpoint")] if (checkpoint / "data.mdb").exists() else []
+    with suppress(OSError):
+        places += [(snapshot.path, "snapshot") for snapshot in Snapshots(layout.snapshots).all()]
+    for place, kind in places:
+        try:
+            image_info = _read_image_info(place, kind, info.report, Kind.REDUNDANT)
+        except FormatTooNewError:
+            raise
+        except UnfinishedImageError as error:
+            info.unfinished = str(error)
+            continue
+        except StorageError as error:
+            if place.exists():  # Otherwise a running server has just purged it.
+                info.report.add(Kind.REDUNDANT, error)
+            continue
+        if kind == "checkpoint":
+            info.checkpoint = image_info
+        elif image_info.zxid != int(place.name, 16):
+            info.report.add(Kind.REDUNDANT, "the content does not match the name", place)
+            continue
+        else:
+            info.snapshots.append(image_info)
+        images.append((image_info.zxid, _opener(place, kind)))
+        info.formats["image"] = max(image_info.format_version, info.formats.get("image", 0))
+    return images
+
+
+def _read_image_info(path: Path, kind: str, report: Report, if_older: Kind) -> ImageInfo:
+    """With a damaged meta page, the file may show an older tree. That is reported as `if_older`."""
+    image = _opened(path, kind)
+    for problem in image.problems:
+        report.add(if_older, problem)
+    try:
+        mark, counts = image.mark, image.counts
+        size_bytes = durable_files.disk_usage_bytes(path)
+        znodes, format_version = image.znodes, image.format_version
+    finally:
+        image.close()
+    return ImageInfo(
+        kind,
+        path,
+        mark.zxid,
+        mark.digest,
+        mark.crc,
+        znodes,
+        None if counts is None else counts.data_bytes,
+        None if counts is None else counts.ephemerals,
+        size_bytes,
+        format_version,
+    )
+
+
+def _opened(path: Path, kind: str) -> StoredImage:
+    for attempt in range(_ATTEMPTS):
+        try:
+            return StoredImage(path, kind)
+        except MovedOnError:
+            if attempt == _ATTEMPTS - 1:
+                raise
+    raise AssertionError("the last attempt returns or raises")
+
+
+def _opener(path: Path, kind: str) -> Opener:
+    def opened() -> TreeImage:
+        """Open the image. Raises MovedOnError if it has been removed, and StorageError if it is unreadable."""
+        try:
+            return _opened(path, kind)
+        except StorageError as error:
+            if path.exists():
+                raise
+            raise MovedOnError("a running server has removed it", where=path) from error
+
+    return opened
+
+
+def _crc_at(log: StoredLog, zxid: int) -> int | None:
+    """Return the CRC of the chain at this zxid, or None if no readable segment ends there or continues it."""
+    for segment in log.segments(max(zxid - 1, 0), log.end.zxid, damage=[]):
+        return {segment.prev_zxid: segment.prev_crc, segment.last_zxid: segment.crc}.get(zxid)
+    return None
+
+
+def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
+    """A mark has no checksum, and with a wrong zxid an old tree may pass for the newest. Its CRC shows its place."""
+    stated = info.checkpoint
+    if (
+        stated is None
+        or not stated.crc
+        or log.start == (stated.zxid, stated.crc)
+        or _crc_at(log, stated.zxid) == stated.crc
+    ):
+        return
+    segments = log.segments(0, log.end.zxid, damage=[])
+    ends = chain.from_iterable(((each.prev_zxid, each.prev_crc), (each.last_zxid, each.crc)) for each in segments)
+    zxid = next((zxid for zxid, crc in ends if crc == stated.crc), stated.zxid)
+    if zxid == stated.zxid:
+        return
+
+    def corrected() -> TreeImage:
+        image = _opened(stated.path, stated.kind)
+        if image.mark.crc == stated.crc:
+            image.mark = image.mark._replace(zxid=zxid)
+        return image
+
+    info.report.add(Kind.REDUNDANT, f"it says that it is of {stated.zxid:#x}, but the log shows {zxid:#x}", stated.path)
+    info.checkpoint, images[0] = stated._replace(zxid=zxid), (zxid, corrected)
+
+
+def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> StoredLog | None:
+    """Return the log, or None if the checkpoint has just been installed from elsewhere and so supersedes it."""
+    checkpoint = info.checkpoint
+    if checkpoint is None or log.start == (checkpoint.zxid, checkpoint.crc):
+        return log
+    image = _opened(checkpoint.path, "checkpoint")
+    image.close()
+    if not image.mark.restarts_log:
+        return log
+    if not is_install_unfinished(image.mark, log.start, log.end, partial(_crc_at, log)):
+        info.start = SegmentEnd(checkpoint.zxid, checkpoint.crc)
+        kind = Kind.REDUNDANT if _crc_at(log, checkpoint.zxid) == checkpoint.crc else Kind.MISSING
+        info.report.add(kind, "the log and the checkpoint name different starts", log.path)
+        return log
+    log.close()
+    info.report.warn(
+        f"the tree came from elsewhere at {checkpoint.zxid:#x}; the log and the snapshots belong to the previous tree,"
+        " and are removed at the next start"
+    )
+    images[:] = [(at, opener) for at, opener in images if at == checkpoint.zxid][:1]
+    info.start = info.end = SegmentEnd(checkpoint.zxid, checkpoint.crc)
+    info.snapshots, info.has_segments, info.committed_zxid = [], False, checkpoint.zxid
+    return None
+
+
+def _measure(layout: DataDirectory, log: SegmentLog | None, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
+    """Fill in how far back the history reaches, and its size."""
+    newest = max(images, key=lambda image: image[0], default=(0, None))[0]
+    if log is None:
+        if info.end.zxid < newest:
+            info.start = info.end = SegmentEnd(newest, 0)
+    else:
+        if log.end.zxid < newest:
+            info.report.add(
+                Kind.MISSING, f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}"
+            )
+            info.end = SegmentEnd(newest, 0)
+        if info.start.zxid == 0:
+            images.append((0, EmptyImage))
+        info.first_time_ms = _first_time_ms(log)
+        info.last_time_ms = time_ms_at(log, log.end.zxid)
+        info.committed_zxid = max(newest, _committed_zxid(log), 0 if info.clean is None else info.clean.zxid)
+    at = sorted({zxid for zxid, _ in images})
+    info.reach = [ZxidRange(zxid, zxid) for zxid in at if zxid < info.start.zxid]
+    begin = min((zxid for zxid in at if zxid >= info.start.zxid), default=None)
+    if begin is not None:
+        info.reach.append(ZxidRange(begin, info.end.zxid))
+    info.total_bytes = sum(durable_files.disk_usage_bytes(root) for root in layout.roots)
+
+
+def _committed_zxid(log: SegmentLog) -> int:
+    """Return the newest zxid that is known to be committed.
+
+    Normally that is the zxid of the digest in the newest segment. Everything is committed on a standalone server, and
+    on an observer of an Apache leader whose ensemble is in sync.
+    """
+    if isinstance(log, StoredLog) and log.committed_epoch and log.committed_epoch == log.epochs.accepted:
+        return log.end.zxid
+    try:
+        segment = log.segment_at(log.end.zxid)
+    except DamageError:
+        return 0
+    return 0 if segment is None else segment.digest_zxid
+
+
+def _first_time_ms(log: SegmentLog) -> int | None:
+    damage: list[DamageError] = []
+    segment = next(log.segments(log.start.zxid, log.end.zxid, damage=damage), None)
+    return None if segment is None else time_ms_at(log, segment.first_zxid)
+
+
+def _read_markers(layout: DataDirectory, info: SourceInfo) -> None:
+    try:
+        info.clean = read_shutdown_marker(layout.clean)
+    except DamageError as error:
+        info.report.add(Kind.REDUNDANT, error)
+    info.holder = holder_of(layout.root)
+    info.pasts = history_archive.copies(layout)

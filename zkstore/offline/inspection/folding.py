@@ -1,0 +1,51 @@
+"""Adds up numbers by the pattern of their paths, with look-alike names folded as `zkstore top` folds them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final
+
+from zkstore.model.integers import unpack_int32
+from zkstore.model.paths import ROOT
+from zkstore.offline.inspection.tree_usage import Usage
+from zkstore.replica.load.patterns import Patterns, shortened
+from zkstore.storage.lmdb_file.page_file import Rows
+
+# Paths that differ only in these digits have the same pattern. A zero may begin a hex number.
+_SAME_DIGITS: Final = bytes.maketrans(b"23456789", b"11111111")
+
+
+class FoldedTotals:
+    """A count and a size for each pattern. The subtree `below` keeps its own name."""
+
+    def __init__(self, below: bytes = ROOT) -> None:
+        self._prefix = below.rstrip(b"/")
+        self._patterns = Patterns()
+        self._fold = lru_cache(1 << 14)(self._patterns.fold)
+        self._totals: dict[bytes, list[int]] = defaultdict(lambda: [0, 0])
+
+    def add(self, path: bytes, count: int, size_bytes: int) -> None:
+        """Add to the pattern of a path in the subtree."""
+        rest = b"" if path == ROOT else shortened(path[len(self._prefix) :])
+        sums = self._totals[self._fold(rest.translate(_SAME_DIGITS))]
+        sums[0] += count
+        sums[1] += size_bytes
+
+    def add_znodes(self, slices: Iterable[Rows], *, sign: int = 1, depth: int | None = None) -> None:
+        """Add or subtract a subtree. Znodes more than `depth` levels down count for their ancestor there."""
+        parts = None if depth is None else self._prefix.count(b"/") + depth + 1
+        for rows in slices:
+            for path, record in rows:
+                at = path if parts is None else b"/".join(path.split(b"/")[:parts])
+                self.add(at, sign, sign * (len(path) + max(unpack_int32(record)[0], 0)))
+
+    def totals(self) -> list[Usage]:
+        """Return the totals, in the order of their patterns."""
+        merged: dict[bytes, list[int]] = defaultdict(lambda: [0, 0])
+        for pattern, (count, size_bytes) in self._totals.items():
+            sums = merged[self._prefix + self._patterns.refold(pattern) or ROOT]
+            sums[0] += count
+            sums[1] += size_bytes
+        return [Usage(pattern, *sums) for pattern, sums in sorted(merged.items())]

@@ -1,0 +1,220 @@
+"""Computes which znodes the log changes between a tree image and a later zxid.
+
+`model.apply` applies the txns, as on every server, but to a partial tree. That tree holds only the znodes that the txns
+touch, the parents of created and deleted znodes, and all quotas. The digest is updated incrementally from the image's,
+so the digests in the segments are verified as in recovery. Memory grows with the number of touched znodes, not with the
+size of the tree or the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextvars import ContextVar
+from typing import Final
+
+from zkstore.common.checksum import crc32
+from zkstore.errors import DamageError
+from zkstore.model import apply, quota_paths
+from zkstore.model.paths import CONFIG, ROOT, parent_of
+from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
+from zkstore.model.txns import (
+    CloseSessionTxn,
+    CreateSessionTxn,
+    CreateTxn,
+    DeleteTxn,
+    ErrorTxn,
+    MultiTxn,
+    ReconfigTxn,
+    Txn,
+)
+from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
+from zkstore.protocol import segment as segments_
+from zkstore.storage.recovery import BAD_TXN_ERRORS, DIGESTS_KEPT
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.tree_image import TreeCounts
+
+GUARD: Final[ContextVar[Callable[[], None]]] = ContextVar("guard", default=lambda: None)
+"""A callback that runs periodically while an overlay grows. A server sets one that raises if memory runs low."""
+_GUARD_EVERY_BYTES: Final = 1 << 20
+
+
+class Overlay:
+    """The difference between a tree image and the tree at a later zxid.
+
+    Attributes:
+        zxid: the zxid that was reached. It is lower than requested if the log is damaged, or `is_done` is False.
+        digest: the digest of the whole tree at that zxid.
+        records: the changed records by path. None stands for a deleted znode.
+        paths: the keys of `records`, sorted.
+        sessions: all sessions that are alive at that zxid.
+        change: the difference from the image's counts.
+        txns: the number of txns applied.
+        damage: the error that stopped the replay early, or None.
+        is_done: False if the replay stopped after `step_bytes` of the log, before the requested zxid.
+        crc: the CRC of the last segment applied.
+        digests: the most recent digests by zxid, for the next step.
+    """
+
+    def __init__(
+        self,
+        image: TreeImage,
+        log: SegmentLog | None,
+        zxid: int,
+        step_bytes: int | None = None,
+        digests: dict[int, int] | None = None,
+    ) -> None:
+        mark = image.mark
+        self.zxid, self.digest, self.crc, self.txns = mark.zxid, mark.digest, mark.crc, 0
+        self.digests = {} if digests is None else digests
+        self.digests[mark.zxid] = mark.digest
+        self.is_done = True
+        self.records: dict[bytes, bytes | None] = {}
+        self.sessions: dict[int, SessionRecord] = image.sessions()
+        self.change = TreeCounts(0, 0, 0)
+        self.damage: DamageError | None = None
+        if log is not None and zxid > mark.zxid:
+            self._apply(image, log, zxid, step_bytes)
+        self.paths = sorted(self.records)
+
+    def counts(self, image: TreeImage) -> TreeCounts | None:
+        """Return the counts of the whole tree, or None if the image has none."""
+        known = image.counts
+        if known is None:
+            return None
+        return TreeCounts(*(number + change for number, change in zip(known, self.change, strict=True)))
+
+    def _apply(self, image: TreeImage, log: SegmentLog, zxid: int, step_bytes: int | None) -> None:
+        touched, size = _Touched(), 0
+        try:
+            for segment in log.segments(image.mark.zxid, zxid):
+                for txn in segments_.txns(segment):
+                    touched.add(txn)
+                GUARD.get()()
+                size += len(segment.data)
+                if step_bytes is not None and size >= step_bytes and segment.last_zxid < zxid:
+                    zxid, self.is_done = segment.last_zxid, False
+                    break
+        except DamageError:
+            pass  # The replay below hits the same error, and records it.
+        before = touched.read(image)
+        tree = partial_tree(before, self.sessions)
+        tree.digest, tree.zxid = image.mark.digest, image.mark.zxid
+        counts = _counts(tree)
+        try:
+            self._replay(tree, image, log, zxid)
+        except DamageError as error:
+            self.damage, self.is_done = error, True
+            _roll_back_partial_segment(tree)
+        self.digest, self.sessions = tree.digest, tree.sessions
+        self.change = TreeCounts(*(after - number for after, number in zip(_counts(tree), counts, strict=True)))
+        self.records.update((path, record) for path, record in tree.records.items() if before.get(path) != record)
+        self.records.update((path, None) for path in before if path not in tree.records)
+
+    def _replay(self, tree: Tree, image: TreeImage, log: SegmentLog, zxid: int) -> None:
+        """Replay the log onto the tree, and track the progress in `zxid` and `txns`. Raises DamageError."""
+        mark = image.mark
+        digests = self.digests
+        expected = SegmentEnd(mark.zxid, mark.crc)
+        for segment in log.segments(mark.zxid, zxid):
+            if (segment.prev_zxid, segment.prev_crc) != expected:
+                raise _damage(f"the log does not continue the {image.name}", segment.first_zxid)
+            if digests.get(segment.digest_zxid, segment.digest) != segment.digest:
+                raise _damage(
+                    f"the tree's digest at {segment.digest_zxid:#x} is {digests[segment.digest_zxid]:016x},"
+                    f" the log says {segment.digest:016x}",
+                    segment.digest_zxid,
+                )
+            txns = segments_.txns(segment)[: zxid - segment.first_zxid + 1]
+            try:
+                apply.apply_segment(tree, segment.first_zxid, txns)
+            except BAD_TXN_ERRORS as error:
+                raise _damage(f"a txn does not fit the tree ({error!r})", segment.first_zxid) from error
+            GUARD.get()()
+            self.zxid = tree.zxid
+            self.txns += len(txns)
+            self.crc = segment.crc
+            expected = SegmentEnd(segment.last_zxid, segment.crc)
+            digests[tree.zxid] = tree.digest
+            if len(digests) > DIGESTS_KEPT:
+                del digests[next(iter(digests))]
+
+
+class _Touched:
+    """The paths that some txns touch, which is all that a tree needs to have for them to be applied."""
+
+    def __init__(self) -> None:
+        self._paths = {ROOT}
+        # Any txn may count against a quota, and a new quota counts the subtree that it governs.
+        self._subtrees = {quota_paths.QUOTA_ROOT}
+
+    def add(self, txn: Txn) -> None:
+        """Add the paths that a txn touches."""
+        if isinstance(txn, CreateTxn):
+            self._paths.add(parent_of(txn.path))
+            governed = quota_paths.governed_by(txn.path)
+            if governed is not None:
+                self._subtrees.add(governed)
+        elif isinstance(txn, DeleteTxn):
+            self._paths.add(parent_of(txn.path))
+        elif isinstance(txn, CloseSessionTxn):
+            self._paths.update(txn.paths)
+            self._paths.update(map(parent_of, txn.paths))
+            return
+        elif isinstance(txn, MultiTxn):
+            for part in txn.changes:
+                self.add(part)
+            return
+        elif isinstance(txn, ReconfigTxn):
+            self._paths.add(CONFIG)
+            return
+        elif isinstance(txn, CreateSessionTxn | ErrorTxn):
+            return
+        self._paths.add(txn.path)
+
+    def read(self, image: TreeImage) -> dict[bytes, bytes]:
+        """Return the records of those paths that exist in the image. Raises DamageError and MovedOnError."""
+        paths = sorted(self._paths | self._subtrees)
+        found = zip(paths, guarded(image.get_many(paths), GUARD.get()), strict=True)
+        records = {path: record for path, record in found if record is not None}
+        for subtree in self._subtrees:
+            for rows in image.slices(subtree + b"/", subtree + b"0"):
+                records.update(rows)
+                GUARD.get()()
+        return records
+
+
+def guarded(records: Iterable[bytes | None], guard: Callable[[], None]) -> Iterator[bytes | None]:
+    """Yield records that the caller keeps, and check the memory after each megabyte."""
+    size = 0
+    for record in records:
+        yield record
+        size += len(record or b"")
+        if size > _GUARD_EVERY_BYTES:
+            size = 0
+            guard()
+
+
+def partial_tree(records: dict[bytes, bytes], sessions: dict[int, SessionRecord]) -> Tree:
+    """Build a tree, with its indexes, that contains only these znodes."""
+    digest = sum(crc32(record, crc32(path)) for path, record in records.items())
+    digest += sum(session_digest(number, session) for number, session in sessions.items())
+    return Tree.load(sorted(records.items()), sessions, 0, digest & DIGEST_MASK)
+
+
+def _roll_back_partial_segment(tree: Tree) -> None:
+    """Roll the records back to the end of the last complete segment."""
+    for path, record in tree.touched.items():
+        if record is None:
+            tree.records.pop(path, None)
+        else:
+            tree.records[path] = record
+
+
+def _counts(tree: Tree) -> TreeCounts:
+    return TreeCounts(len(tree.records), tree.data_bytes, sum(map(len, tree.ephemerals.values())))
+
+
+def _damage(message: str, zxid: int) -> DamageError:
+    error = DamageError(message)
+    error.zxid = zxid
+    return error

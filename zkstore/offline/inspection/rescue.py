@@ -1,0 +1,266 @@
+"""Saves every readable znode of a tree image that fails its digest, when `salvage` finds no intact tree as new.
+
+The result is a valid tree, but perhaps not one that ever existed. So every known difference is listed.
+
+The digest alone never changes a value: among the bits of a large tree, some healthy one often makes it right too.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from struct import error as StructError
+from typing import Final, NamedTuple
+
+from zkstore.errors import DamageError
+from zkstore.model import record as records_
+from zkstore.model.apply import apply_segment
+from zkstore.model.paths import ROOT, invalid_reason, parent_of
+from zkstore.model.stat import Stat
+from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
+from zkstore.model.txns import parts_of, paths_of
+from zkstore.offline.inspection.overlay import partial_tree
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source_info import ImageInfo
+from zkstore.offline.inspection.stored_image import StoredImage, record_problem
+from zkstore.protocol import segment as segments_
+from zkstore.storage import tree_image
+from zkstore.storage.lmdb_file.page_file import NO_PAGE, PageFile
+from zkstore.storage.lmdb_file.tables import tables
+from zkstore.storage.recovery import BAD_TXN_ERRORS, DIGESTS_KEPT
+
+_CRC_POLYNOMIAL: Final = 0xEDB88320
+_AFTER_ALL_PATHS: Final = b"0"
+
+Records = dict[bytes, bytes]
+_Range = tuple[bytes, bytes]
+
+
+class ZnodeNote(NamedTuple):
+    """Says how a znode of the saved tree differs, or may differ, from what it was."""
+
+    path: bytes
+    text: str
+
+
+class Rescued(NamedTuple):
+    """The saved tree. `is_verified` means that it has matched a stored digest after all."""
+
+    records: Records
+    sessions: dict[int, SessionRecord]
+    zxid: int
+    notes: list[ZnodeNote]
+    is_verified: bool
+
+
+def images(source: Source) -> list[ImageInfo]:
+    """Return the images whose marks can be read, newest first."""
+    return sorted(filter(None, (source.info.checkpoint, *source.info.snapshots)), key=lambda image: -image.zxid)
+
+
+def rescue(source: Source) -> Rescued | None:
+    """Return what can be read of the newest image and the log after it, or None if that is no znode."""
+    if not images(source):
+        return None
+    newest, *older = images(source)
+    records, sessions, gaps = _read(source, newest)
+    notes: list[ZnodeNote] = []
+    for image in older if gaps else ():
+        for path, record in _read(source, image)[0].items():
+            if path not in records and any(low <= path < high for low, high in gaps):
+                records[path] = record
+                notes.append(ZnodeNote(path, f"taken from the snapshot of {image.zxid:#x}; it may be out of date"))
+    if not records:
+        return None
+    digest = sum(map(records_.digest_of, records, records.values()))
+    shortfall = newest.digest - digest - sum(map(session_digest, sessions, sessions.values())) & DIGEST_MASK
+    corrected = _correct(source, records, shortfall) if shortfall else []
+    if shortfall and not corrected and not gaps:
+        text = "saved as it is; one flipped bit in it would explain the digest, but nothing confirms that"
+        notes += [ZnodeNote(path, text) for path in _suspects(records, shortfall)]
+    _make_valid(records, sessions, notes)
+    tree = partial_tree(records, sessions)
+    tree.zxid = newest.zxid
+    is_verified = _replay(source, tree, notes, is_verified=tree.digest == newest.digest)
+    if is_verified:
+        notes.clear()
+    records = dict(tree.records.items())
+    _make_valid(records, tree.sessions, notes)
+    return Rescued(records, tree.sessions, tree.zxid, sorted({*corrected, *notes}), is_verified and not notes)
+
+
+def _read(source: Source, image: ImageInfo) -> tuple[Records, dict[int, SessionRecord], list[_Range]]:
+    """Return an image's readable znodes and sessions, and the ranges of paths in which some are unreadable."""
+    if not image.path.is_dir():  # A backup has a checksum for each block, and its reader skips the damaged ones.
+        view = next(source.views(image.zxid), None)
+        everywhere = [(ROOT, _AFTER_ALL_PATHS)]
+        return ({}, {}, everywhere) if view is None else (dict(view.znodes()), view.sessions, everywhere)
+    sessions: dict[int, SessionRecord] = {}
+    with closing(StoredImage(image.path, image.kind)) as stored:
+        try:
+            sessions = stored.sessions()
+        except DamageError as error:
+            source.damage.append(error)
+    with PageFile(image.path / "data.mdb") as file:
+        by_name = tables(file, file.newest())
+        records, gaps = _read_table(file, by_name[b"znodes"].root.page, source.damage)
+        for value in _read_table(file, by_name[b"long"].root.page, source.damage)[0].values():
+            with suppress(StructError):
+                records.update([tree_image.long_item(value)])
+    return records, sessions, gaps
+
+
+def _read_table(file: PageFile, root: int, damage: list[DamageError]) -> tuple[Records, list[_Range]]:
+    """Read row by row, and in whatever order the keys are, so that a damaged row costs no other."""
+    rows: Records = {}
+    gaps: list[_Range] = []
+    seen, waiting = {NO_PAGE}, [(root, ROOT, _AFTER_ALL_PATHS)]
+    while waiting:
+        number, low, high = waiting.pop()
+        if number in seen:
+            continue
+        seen.add(number)
+        errors = len(damage)
+        try:
+            page = file.page(number)
+            if not page.is_leaf:
+                keys, children = file.branches(page)
+                waiting += zip(children, (low, *keys[1:]), (*keys[1:], high), strict=True)
+                continue
+            for at in range(len(page.offsets)):
+                try:
+                    rows.update(zip(*file.columns(page, at, at + 1), strict=True))
+                except DamageError as error:
+                    damage.append(error)
+        except DamageError as error:
+            damage.append(error)
+        if len(damage) > errors:
+            gaps.append((low, high))
+    return rows, gaps
+
+
+def _correct(source: Source, records: Records, shortfall: int) -> list[ZnodeNote]:
+    """Replace one znode with another file's copy of it, if that also makes the digest right."""
+    for wrong_path, path, record, origin in _other_copies(source, records):
+        change = records_.digest_of(path, record) - records_.digest_of(wrong_path, records[wrong_path])
+        if change & DIGEST_MASK == shortfall:
+            del records[wrong_path]
+            records[path] = record
+            return [ZnodeNote(path, f"corrected from {origin}, which makes the tree's digest right")]
+    return []
+
+
+def _other_copies(source: Source, records: Records) -> Iterator[tuple[bytes, bytes, bytes, str]]:
+    """Yield (path in `records`, path, record, origin) where another file contradicts the same version of a znode."""
+    newest, *older = images(source)
+    for image in older:
+        copies, origin = _read(source, image)[0], f"the snapshot of {image.zxid:#x}"
+        unmatched = {record: path for path, record in records.items() if path not in copies}
+        for path, copy in copies.items():
+            if path not in records and copy in unmatched:
+                yield unmatched[copy], path, copy, origin
+            elif records.get(path, copy) != copy and _may_be_same_version(records[path], copy):
+                yield path, path, copy, origin
+    for zxid, txn in source.txns(0, newest.zxid):
+        for part in parts_of(txn) or (txn,):
+            path, data = getattr(part, "path", b""), getattr(part, "data", None)
+            if data and (record := records.get(path)) and not record_problem(record):
+                stored = records_.data_of(record) or b""
+                if records_.stat_of(record).mzxid == zxid and stored != data and len(stored) == len(data):
+                    yield path, path, records_.with_data_of_same_length(record, data), f"the txn {zxid:#x}"
+
+
+def _may_be_same_version(record: bytes, copy: bytes) -> bool:
+    """A write changes several fields of the Stat, or else the ACL with its version."""
+    if record_problem(record) or record_problem(copy):
+        return not record_problem(copy)
+    fields = sum(one != other for one, other in zip(records_.stat_of(record), records_.stat_of(copy), strict=True))
+    return fields + (records_.acl_of(record) != records_.acl_of(copy)) <= 1
+
+
+def _suspects(records: Records, shortfall: int) -> Iterator[bytes]:
+    """Yield the znodes in which one flipped bit would make the digest right.
+
+    The digest is a sum of CRCs, so it tells which CRC each znode would need if it were the damaged one. And what a bit
+    changes in a CRC depends only on its distance from the end.
+    """
+    by_change: defaultdict[int, list[bytes]] = defaultdict(list)
+    for path, record in records.items():
+        crc = records_.digest_of(path, record)
+        by_change[crc ^ (crc + shortfall & DIGEST_MASK)].append(path)
+    change = 1
+    for distance in range(1, 8 * max(len(path) + len(record) for path, record in records.items()) + 1):
+        change = change >> 1 ^ _CRC_POLYNOMIAL if change & 1 else change >> 1
+        for path in by_change.get(change, ()):
+            if distance <= 8 * (len(path) + len(records[path])):
+                yield path
+
+
+def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: list[ZnodeNote]) -> None:
+    """Drop what no server could load, add missing parents, and count the children again."""
+    for path, record in list(records.items()):
+        if invalid_reason(path) or record_problem(record):
+            notes.append(ZnodeNote(path, "lost: its path or its record cannot be read"))
+            del records[path]
+        elif (owner := records_.stat_of(record).ephemeral_owner) and owner not in sessions:
+            notes.append(ZnodeNote(path, "lost: it is ephemeral, and its session is gone"))
+            del records[path]
+    for path, record in Tree.new().records.items():
+        if path not in records:
+            records[path] = record
+            notes.append(ZnodeNote(path, "lost, and made again as on a new server, also its ACL"))
+    children: Counter[bytes] = Counter()
+    paths = list(records.keys() - {ROOT})
+    for path in paths:
+        children[parent := parent_of(path)] += 1
+        if parent not in records:
+            records[parent] = records_.make(b"", Stat._make([0] * len(Stat._fields)), records_.acl_of(records[path]))
+            notes.append(
+                ZnodeNote(parent, "lost, and made again for its children, without data and with a child's ACL")
+            )
+            paths.append(parent)
+    for path, record in records.items():
+        stat = records_.stat_of(record)
+        lost, data_length = stat.num_children - children[path], len(records_.data_of(record) or b"")
+        if lost > 0:
+            notes.append(ZnodeNote(path, f"has lost {lost:,} of its {stat.num_children:,} children"))
+        elif lost:
+            notes.append(
+                ZnodeNote(path, f"has {children[path]:,} children, but its Stat counted {stat.num_children:,}")
+            )
+        if data_length != stat.data_length:
+            notes.append(
+                ZnodeNote(path, f"has {data_length:,} bytes of data, but its Stat counted {stat.data_length:,}")
+            )
+        if lost or data_length != stat.data_length:
+            # Count them as deleted or created, so that the sequence counter does not go back.
+            cversion = (stat.cversion + abs(lost) + (1 << 31)) % (1 << 32) - (1 << 31)
+            stat = stat._replace(cversion=cversion, num_children=children[path], data_length=data_length)
+            records[path] = records_.with_stat(record, stat)
+
+
+def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: bool) -> bool:
+    """Apply the log up to its first gap, except for the txns that need a lost znode.
+
+    Return whether the tree has matched the newest stored digest. A later write may have replaced a damaged value.
+    """
+    digests, crc, clean = {tree.zxid: tree.digest}, images(source)[0].crc, source.info.clean
+    for segment in source.segments(tree.zxid):
+        if (segment.prev_zxid, segment.prev_crc) != (tree.zxid, crc):
+            break
+        if segment.digest_zxid in digests:
+            is_verified = digests[segment.digest_zxid] == segment.digest
+        for zxid, txn in enumerate(segments_.txns(segment), segment.first_zxid):
+            try:
+                apply_segment(tree, zxid, [txn])
+            except BAD_TXN_ERRORS:
+                notes += [ZnodeNote(path, "lacks a later change, which needs a lost znode") for path in paths_of(txn)]
+                tree.seal()
+                tree.zxid = zxid
+                is_verified = False
+                digests.clear()
+        digests[tree.zxid], crc = tree.digest, segment.crc
+        if len(digests) > DIGESTS_KEPT:
+            del digests[next(iter(digests))]
+    return tree.digest == clean.digest if clean is not None and clean.zxid == tree.zxid else is_verified

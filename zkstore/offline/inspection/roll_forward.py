@@ -1,0 +1,118 @@
+"""Replays a log of any length onto a tree image, in bounded memory, to compute the final digest.
+
+The log is replayed in steps, and each step's changes are spilled to a temporary file. So memory holds only the znodes
+that one step touches.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from zkstore.errors import DamageError
+from zkstore.model.tree import SessionRecord
+from zkstore.offline.inspection.overlay import Overlay
+from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
+from zkstore.storage.lmdb_file.page_file import Rows
+from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
+from zkstore.storage.tree_image import ImageMark, TreeCounts
+
+if TYPE_CHECKING:
+    from sqlite3 import Connection
+
+STEP_BYTES: Final = 16 << 20
+"""The bytes of log in one step. Its txns need about ten times as much memory."""
+
+_CACHE_KIB: Final = 32 << 10
+
+
+class ReplayResult(NamedTuple):
+    """The zxid that a replay reached, the tree's digest there, and the damage that stopped it early, if any."""
+
+    zxid: int
+    digest: int
+    damage: DamageError | None
+
+
+def roll_forward(image: TreeImage, log: SegmentLog | None, zxid: int, step_bytes: int = STEP_BYTES) -> ReplayResult:
+    """Replay the log from `image` up to `zxid`.
+
+    Raises DamageError and MovedOnError for the image, and OSError if there is no space for the temporary file.
+    """
+    digests: dict[int, int] = {}
+    step = Overlay(image, log, zxid, step_bytes, digests)
+    if not step.is_done:
+        import sqlite3  # Only a long log needs it, and a Python may lack it.
+
+        with closing(_RolledImage(image, sqlite3.connect(""))) as rolled:  # A temporary file without a name.
+            try:
+                while not step.is_done:
+                    rolled.take(step)
+                    step = Overlay(rolled, log, zxid, step_bytes, digests)
+            except sqlite3.Error as error:  # Even a query may write, when SQLite spills its cache.
+                message = f"there is no room for temporary files there ({error}); name a directory that has some"
+                raise OSError(errno.ENOSPC, message, "TMPDIR") from error
+    return ReplayResult(step.zxid, step.digest, step.damage)
+
+
+class _RolledImage:
+    """An image plus the changes so far, kept in SQLite. It implements what an overlay needs of a `TreeImage`."""
+
+    counts: TreeCounts | None = None
+
+    def __init__(self, image: TreeImage, changed: Connection) -> None:
+        self._image = image
+        self.mark, self.name = image.mark, image.name
+        self._sessions = image.sessions()
+        self._changed = changed
+        self._changed.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
+        self._changed.execute("PRAGMA journal_mode = OFF")
+        self._changed.execute("CREATE TABLE changed (path BLOB PRIMARY KEY, record BLOB) WITHOUT ROWID")
+
+    def take(self, step: Overlay) -> None:
+        """Add the changes of a finished step."""
+        self.mark, self._sessions = ImageMark(step.zxid, step.digest, step.crc), step.sessions
+        self._changed.executemany("REPLACE INTO changed VALUES (?, ?)", step.records.items())
+        self._changed.commit()
+
+    def sessions(self) -> dict[int, SessionRecord]:
+        return dict(self._sessions)
+
+    def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
+        wanted = list(paths)
+        changed = {path: row[0] for path in wanted if (row := self._row(path)) is not None}
+        same = self._image.get_many(path for path in wanted if path not in changed)
+        for path in wanted:
+            yield changed[path] if path in changed else next(same)
+
+    def slices(
+        self,
+        start: bytes = b"",
+        stop: bytes | None = None,
+        *,
+        leaves: int = SLICE_LEAVES,
+        damage: list[DamageError] | None = None,
+    ) -> Iterator[Rows]:
+        """Yield a single slice, which is enough for the overlay's search for quotas."""
+        records: dict[bytes, bytes | None] = {}
+        for rows in self._image.slices(start, stop, leaves=leaves, damage=damage):
+            records.update(rows)
+        records.update(
+            self._changed.execute(
+                "SELECT path, record FROM changed WHERE path >= ? AND (? IS NULL OR path < ?)", (start, stop, stop)
+            )
+        )
+        if present := sorted((path, record) for path, record in records.items() if record is not None):
+            yield present
+
+    def close(self) -> None:
+        """Close the temporary file. The caller closes the underlying image."""
+        self._changed.close()
+
+    def _row(self, path: bytes) -> tuple[bytes | None] | None:
+        row: tuple[bytes | None] | None = self._changed.execute(
+            "SELECT record FROM changed WHERE path = ?", (path,)
+        ).fetchone()
+        return row

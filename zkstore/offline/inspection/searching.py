@@ -1,0 +1,106 @@
+"""Finding znodes by their paths or their data."""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from zkstore.errors import StorageError
+from zkstore.model.integers import unpack_int32
+from zkstore.model.paths import name_of
+from zkstore.offline.inspection.tree_usage import ProgressCounter
+from zkstore.offline.inspection.view import View
+
+_WILD: Final = re.compile(r"[*?\[]")
+_BYTE: Final = r"\x"
+
+Matches = Callable[[bytes], object]
+
+
+def path_matcher(pattern: str, *, is_regex: bool = False, ignores_case: bool = False) -> Matches:
+    """Return a predicate that matches paths. Raises StorageError for an invalid regex.
+
+    `*`, `?` and `[...]` work as in a shell, except that `*` also matches slashes. A glob with a slash must match the
+    whole path, and one without must match the name. A pattern without wildcards matches anywhere in the path.
+    """
+    flags = re.IGNORECASE if ignores_case else 0
+    if is_regex:
+        return _matcher(pattern, flags)
+    if not _WILD.search(pattern):
+        return _matcher(re.escape(pattern), flags)
+    glob = _matcher(rf"\A{fnmatch.translate(pattern)}", flags)
+    if "/" in pattern:
+        return glob
+    return lambda path: glob(name_of(path))
+
+
+def data_matcher(pattern: str, *, is_fixed: bool = False, ignores_case: bool = False) -> Matches:
+    """Return a predicate that searches data for a regex or a fixed string. Raises StorageError for an invalid regex."""
+    flags = re.MULTILINE | (re.IGNORECASE if ignores_case else 0)
+    return _matcher(re.escape(pattern) if is_fixed else pattern, flags)
+
+
+def find(
+    view: View, below: bytes, after: bytes | None, matches: Matches, progress: ProgressCounter
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield (path, record) for each znode whose path matches."""
+    for rows in view.slices(below, after):
+        for row in rows:
+            if matches(row[0]):
+                yield row
+        progress(len(rows))
+
+
+def grep(
+    view: View, below: bytes, after: bytes | None, matches: Matches, progress: ProgressCounter
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield (path, record) for each znode whose data matches."""
+    for rows in view.slices(below, after):
+        for path, record in rows:
+            (length,) = unpack_int32(record)
+            if length >= 0 and matches(record[4 : 4 + length]):
+                yield path, record
+        progress(len(rows))
+
+
+def _matcher(pattern: str, flags: int) -> Matches:
+    r"""Return a function that searches bytes for a regex. Raises StorageError if the regex is invalid.
+
+    Valid UTF-8 is searched as text, so that a multi-byte letter is one character. ASCII, the common case, needs no
+    decoding for that. Other data is searched as bytes, and so is all data if the pattern has a byte escape such as
+    `\xff`.
+    """
+    try:
+        in_text = re.compile(pattern, flags)
+    except re.error as error:
+        raise StorageError(f"{pattern!r} is not a regular expression ({error})") from error
+    in_bytes = _compile_for_bytes(pattern, flags)
+    if in_bytes is None:
+        return lambda content: in_text.search(content.decode("utf-8", "surrogateescape"))
+    if _BYTE in pattern:
+        return in_bytes.search
+    is_ascii = pattern.isascii()
+
+    def matches(content: bytes) -> object:
+        """Return the match, or None."""
+        if is_ascii and content.isascii():
+            return in_bytes.search(content)
+        try:
+            return in_text.search(content.decode())
+        except UnicodeDecodeError:
+            return in_bytes.search(content)
+
+    return matches
+
+
+def _compile_for_bytes(pattern: str, flags: int) -> re.Pattern[bytes] | None:
+    r"""Compile the regex for bytes, or return None if it is valid only for text, as `\u4e2d` is.
+
+    A pattern that was typed in another encoding than UTF-8 matches its original bytes.
+    """
+    try:
+        return re.compile(pattern.encode("utf-8", "surrogateescape"), flags)
+    except (re.error, UnicodeEncodeError):
+        return None

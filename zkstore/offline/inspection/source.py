@@ -1,0 +1,401 @@
+"""Opens a data directory, a snapshot or a backup, to read its tree and its history.
+
+    with open_source(Path("data")) as source:
+        view = source.view(source.resolve("2h ago"))
+        for path, record in view.znodes(below=b"/app"): ...
+        for zxid, txn in source.txns(): ...
+
+Nothing is written, locked or mapped, so a server may be running on the directory. If the server overwrites data during
+a read, the reader detects that and retries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from types import TracebackType
+from typing import Any
+
+from zkstore.errors import DamageError, MovedOnError, StorageError
+from zkstore.model import zxid as zxids
+from zkstore.model.txns import Txn
+from zkstore.offline.inspection import backup_file, directory_info, time_parsing
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.protocols import SegmentLog
+from zkstore.offline.inspection.roll_forward import ReplayResult, roll_forward
+from zkstore.offline.inspection.source_info import SourceInfo
+from zkstore.offline.inspection.source_kind import SourceKind, recognise
+from zkstore.offline.inspection.stored_image import StoredImage
+from zkstore.offline.inspection.view import Opener, View, replaced_error
+from zkstore.protocol import segment as segments_
+from zkstore.protocol.segment import Segment
+from zkstore.storage import segment_chain
+
+_READ_AHEAD_MAX = 256  # segments
+_READ_AHEAD_BYTES = 1 << 20
+_CHECKED_BYTES_MAX = 16 << 20  # An image of this size is read in about 0.2 s.
+_CLOCK_SKEW_MS = 60_000
+"""How far in the future a time may be, to allow for clock skew between machines."""
+
+
+def _read_ahead(log: SegmentLog, after_zxid: int, up_to_zxid: int) -> list[Segment]:
+    """Return the segments in a range, or none if they are far larger than expected."""
+    segments, size = [], 0
+    for segment in log.segments(after_zxid, up_to_zxid, damage=[]):
+        segments.append(segment)
+        size += len(segment.data)
+        if size > 8 * _READ_AHEAD_BYTES:
+            return []
+    return segments
+
+
+def _next_span(segments: list[Segment]) -> int:
+    """Return how many zxids to read ahead after these segments. Under load, each one holds many txns."""
+    if not segments:
+        return 1
+    growth = min(2, _READ_AHEAD_MAX / len(segments), _READ_AHEAD_BYTES / sum(len(each.data) for each in segments))
+    return max(1, int(growth * sum(each.last_zxid - each.first_zxid + 1 for each in segments)))
+
+
+def open_source(path: Path, *, log_directory: Path | None = None) -> Source:
+    """Open a data directory, a snapshot or a backup. For anything else, raise a StorageError that says what it is."""
+    try:
+        return _open(path, log_directory)
+    except PermissionError as error:
+        raise StorageError(
+            "cannot be read: Permission denied",
+            where=error.filename or path,
+            advice="Run this as the server's user, or as root",
+        ) from None
+
+
+def _open(path: Path, log_directory: Path | None) -> Source:
+    kind, place = recognise(path, backup_file.MAGIC, log_directory)
+    if kind is SourceKind.IMAGE:
+        return Source(*directory_info.open_image(place))
+    if kind is SourceKind.BACKUP:
+        info, images, log = backup_file.open_backup(place)
+        return Source(info, images, log, (lambda: None) if log is None else log.close)
+    return Source(*directory_info.open_directory(place, log_directory))
+
+
+class Source:
+    """An open data directory, snapshot or backup, created by `open_source`.
+
+    Attributes:
+        info: the summary that was gathered when it was opened.
+        report: what could not be read or proved so far.
+        damage: the part of that report which reads have run into.
+    """
+
+    def __init__(
+        self, info: SourceInfo, images: list[tuple[int, Opener]], log: SegmentLog | None, close: Callable[[], None]
+    ) -> None:
+        self.info = info
+        self.report = info.report
+        self.damage = info.report.damage
+        self._images = sorted(images, key=lambda image: image[0], reverse=True)
+        self._log = log
+        self._close = close
+        self._views: list[View] = []
+
+    def __enter__(self) -> Source:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close all files, including those of views."""
+        for view in self._views:
+            view.close()
+        self._views = []
+        self._close()
+
+    # --- the tree -----------------------------------------------------------------------------------
+
+    def view(self, zxid: int | None = None) -> View:
+        """Return the tree at exactly `zxid`, or the newest tree for None.
+
+        Raises StorageError if the history does not cover that zxid, or cannot be read.
+        """
+        wanted = self._wanted(zxid)
+        start = self.info.start.zxid
+        bases = [opener for at, opener in self._images if at == wanted or start <= at <= wanted]
+        if not bases:
+            raise self._out_of_reach(wanted)
+        view = View(bases, self._log, wanted, self.damage)
+        self._views.append(view)
+        if view.zxid > wanted and wanted < self.info.end.zxid:
+            raise replaced_error(wanted)
+        return view
+
+    def whole_view(self, zxid: int | None = None) -> View:
+        """Like `view`, for a caller that writes the tree somewhere.
+
+        If the report has failures, this raises UnprovedError, and so does the end of each range of znodes.
+        """
+        view = self.view(zxid)
+        self.report.require()
+        view.after_range = self.report.require
+        return view
+
+    def check_views(self) -> None:
+        """Compare the images that were read in part with their digests, or warn if that would take long."""
+        done = {view.base.mark for view in self._views if view.is_checked}
+        for view in self._views:
+            image = view.base
+            if isinstance(image, StoredImage) and image.mark not in done:
+                done.add(image.mark)
+                if image.size_bytes <= _CHECKED_BYTES_MAX:
+                    with suppress(MovedOnError):
+                        view.check()
+                if not view.is_checked:
+                    self.report.warn(f"the {image.name} was not compared with its digest; `verify` does that")
+
+    def views(self, zxid: int) -> Iterator[View]:
+        """Yield the tree at `zxid` once for each image that may lead to it, starting with the newest image.
+
+        This is for a caller that distrusts an image even though it can be opened. Errors go to `damage`.
+        """
+        start = self.info.start.zxid
+        for at, opener in self._images:
+            if at != zxid and not start <= at <= zxid:
+                continue
+            try:
+                view = View([opener], self._log, zxid, self.damage)
+            except DamageError as error:
+                self.damage.append(error)
+                continue
+            except StorageError as error:
+                self.damage.append(DamageError(str(error)))
+                continue
+            self._views.append(view)
+            yield view
+
+    def replay(self, begin_zxid: int, end_zxid: int) -> ReplayResult:
+        """Replay the log from the image at `begin_zxid`. Raises DamageError and MovedOnError for the image."""
+        opener = next(opener for at, opener in self._images if at == begin_zxid)
+        image = opener()
+        try:
+            return roll_forward(image, self._log, end_zxid)
+        finally:
+            image.close()
+
+    # --- history --------------------------------------------------------------------------------------
+
+    def segments(self, after_zxid: int = 0, up_to_zxid: int | None = None) -> Iterator[Segment]:
+        """Yield the segments that hold the zxids after `after_zxid` up to `up_to_zxid`, oldest first.
+
+        The range is clipped to the history. Damaged segments are skipped and reported in `damage`.
+        """
+        if self._log is None:
+            return
+        end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
+        before, known = max(after_zxid, self.info.start.zxid), len(self.damage)
+        for segment in self._log.segments(before, end, damage=self.damage):
+            if segment.prev_zxid > before and len(self.damage) == known:
+                if self.info.kind == "backup":
+                    self.damage.append(segment_chain.missing(before, segment, self.info.path))
+                elif self.info.kind == "data directory":
+                    self.report.warn("the running server has purged some old txns before they were read")
+            before, known = segment.last_zxid, len(self.damage)
+            yield segment
+
+    def segments_back(self, from_zxid: int | None = None) -> Iterator[Segment]:
+        """Yield segments backwards from the one that holds `from_zxid`, or from the newest. Stop at a damaged one."""
+        zxid = self.info.end.zxid if from_zxid is None else from_zxid
+        ahead: list[Segment] = []  # the read-ahead buffer; the next segment is at its end
+        span = 1
+        while self._log is not None and zxid > self.info.start.zxid:
+            if ahead and ahead[-1].last_zxid != zxid:
+                ahead.clear()  # There is a gap.
+            segment = ahead.pop() if ahead else None
+            if segment is None:
+                try:
+                    segment = self._log.segment_at(zxid)
+                except DamageError as error:
+                    self.damage.append(error)
+                    return
+            if segment is None:
+                return
+            yield segment
+            zxid = segment.prev_zxid
+            # Read ahead, because a scan is much faster than one lookup per segment.
+            if not ahead and zxid > self.info.start.zxid:
+                ahead = _read_ahead(self._log, max(zxid - span, self.info.start.zxid), zxid)
+                span = _next_span(ahead)
+
+    def follow(self, origins: OriginNotes, segment: Segment) -> None:
+        """Pass a segment to `origins`. An error goes to `damage`."""
+        try:
+            origins.follow(segment)
+        except DamageError as error:
+            self.damage.append(error)
+
+    def origins(self, wanted: Collection[int] | None = None, up_to_zxid: int | None = None) -> OriginNotes:
+        """Return the origins of the sessions in `wanted`, or of all sessions, from the log up to `up_to_zxid`."""
+        origins = OriginNotes(wanted)
+        if up_to_zxid != 0:
+            for segment in self.segments(0, up_to_zxid):
+                self.follow(origins, segment)
+        return origins
+
+    def as_logged(self, zxid: int, txn: Txn) -> dict[str, Any] | None:
+        """Return the type and fields of one of the `txns`, if the files say more about it than `txn` does."""
+        return None
+
+    def txns(
+        self,
+        after_zxid: int = 0,
+        up_to_zxid: int | None = None,
+        *,
+        containing: bytes | None = None,
+        origins: OriginNotes | None = None,
+    ) -> Iterator[tuple[int, Txn]]:
+        """Yield (zxid, txn) for the txns after `after_zxid` up to `up_to_zxid`, oldest first.
+
+        `containing` is a fast prefilter: segments without these bytes (a path, or a session id in msgpack) are skipped,
+        and all txns of the others are yielded. Damaged segments are skipped and reported in `damage`. `origins` must be
+        as of `after_zxid`, and is updated along the way.
+        """
+        end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
+        for segment in self.segments(after_zxid, end):
+            if origins is not None:
+                self.follow(origins, segment)
+            if containing is not None and containing not in segment.data:
+                continue
+            try:
+                txns = segments_.txns(segment)
+            except DamageError as error:
+                self.damage.append(error)
+                continue
+            if segment.first_zxid > after_zxid and segment.last_zxid <= end:
+                yield from enumerate(txns, segment.first_zxid)
+            else:
+                for zxid, txn in enumerate(txns, segment.first_zxid):
+                    if after_zxid < zxid <= end:
+                        yield zxid, txn
+
+    # --- points in time ---------------------------------------------------------------------------------
+
+    def resolve_or_newest(self, text: str | None) -> int:
+        """Like `resolve`, but None means the newest tree."""
+        return self.info.end.zxid if text is None else self.resolve(text)
+
+    def resolve(self, text: str) -> int:
+        """Parse a zxid or a time (`time_parsing`). For a time, return the zxid of the last txn at or before it.
+
+        Raises StorageError if the text is invalid, or if the time is before the history or in the future.
+        """
+        return self._resolve(text, time_parsing.last_ms_of, allows_future=False)
+
+    def resolve_until(self, text: str) -> int:
+        """Like `resolve`, for the end of a range, which may be in the future."""
+        return self._resolve(text, time_parsing.last_ms_of, allows_future=True)
+
+    def resolve_since(self, text: str) -> int:
+        """Like `resolve`, for the start of a range. A time before the very first txn resolves to 0.
+
+        So "the last two hours" of a server that is one hour old means everything.
+        """
+        return self._resolve(
+            text, time_parsing.time_ms_of, allows_future=False, allows_before_history=self.info.start.zxid == 0
+        )
+
+    def _resolve(
+        self,
+        text: str,
+        time_ms_of: Callable[[str, int], int],
+        *,
+        allows_future: bool,
+        allows_before_history: bool = False,
+    ) -> int:
+        zxid = time_parsing.zxid_of(text)
+        if zxid is not None:
+            return zxid
+        now_ms = time_parsing.now_ms()
+        time_ms = time_ms_of(text, now_ms)
+        if time_ms > max(now_ms + _CLOCK_SKEW_MS, self.info.last_time_ms or 0) and not allows_future:
+            now = directory_info.time_text(now_ms)
+            raise StorageError(
+                f"{text!r} is {directory_info.time_text(time_ms)}, and that is in the future: it is {now}"
+            )
+        zxid_at_time = self.zxid_at(time_ms)
+        if zxid_at_time is None and not allows_before_history:
+            raise StorageError(
+                f"{directory_info.time_text(time_ms)} is before the start of the history: {self._reach_text()}"
+            )
+        return zxid_at_time or 0
+
+    def zxid_at(self, time_ms: int) -> int | None:
+        """Return the last zxid at or before a time, by the leaders' clocks, or None if that is before the history."""
+        log, first = self._log, self.info.first_time_ms
+        if log is None or first is None:
+            raise StorageError(f"there is no log here, so times cannot be resolved. Name a zxid{self.archive_hint}")
+        last = self.info.last_time_ms
+        if last is not None and time_ms >= last:
+            # Ignore earlier timestamps, because some servers start with a clock that is ahead.
+            return self.info.end.zxid
+        if time_ms < first:
+            return None
+        low, high = self.info.start.zxid + 1, self.info.end.zxid
+        while low < high:  # Find the last segment that starts at or before that time.
+            middle = (low + high + 1) // 2
+            segment = log.segment_at(middle)
+            if segment is None or segments_.txns(segment)[0].time_ms <= time_ms:
+                low = middle
+            else:
+                high = segment.first_zxid - 1
+        holder = log.segment_at(low)
+        if holder is None:
+            return None
+        latest_zxid = holder.first_zxid
+        for zxid, txn in enumerate(segments_.txns(holder), holder.first_zxid):
+            if txn.time_ms <= time_ms:
+                latest_zxid = zxid
+        return latest_zxid
+
+    def time_ms_at(self, zxid: int) -> int | None:
+        """Return when a txn was proposed, by the leader's clock, or None if the log does not have it."""
+        if self._log is None or not self.info.start.zxid < zxid <= self.info.end.zxid:
+            return None
+        return directory_info.time_ms_at(self._log, zxid)
+
+    @property
+    def archive_hint(self) -> str:
+        """A hint for error messages that names the archives with the history from before a gap, or ""."""
+        return (
+            f". The history from before a gap is in {' and '.join(map(str, self.info.pasts))}"
+            if self.info.pasts
+            else ""
+        )
+
+    # --- internals --------------------------------------------------------------------------------
+
+    def _wanted(self, zxid: int | None) -> int:
+        wanted = self.info.end.zxid if zxid is None else zxid
+        if wanted > self.info.end.zxid:
+            raise StorageError(f"there is no {zxids.text(wanted)} yet: history ends at {self._end_text()}")
+        return wanted
+
+    def _out_of_reach(self, wanted: int) -> StorageError:
+        return StorageError(f"the tree at {zxids.text(wanted)} cannot be seen any more: {self._reach_text()}")
+
+    def _end_text(self) -> str:
+        last = self.info.last_time_ms
+        return zxids.text(self.info.end.zxid) + ("" if last is None else f" ({directory_info.time_text(last)})")
+
+    def _reach_text(self) -> str:
+        if not self.info.reach:
+            return "nothing can be seen here"
+        places = [
+            zxids.text(reach.first_zxid)
+            if reach.first_zxid == reach.last_zxid
+            else f"{zxids.text(reach.first_zxid)} to {zxids.text(reach.last_zxid)}"
+            for reach in self.info.reach
+        ]
+        first = self.info.first_time_ms
+        since = "" if first is None else f"; the log begins at {directory_info.time_text(first)}"
+        return f"history covers {' and '.join(places)}{since}{self.archive_hint}"

@@ -1,0 +1,202 @@
+"""Reads checkpoints and snapshots page by page without LMDB, and provides the image of an empty tree."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from pathlib import Path
+from struct import error as StructError
+
+from zkstore.errors import DamageError
+from zkstore.model import zxid as zxids
+from zkstore.model.integers import unpack_int32
+from zkstore.model.record import IMAGE_OVERHEAD, extras_of, image_end
+from zkstore.model.tree import SessionRecord, Tree, session_digest
+from zkstore.storage import tree_image
+from zkstore.storage.lmdb_file.page_file import PageFile, Rows
+from zkstore.storage.lmdb_file.tables import SLICE_LEAVES, tables
+from zkstore.storage.tree_image import ImageMark, TreeCounts
+
+
+class UnfinishedImageError(DamageError):
+    """An image that was never finished, such as a server's first checkpoint while it is being written."""
+
+
+class StoredImage:
+    """The `TreeImage` in an LMDB environment, as it was when it was opened.
+
+    Raises DamageError (also for an unfinished image), FormatTooNewError, MovedOnError and StorageError.
+    """
+
+    def __init__(self, path: Path, kind: str) -> None:
+        self.path = path
+        self._kind = kind
+        self._file = PageFile(path / "data.mdb")
+        try:
+            self.meta = self._file.newest()
+            self.size_bytes = self._file.size_bytes
+            by_name = tables(self._file, self.meta)
+            missing = [name.decode() for name in tree_image.DATABASES if name not in by_name]
+            if missing:
+                message = f"no tree was finished here: it has no table {', '.join(missing)}"
+                raise UnfinishedImageError(message, where=self._file.path)
+            self._short, self._long, self._meta_rows = (by_name[name] for name in tree_image.DATABASES)
+            content = self._meta_rows.get(b"mark")
+            if content is None:
+                raise UnfinishedImageError("no tree was finished here: it has no mark", where=self._file.path)
+            self.mark: ImageMark = tree_image.decode_mark(content, path)
+            self.format_version = tree_image.format_of(content)
+            self.counts: TreeCounts | None = tree_image.decode_counts(self._meta_rows.get(b"counts"), self.mark)
+        except BaseException:
+            self._file.close()
+            raise
+
+    @property
+    def name(self) -> str:
+        return self._kind if self._kind == "checkpoint" else f"{self._kind} of {zxids.text(self.mark.zxid)}"
+
+    @property
+    def znodes(self) -> int:
+        """The number of znodes according to LMDB's statistics."""
+        return self._short.root.entries + self._long.root.entries
+
+    @property
+    def problems(self) -> list[str]:
+        """Messages about a damaged meta page, if the file is readable anyway."""
+        return self._file.problems
+
+    def sessions(self) -> dict[int, SessionRecord]:
+        try:
+            sessions = tree_image.decode_sessions(self._meta_rows.get(b"sessions"))
+            sum(map(session_digest, sessions, sessions.values()))  # This fails if a field has the wrong type.
+            return sessions
+        except (ValueError, TypeError, AttributeError, StructError) as error:
+            raise self._file.damage(f"the sessions cannot be read ({error})") from error
+
+    def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
+        wanted = list(paths)
+        short = self._short.get_many(path for path in wanted if tree_image.long_key(path) is None)
+        for path in wanted:
+            key = tree_image.long_key(path)
+            if key is None:
+                record = next(short)
+            else:
+                value = self._long.get(key)
+                record = None if value is None else self._long_item(value)[1]
+            if record is not None and (problem := record_problem(record)):
+                raise self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
+            yield record
+
+    def slices(
+        self,
+        start: bytes = b"",
+        stop: bytes | None = None,
+        *,
+        leaves: int = SLICE_LEAVES,
+        damage: list[DamageError] | None = None,
+    ) -> Iterator[Rows]:
+        long = self._long_paths
+        at = bisect_left(long, start) if long else 0
+        end = len(long) if stop is None or not long else bisect_left(long, stop)
+        for rows in self._short.slices(start, stop, leaves=leaves, damage=damage):
+            if at < end and long[at] < rows[-1][0]:
+                until = bisect_right(long, rows[-1][0], at, end)
+                rows = sorted(rows + self._long_rows(long[at:until], damage))
+                at = until
+            if rows := self._valid_rows(rows, damage):
+                yield rows
+        if at < end and (rows := self._long_rows(long[at:end], damage)):
+            yield rows
+
+    def close(self) -> None:
+        self._file.close()
+
+    def _valid_rows(self, rows: Rows, damage: list[DamageError] | None) -> Rows:
+        """Return the rows whose records are well-formed. Report the others in `damage`, or raise DamageError."""
+        try:
+            # Filter cheaply first. The second pass allows for null data, whose length is -1.
+            odd = [row for row in rows if len(row[1]) - IMAGE_OVERHEAD != unpack_int32(row[1])[0]]
+            odd = [row for row in odd if len(row[1]) - max(unpack_int32(row[1])[0], 0) != IMAGE_OVERHEAD]
+        except StructError:
+            odd = rows
+        for path, record in odd:
+            problem = record_problem(record)
+            if problem:
+                error = self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
+                if damage is None:
+                    raise error
+                damage.append(error)
+                rows = [row for row in rows if row[0] != path]
+        return rows
+
+    # --- paths that are too long for LMDB's keys; these are rare ------------------------------------
+
+    @cached_property
+    def _long_paths(self) -> list[bytes]:
+        damage: list[DamageError] = []  # Damage is found again, and reported, when the records are read.
+        return sorted(self._long_item(value)[0] for rows in self._long.slices(damage=damage) for _, value in rows)
+
+    def _long_rows(self, paths: list[bytes], damage: list[DamageError] | None) -> Rows:
+        try:
+            return [
+                (path, record) for path, record in zip(paths, self.get_many(paths), strict=True) if record is not None
+            ]
+        except DamageError as error:
+            if damage is None:
+                raise
+            damage.append(error)
+            return []
+
+    def _long_item(self, value: bytes) -> tuple[bytes, bytes]:
+        try:
+            return tree_image.long_item(value)
+        except StructError as error:
+            raise self._file.damage(f"a znode with a long path cannot be read ({error})") from error
+
+
+def record_problem(record: bytes) -> str:
+    """Return what is wrong with a record, or "" if it is safe to decode."""
+    try:
+        end = image_end(record)
+        if end > len(record):
+            return f"has {len(record)} bytes where there should be {end}"
+        if end < len(record):
+            extras_of(record)
+    except (StructError, ValueError, TypeError) as error:
+        return f"cannot be read ({error})"
+    return ""
+
+
+class EmptyImage:
+    """The `TreeImage` of a new server, at zxid 0."""
+
+    name = "beginning"
+
+    def __init__(self) -> None:
+        tree = Tree.new()
+        self._rows = sorted(tree.records.items())
+        self._records = tree.records
+        self.mark = ImageMark(0, tree.digest, 0)
+        self.counts: TreeCounts | None = TreeCounts(len(tree.records), tree.data_bytes, 0)
+
+    def sessions(self) -> dict[int, SessionRecord]:
+        return {}
+
+    def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
+        yield from map(self._records.get, paths)
+
+    def slices(
+        self,
+        start: bytes = b"",
+        stop: bytes | None = None,
+        *,
+        leaves: int = SLICE_LEAVES,
+        damage: list[DamageError] | None = None,
+    ) -> Iterator[Rows]:
+        rows = [row for row in self._rows if row[0] >= start and (stop is None or row[0] < stop)]
+        if rows:
+            yield rows
+
+    def close(self) -> None:
+        """Do nothing, because no file is open."""

@@ -1,0 +1,162 @@
+"""Subtree sizes and rankings of znodes, each computed in one pass over a view and with little memory."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from enum import StrEnum
+from operator import itemgetter
+from struct import Struct
+from typing import Final, NamedTuple
+
+from zkstore.model.integers import unpack_int32
+from zkstore.model.paths import ROOT, ancestors, parent_of
+from zkstore.offline.inspection.view import View
+
+# These unpack fields of a Stat: version, cversion and aversion; and num_children.
+_VERSIONS: Final = Struct(">32xiii")
+_CHILDREN: Final = Struct(">56xi")
+_NO_PATH: Final = b"\0"
+_NUMBER: Final = itemgetter(0)
+
+Ranked = list[tuple[int, bytes]]
+"""A list of (number to rank by, path)."""
+
+ProgressCounter = Callable[[int], None]
+"""Called with how many znodes were read since the last call."""
+
+
+class Usage(NamedTuple):
+    """The size of a subtree: its number of znodes, and the bytes of their paths and data."""
+
+    path: bytes
+    znodes: int
+    size_bytes: int
+
+
+class Rank(StrEnum):
+    """What znodes can be ranked by.
+
+    `SIZE` is the bytes of the whole subtree, `DATA` the bytes of the znode's own data, and `CHILDREN` the number of its
+    children. `CHANGES` counts the changes to its data, ACL and children since it was created.
+    """
+
+    SIZE = "size"
+    CHILDREN = "children"
+    DATA = "data"
+    CHANGES = "changes"
+
+
+def usage(view: View, below: bytes, depth: int, progress: ProgressCounter) -> list[Usage]:
+    """Return the total size of each subtree from `below` down to `depth` levels under it, in path order."""
+    totals: dict[bytes, list[int]] = {below: [0, 0]}
+    parts = _depth_of(below) + depth + 1
+    prefix, sums = _NO_PATH, totals[below]
+    for rows in view.slices(below):
+        for path, record in rows:
+            if not path.startswith(prefix):
+                words = path.split(b"/", parts)
+                at = b"/".join(words[:parts]) or ROOT
+                sums = totals.setdefault(at, [0, 0])
+                # Znodes below the deepest level count for their ancestor there. They are contiguous in path order.
+                prefix = at.rstrip(b"/") + b"/" if len(words) >= parts and path != ROOT else _NO_PATH
+            (length,) = unpack_int32(record)
+            sums[0] += 1
+            sums[1] += len(path) + (length if length > 0 else 0)
+        progress(len(rows))
+    for path in sorted(totals, key=_depth_of, reverse=True):  # Add each total to its parent's, deepest first.
+        if path != below:
+            above = totals.setdefault(parent_of(path), [0, 0])
+            above[0] += totals[path][0]
+            above[1] += totals[path][1]
+    return [Usage(path, *totals[path]) for path in sorted(totals)]
+
+
+def top(view: View, below: bytes, rank: Rank, count: int, progress: ProgressCounter) -> list[tuple[bytes, int]]:
+    """Return the `count` highest-ranking znodes as (path, number), largest first. Ties keep their scan order."""
+    ranked = _subtree_sizes(view, below, progress) if rank is Rank.SIZE else _own_numbers(view, below, rank, progress)
+    best: Ranked = []
+    floor = -1  # A number must exceed this to enter the list.
+    for some in ranked:
+        larger = [one for one in some if one[0] > floor]
+        if larger:
+            best = sorted(best + larger, key=_NUMBER, reverse=True)[:count]
+            floor = best[-1][0] if len(best) == count else -1
+    return [(path, number) for number, path in best]
+
+
+def _own_numbers(view: View, below: bytes, rank: Rank, progress: ProgressCounter) -> Iterator[Ranked]:
+    numbers_of = _OWN_NUMBERS[rank]
+    for rows in view.slices(below):
+        yield list(zip(numbers_of([record for _, record in rows]), [path for path, _ in rows], strict=True))
+        progress(len(rows))
+
+
+def _data_bytes(records: list[bytes]) -> list[int]:
+    return [max(unpack_int32(record)[0], 0) for record in records]
+
+
+def _children(records: list[bytes]) -> list[int]:
+    ends = _data_bytes(records)
+    return [_CHILDREN.unpack_from(record, 4 + end)[0] for record, end in zip(records, ends, strict=True)]
+
+
+def _changes(records: list[bytes]) -> list[int]:
+    ends = _data_bytes(records)
+    versions = [_VERSIONS.unpack_from(record, 4 + end) for record, end in zip(records, ends, strict=True)]
+    return [sum(version for version in three if version > 0) for three in versions]
+
+
+_OWN_NUMBERS: Final = {Rank.DATA: _data_bytes, Rank.CHILDREN: _children, Rank.CHANGES: _changes}
+
+
+def _subtree_sizes(view: View, below: bytes, progress: ProgressCounter) -> Iterator[Ranked]:
+    """Yield the size of each subtree as soon as its last znode has been read.
+
+    The descendants of `/a` are contiguous in path order, but need not follow `/a` directly, since `/a-b` sorts in
+    between. So a parent's own size is held back until the run of its descendants has ended.
+    """
+    waiting: dict[bytes, int] = {}
+    runs: list[tuple[bytes, bytes, int]] = []  # (path, prefix, bytes so far) for each ancestor of the current path
+    for rows in view.slices(below):
+        known_now: Ranked = []
+        for path, record in rows:
+            while runs and not path.startswith(runs[-1][1]):
+                known_now.append(_end_run(runs, waiting))
+            parent = parent_of(path)
+            if path != below and (not runs or runs[-1][0] != parent):
+                known = runs[-1][0] if runs else None
+                opened = [parent]
+                for ancestor in ancestors(parent):
+                    if opened[-1] == below or ancestor == known:
+                        break
+                    opened.append(ancestor)
+                runs += [(each, each + b"/" if each != ROOT else ROOT, 0) for each in reversed(opened)]
+            (length,) = unpack_int32(record)
+            at = 4 + length if length > 0 else 4
+            size = len(path) + at - 4
+            if path == below or _CHILDREN.unpack_from(record, at)[0] > 0:
+                waiting[path] = size
+            else:
+                runs[-1] = (*runs[-1][:2], runs[-1][2] + size)
+                known_now.append((size, path))
+        yield known_now
+        progress(len(rows))
+    yield [_end_run(runs, waiting) for _ in range(len(runs))]
+    yield [(size, path) for path, size in waiting.items()]
+
+
+def _end_run(runs: list[tuple[bytes, bytes, int]], waiting: dict[bytes, int]) -> tuple[int, bytes]:
+    path, _, size = runs.pop()
+    size += waiting.pop(path, 0)
+    if runs:
+        runs[-1] = (*runs[-1][:2], runs[-1][2] + size)
+    return size, path
+
+
+def _depth_of(path: bytes) -> int:
+    return 0 if path == ROOT else path.count(b"/")
+
+
+def progress_text(done: int, total: int | None) -> str:
+    """Format a count for a progress report. Omit the total if it is unknown or has proved too low."""
+    return f"{done:,}" if total is None or done > total else f"{done:,} of {total:,}"

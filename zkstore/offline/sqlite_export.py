@@ -1,0 +1,132 @@
+"""Writes a source's znodes, sessions and changes to an SQLite database. `zkstore manual inspect` has the tables."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from zkstore.errors import StorageError
+from zkstore.model import record as records_
+from zkstore.model.integers import hex_text
+from zkstore.model.paths import ROOT, parent_of, text_of
+from zkstore.model.sessions import without_tombstones
+from zkstore.model.txns import CloseSessionTxn, MultiTxn, parts_of, paths_of
+from zkstore.offline.archives import head_of
+from zkstore.offline.backup.atomic_files import atomic_write
+from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.tree_usage import progress_text
+from zkstore.offline.inspection.txn_listing import TXN_TYPE_NAMES
+from zkstore.offline.inspection.view import View
+from zkstore.offline.inspection.znode_versions import SessionLifetime, SessionTracker
+from zkstore.storage.tree_image import Progress
+
+_SCHEMA: Final = """
+PRAGMA journal_mode = OFF;
+PRAGMA synchronous = OFF;
+CREATE TABLE znodes (
+    path TEXT, parent TEXT, data, acl TEXT, czxid INTEGER, mzxid INTEGER, ctime_ms INTEGER, mtime_ms INTEGER,
+    version INTEGER, cversion INTEGER, aversion INTEGER, ephemeral_owner TEXT, data_length INTEGER,
+    num_children INTEGER, pzxid INTEGER
+);
+CREATE TABLE sessions (
+    session TEXT PRIMARY KEY, address TEXT, timeout_ms INTEGER, opened_zxid INTEGER, opened_ms INTEGER,
+    closed_zxid INTEGER, closed_ms INTEGER, state TEXT
+);
+CREATE TABLE changes (
+    zxid INTEGER, part INTEGER, time_ms INTEGER, session TEXT, address TEXT, cxid INTEGER, type TEXT, path TEXT, data,
+    data_length INTEGER, version INTEGER, acl TEXT, error INTEGER
+);
+"""
+_INSERT_SESSION: Final = "REPLACE INTO sessions VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+_PROGRESS_TXNS: Final = 8192
+
+
+def write(source: Source, zxid: int, out: Path, progress: Progress) -> dict[str, int]:
+    """Write the tree at `zxid` and the log up to it. Return the number of rows by table. Raises StorageError."""
+    if out.is_file() and head_of(out)[:6] not in (b"", b"SQLite"):  # It may be the very file that is examined.
+        raise StorageError("this file is there already, and is no database", where=out, advice="Name a new file")
+    view = source.view(zxid) if source.info.has_whole_tree else None
+    try:
+        with (
+            atomic_write(out) as file,  # It holds the lock.
+            closing(sqlite3.connect(f"{Path(file.name).absolute().as_uri()}?nolock=1", uri=True)) as database,
+        ):
+            database.executescript(_SCHEMA)
+            if view is not None:
+                database.executemany(f"INSERT INTO znodes VALUES (?{', ?' * 14})", _znodes(view, progress))
+            _write_history(database, source, zxid, view, progress)
+            progress("indexing the paths")
+            database.execute("CREATE INDEX znodes_by_path ON znodes (path)")
+            database.commit()
+            names = ("znodes", "sessions", "changes")
+            return {name: database.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for name in names}
+    except sqlite3.Error as error:
+        raise StorageError(f"cannot be written: {error}", where=out) from error
+
+
+def _znodes(view: View, progress: Progress) -> Iterator[tuple[Any, ...]]:
+    count = 0
+    for rows in view.slices():
+        for path, record in rows:
+            stat, parent = records_.stat_of(record), None if path == ROOT else text_of(parent_of(path))
+            owner = hex_text(stat.ephemeral_owner) if stat.ephemeral_owner else None
+            data, acl = _data(records_.data_of(record)), _acl(records_.acl_of(record))
+            yield text_of(path), parent, data, acl, *stat[:7], owner, *stat[8:]
+        count += len(rows)
+        progress(f"{progress_text(count, view.znodes_expected)} znodes written")
+
+
+def _write_history(
+    database: sqlite3.Connection, source: Source, up_to_zxid: int, view: View | None, progress: Progress
+) -> None:
+    origins, tracker = OriginNotes(), SessionTracker()
+
+    def address(session_id: int, zxid: int) -> str | None:
+        origin = origins.at(session_id, zxid)
+        return None if origin is None else origin.address
+
+    def add_session(life: SessionLifetime, state: str | None) -> None:
+        who = hex_text(life.session_id), address(life.session_id, life.closed_zxid or up_to_zxid)
+        span = life.opened_zxid or None, life.opened_ms, life.closed_zxid or None, life.closed_ms
+        database.execute(_INSERT_SESSION, (*who, life.timeout_ms, *span, state))
+
+    def changes() -> Iterator[tuple[Any, ...]]:
+        for count, (zxid, txn) in enumerate(source.txns(0, up_to_zxid, origins=origins), 1):
+            if ended := tracker.follow(zxid, txn):
+                add_session(ended, ended.ending)
+            who = txn.time_ms, hex_text(txn.session_id), address(txn.session_id, zxid), txn.cxid
+            for number, part in enumerate(parts_of(txn) or (txn,), isinstance(txn, MultiTxn)):
+                paths, data = list(map(text_of, paths_of(part))), getattr(part, "data", None)
+                is_close = isinstance(part, CloseSessionTxn)
+                yield (
+                    zxid, number, *who, TXN_TYPE_NAMES[part.kind], paths[0] if paths and not is_close else None,
+                    _data(data), len(data or b""), getattr(part, "version", None), _acl(getattr(part, "acl", None)),
+                    getattr(part, "code", None),
+                )  # fmt: skip
+                for place, path in enumerate(paths if is_close else (), 1):
+                    yield zxid, place, *who, "delete", path, None, 0, None, None, None
+            if count % _PROGRESS_TXNS == 0:
+                progress(f"{count:,} txns written")
+
+    database.executemany(f"INSERT INTO changes VALUES (?{', ?' * 12})", changes())
+    for session_id, session in without_tombstones({} if view is None else view.sessions).items():
+        life = tracker.open.pop(session_id, SessionLifetime(session_id))
+        add_session(life._replace(timeout_ms=session.timeout_ms), "open")
+    for life in tracker.open.values():  # If the tree does not have it, its end fell into a gap.
+        add_session(life, "open" if view is None else None)
+
+
+def _data(data: bytes | None) -> str | bytes | None:
+    """Return text where possible, so that LIKE and the JSON functions work on it."""
+    with suppress(UnicodeDecodeError):
+        if data is not None and b"\0" not in data:
+            return data.decode()
+    return data
+
+
+def _acl(acl: tuple[tuple[int, str, str], ...] | None) -> str | None:
+    return None if acl is None else ",".join(f"{scheme}:{name}:{perms}" for perms, scheme, name in acl)

@@ -1,0 +1,223 @@
+"""The HTTP commands that end a session, and that set, lift and list limits. They are for super and the owner.
+
+A command only writes znodes (`model.client_limits`), so it may be sent to any server, and all of them act on it.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
+from typing import Final
+
+import trio
+
+from zkstore.client.client import Client, connect
+from zkstore.client.session.connection import dial_in_process
+from zkstore.errors import InvalidAclError, NoAuthError, NoChildrenForEphemeralsError, NodeExistsError, NoNodeError
+from zkstore.model import client_limits
+from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
+from zkstore.model.escaping import quoted
+from zkstore.model.forget_requests import SUPER_ACL
+from zkstore.model.integers import parse_long
+from zkstore.server.commands.operator_commands import TIMEOUT_S, Call, Command, CommandError, Fields
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+
+REPORT: Final = "limits"
+REFUSAL_S: Final = 3_600
+"""How long a refusal lasts, unless the caller says otherwise."""
+_LIMITS_MAX: Final = 1_000
+_CONFIRMATION_S: Final = 3  # How long other servers get to say that a local session is theirs.
+_POLL_S: Final = 0.02
+_ATTEMPTS_MAX: Final = 3
+_PARENT: Final = LIMITS.decode()
+_SERVER: Final = "limits:1"  # A placeholder address: the socket is already connected.
+
+
+class _Call(Call):
+    """One call of a command on limits."""
+
+    def explain(self, error: Exception) -> str:
+        if isinstance(error, InvalidAclError):
+            return "the leader keeps no limits: it is Apache ZooKeeper, or release 0.1.0"
+        return super().explain(error)
+
+    # --- the commands -----------------------------------------------------------------------------
+
+    async def limits(self, _: Fields) -> Fields:
+        """List the rates and refusals in force. With `servers=all`, add what they have done on each member."""
+        fields: Fields = {"limits": [self._row(bucket.limit) for bucket in self._replica.limiter.buckets.values()]}
+        if self._request.query.get("servers") == "all":
+            fields["servers"] = await self._view.reports.listed(REPORT, self._rights, {})
+        return fields
+
+    async def limit(self, given: Fields) -> Fields:
+        """Set a target's rate. A subtree need not exist yet, but the reply tells, because that may be a typo."""
+        limit = client_limits.parse(Action.LIMIT, given, self.who)
+        fields = await self._set(limit)
+        is_missing = limit.target.kind is Kind.SUBTREE and limit.target.text.encode() not in self._replica.tree.records
+        return {**fields, "is_missing": is_missing}
+
+    async def refuse(self, given: Fields) -> Fields:
+        """Refuse an address."""
+        return await self._set(client_limits.parse(Action.REFUSE, {"duration_s": REFUSAL_S, **given}, self.who))
+
+    async def lift(self, given: Fields) -> Fields:
+        """Remove a target's rate and its refusal, or one of them."""
+        target, actions = client_limits.parse_target(given.get("target")), [Action.LIMIT, Action.REFUSE]
+        if (action := given.get("action")) is not None:
+            if action not in actions:
+                raise ValueError(f"action is {quoted(action)}; it has to be limit or refuse")
+            actions = [Action(action)]
+        self.subject = str(target)
+        async with self._client() as client:
+            lifted = [limit for limit in self._stored() if limit.target == target and limit.action in actions]
+            if not lifted:
+                raise CommandError(404, f"the {target} has no limit of its own; `zkstore limits` lists all")
+            rows = list(map(self._row, lifted))
+            await _delete_all(client, lifted)
+            await _until(lambda: not any(map(self._is_in_force, lifted)))
+        return {"lifted": rows}
+
+    async def end_session(self, given: Fields) -> Fields:
+        """End a session, and wait until its ephemerals are gone."""
+        fields = {"target": given.get("session"), "duration_s": TIMEOUT_S}
+        if fields["target"] is None:
+            raise ValueError("session is missing; give its id, such as 0x100003a2b4c0007")
+        order = client_limits.parse(Action.END, fields, self.who)
+        self.subject = str(order.target)
+        replica, session_id = self._replica, parse_long(order.target.text)
+        async with self._client() as client:
+            self._require_session(order, client)
+            is_global = session_id in replica.tree.sessions
+            ephemerals = len(replica.tree.ephemerals.get(session_id, ()))
+            order = await self._store(client, order)
+            with trio.move_on_after(_CONFIRMATION_S):
+                await _until(lambda: order.path not in replica.tree.records)
+            # Deleting an order that is gone would put a failure into the audit log.
+            is_ignored = order.path in replica.tree.records and await _delete_all(client, [order])
+            if is_ignored and (not is_global or session_id in replica.tree.sessions):
+                if not is_global:
+                    raise CommandError(404, f"no server has the {order.target}; it may have ended already")
+                raise CommandError(503, "the session has not ended; a leader of an older release cannot end one")
+            await _until(lambda: session_id not in replica.tree.sessions)
+        return {"session": order.target.text, "ephemerals": ephemerals}
+
+    # --- their parts ------------------------------------------------------------------------------
+
+    async def _set(self, limit: ClientLimit) -> Fields:
+        self.subject = str(limit).removeprefix(f"{limit.action} ")
+        async with self._client() as client:
+            if limit.target.kind is Kind.SESSION:
+                self._require_session(limit, client)
+            stored = self._stored()
+            replaced = [each for each in stored if (each.action, each.target) == (limit.action, limit.target)]
+            if len(stored) - len(replaced) >= _LIMITS_MAX:
+                raise ValueError(f"there are {_LIMITS_MAX:,} limits already; lift some, or name a whole network")
+            limit = await self._store(client, limit)
+            await _delete_all(client, replaced)
+            await _until(lambda: self._is_in_force(limit) or limit not in self._stored())
+        return {"limit": self._row(limit)}
+
+    def _require_session(self, limit: ClientLimit, client: Client) -> None:
+        """Raise CommandError if the limit's session cannot exist. Only its own server knows a local session."""
+        replica, session_id = self._replica, parse_long(limit.target.text)
+        is_known = session_id in replica.tree.sessions or session_id in replica.local_sessions
+        if session_id == client.session_id or not (is_known or replica.settings.local_sessions):
+            raise CommandError(404, f"there is no {limit.target}; it may have ended already")
+
+    @asynccontextmanager
+    async def _client(self) -> AsyncIterator[Client]:
+        """Open a session on the caller's behalf. Afterwards, this server's tree has all earlier limits."""
+        peer = self._request.acl_address, self._request.port or 1
+        dial = dial_in_process(lambda theirs: self._view.adopt(theirs, peer, self._rights.authenticated))
+        async with connect(_SERVER, dial=dial) as client:
+            await client.sync("/")
+            yield client
+
+    async def _store(self, client: Client, limit: ClientLimit) -> ClientLimit:
+        """Create a limit's znode. Anybody may have made its parent, or may replace that while it is empty."""
+        for _ in range(_ATTEMPTS_MAX):
+            path = f"{_PARENT}/{limit.action}-{secrets.token_hex(8)}".encode()
+            with suppress(NoNodeError):
+                try:
+                    await _make_parent(client)
+                    await client.create(path.decode(), client_limits.encode(limit), acl=SUPER_ACL)
+                except NoChildrenForEphemeralsError:
+                    await client.delete(_PARENT)
+                    continue
+                if client_limits.is_protected(tree := self._replica.tree):
+                    if path in tree.records:
+                        return client_limits.decode(path, tree.records[path])
+                    return limit._replace(path=path, since_ms=self._replica.time_ms)  # Its session has ended already.
+        raise CommandError(503, f"somebody keeps replacing {_PARENT}; close the ACL of /zookeeper")
+
+    def _stored(self) -> list[ClientLimit]:
+        tree, found = self._replica.tree, []
+        for path in client_limits.stored_paths(tree):
+            with suppress(ValueError):
+                found.append(client_limits.decode(path, tree.records[path]))
+        return found
+
+    def _is_in_force(self, limit: ClientLimit) -> bool:
+        bucket = self._replica.limiter.buckets.get((limit.action, limit.target))
+        return bucket is not None and bucket.limit == limit
+
+    def _row(self, limit: ClientLimit) -> Fields:
+        bucket = self._replica.limiter.buckets[limit.action, limit.target] if self._is_in_force(limit) else None
+        return {
+            "action": limit.action,
+            "kind": limit.target.kind,
+            "target": limit.target.text,
+            "rate": limit.rate,
+            "who": limit.who,
+            "since_ms": limit.since_ms,
+            "until_ms": limit.until_ms,
+            "count": 0 if bucket is None else bucket.count,
+            "waiting": 0 if bucket is None else len(bucket.waiting),
+        }
+
+
+async def report(view: ServerView, rights: HttpRights, _: Mapping[str, str]) -> Fields:
+    """Return what each limit has done on this server. Raises NoAuthError."""
+    if not rights.access.is_super:
+        raise NoAuthError
+    return {
+        "limits": [
+            {"action": action, "target": target.text, "count": bucket.count, "waiting": len(bucket.waiting)}
+            for (action, target), bucket in view.member.replica.limiter.buckets.items()
+        ]
+    }
+
+
+async def _make_parent(client: Client) -> None:
+    if await client.exists(_PARENT) is None:
+        with suppress(NodeExistsError):
+            await client.create(_PARENT, acl=SUPER_ACL)
+    if (await client.get_acl(_PARENT))[0] != SUPER_ACL:
+        await client.set_acl(_PARENT, SUPER_ACL)
+
+
+async def _delete_all(client: Client, limits: list[ClientLimit]) -> int:
+    """Delete the limits' znodes, and return how many were still there."""
+    count = 0
+    for limit in limits:
+        with suppress(NoNodeError):
+            await client.delete(limit.path.decode())
+            count += 1
+    return count
+
+
+async def _until(is_done: Callable[[], bool]) -> None:
+    while not is_done():
+        await trio.sleep(_POLL_S)
+
+
+COMMANDS: Final = (
+    Command("end_session", _Call, _Call.end_session, ("session",), "endSession"),
+    Command("lift", _Call, _Call.lift, ("target", "action"), "liftLimit"),
+    Command("limit", _Call, _Call.limit, ("target", "rate", "duration_s"), "limitRate"),
+    Command("limits", _Call, _Call.limits),
+    Command("refuse", _Call, _Call.refuse, ("target", "duration_s"), "refuseAddress"),
+)

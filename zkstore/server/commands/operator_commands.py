@@ -1,0 +1,120 @@
+"""What the HTTP commands for super and the owner share: the check of rights, the JSON body and the audit line."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+import trio
+
+from zkstore.errors import NoAuthError, ZkStoreError
+from zkstore.model import acl as acls
+from zkstore.model.escaping import quoted, shorten
+from zkstore.net.http import json_text
+from zkstore.net.http.messages import Request
+from zkstore.server.audit.events import AuditEvent
+from zkstore.server.audit.log import AuditLog
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+
+logger = logging.getLogger("zkstore.server.operator_commands")  # Released configurations name it.
+
+Fields = dict[str, Any]
+
+BODY_BYTES_MAX: Final = 16 << 10
+TIMEOUT_S: Final = 20
+
+
+class CommandError(ZkStoreError):
+    """A command has failed, with this HTTP status."""
+
+    def __init__(self, status: int, text: str) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+class Call:
+    """One call of a command. `subject` describes it for the audit log, as far as it has been understood."""
+
+    def __init__(self, view: ServerView, request: Request, rights: HttpRights) -> None:
+        self._view, self._request, self._rights = view, request, rights
+        self._replica = view.member.replica
+        names = [f"{each.scheme}:{name}" for each in rights.authenticated if (name := acls.user_name(each))]
+        self.user = shorten(",".join(names)) or ("owner" if rights.access.is_super else "anonymous")
+        self.who = f"{self.user} at {request.address}"
+        self.subject: str | None = None
+
+    def explain(self, error: Exception) -> str:
+        """Return what the caller is told about an error that has interrupted the command."""
+        return f"this may not have taken effect ({str(error) or f'no result within {TIMEOUT_S} s'}); try again"
+
+
+class Command(NamedTuple):
+    """One command.
+
+    Attributes:
+        kind, perform: the class of its calls, and the method of that class which runs it.
+        fields: those that its JSON body may have.
+        operation: its name in the audit log. Without one, it changes nothing and is a GET.
+        needs_leader: whether it can change something only while the server serves clients.
+    """
+
+    name: str
+    kind: type[Call]
+    perform: Callable[[Any, Fields], Awaitable[Fields]]
+    fields: tuple[str, ...] = ()
+    operation: str = ""
+    needs_leader: bool = True
+
+    @property
+    def method(self) -> str:
+        """Its HTTP method."""
+        return "POST" if self.operation else "GET"
+
+    async def run(self, view: ServerView, request: Request, rights: HttpRights) -> Mapping[str, object]:
+        """Return the fields of the response. Raises NoAuthError, CommandError and HttpError."""
+        call, result = self.kind(view, request, rights), "failure"
+        try:
+            if not rights.access.is_super:
+                raise NoAuthError
+            if not self.operation:
+                return await self.perform(call, {})
+            await rights.check_host_name()
+            response = await self._change(call, view, await request.read())
+            result = "success"
+            logger.warning("%s: %s, by %s", self.name, call.subject, call.who)
+            return response
+        finally:
+            if self.operation and isinstance(audit := view.member.replica.audit, AuditLog):
+                event = AuditEvent(self.operation, address=request.address, result=result)
+                audit.record(event._replace(user=call.user, target=call.subject))
+
+    async def _change(self, call: Call, view: ServerView, body: bytes) -> Fields:
+        try:
+            given = self._parse(body)
+            if self.needs_leader and not view.is_serving():
+                raise CommandError(503, "this server has no leader, so it cannot change anything")
+            with trio.fail_after(TIMEOUT_S):
+                return await self.perform(call, given)
+        except CommandError:
+            raise
+        except ValueError as error:
+            raise CommandError(400, str(error)) from None
+        except (ZkStoreError, OSError, trio.TooSlowError) as error:
+            raise CommandError(503, call.explain(error)) from None
+
+    def _parse(self, body: bytes) -> Fields:
+        if not self.fields:
+            if body.strip() not in (b"", b"{}"):
+                raise ValueError("this command takes no body")
+            return {}
+        given = None
+        with suppress(ValueError):
+            given = json_text.parsed(body)
+        if not isinstance(given, dict):
+            raise ValueError(f"the body has to be a JSON object with the fields {', '.join(self.fields)}")
+        if unknown := [name for name in given if name not in self.fields]:
+            raise ValueError(f"there is no field {quoted(unknown[0])}; the fields are {', '.join(self.fields)}")
+        return given

@@ -1,0 +1,113 @@
+"""Gathers the health reports of all members. That needs no leader, no session and no HTTP port.
+
+A report has a member's `facts`, or else the `trouble` that kept it from answering. On request, it also has the
+`figures` and `warnings` that `zkstore status` shows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import trio
+
+from zkstore import native
+from zkstore.replica import server_writes
+from zkstore.server.health.facts import PROBE, PROBE_S_MAX, Facts
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.load import load_report
+from zkstore.server.reports.ensemble_reports import Fields
+from zkstore.server.view import ServerView
+from zkstore.version import ZOOKEEPER_VERSION
+
+REPORT: Final = "health"
+
+_FIGURES: Final = "figures"
+_DIGESTS_MAX: Final = 32
+_POLL_S: Final = 0.05
+
+
+async def gather(
+    view: ServerView, rights: HttpRights, *, with_figures: bool = False, probes: bool = False
+) -> list[Fields]:
+    """Return each member's report. This server's has `is_own`. For `probes`, see `facts.PROBE`."""
+    peer = view.member.peer
+    late = await _probe(view, rights, peer.leader_id) if probes and peer.leader_id is not None else set()
+    reports = await view.reports.listed(REPORT, rights, {_FIGURES: ""} if with_figures else {})
+    async with trio.open_nursery() as nursery:
+        for each in reports:
+            each["is_own"] = each["server_id"] == peer.settings.server_id
+            if each.pop("is_unsupported", False):
+                nursery.start_soon(_ask_old_server, view, rights, each)
+    for facts in (each["facts"] for each in reports if each["server_id"] in late and "facts" in each):
+        facts["has_missed_probe"] = True
+    return reports
+
+
+def public(reports: list[Fields]) -> list[Fields]:
+    """Return what anybody may know of the reports."""
+    return [
+        {name: each[name] for name in ("server_id", "is_own", "trouble") if name in each}
+        | ({"facts": Facts.decode(each["facts"]).public().encode()} if "facts" in each else {})
+        for each in reports
+    ]
+
+
+async def report(view: ServerView, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
+    """Return this server's report."""
+    config, facts = view.config(), view.facts()
+    fields: Fields = {"facts": facts.encode(), "client_port": config.client_port or config.secure_client_port}
+    if PROBE in parameters and facts.mode == "leader":
+        server_writes.propose_noop(view.member.replica)
+        view.settle()
+    if _FIGURES in parameters:
+        fields["warnings"] = load_report.warnings(view, rights)
+        if view.is_serving():
+            fields[_FIGURES] = _figures(view, facts)
+    return fields
+
+
+def _figures(view: ServerView, facts: Facts) -> Fields:
+    from zkstore.server.metrics.reading import for_web_ui  # Imported lazily, to keep startup fast.
+
+    overview = view.overview()
+    epoch = {} if view.ensemble() is None else {"epoch": facts.epoch}
+    return {
+        "version": ZOOKEEPER_VERSION,
+        "zxid": overview.zxid,
+        "connections": overview.connections,
+        "mntr": {**for_web_ui(view), **epoch, f"{native.load().state}_zkstore_extension": 1},
+        "digests": list(view.digests())[-_DIGESTS_MAX:],
+        "disk_bytes": sum(view.directory_sizes()),
+    }
+
+
+async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[int]:
+    """Have the leader propose an empty txn. Return the members that were not seen to store a new txn in time."""
+    late, before_zxid = set(view.member.members.by_id), None
+    with trio.move_on_after(PROBE_S_MAX):
+        while True:
+            reply = await view.reports.ask(leader_id, REPORT, rights, {PROBE: ""} if before_zxid is None else {})
+            if "facts" not in reply:
+                return set() if reply.get("is_unsupported") else late
+            leader = Facts.decode(reply["facts"])
+            if leader.mode != "leader":
+                break
+            zxids = {each.server_id: each.stored_zxid for each in leader.learners if each.is_in_step}
+            zxids[leader_id] = leader.stored_zxid
+            before_zxid = max(zxids.values()) if before_zxid is None else before_zxid
+            late -= {server_id for server_id, zxid in zxids.items() if zxid > before_zxid}
+            if late.isdisjoint(zxids.keys() & view.member.members.voters):
+                break
+            await trio.sleep(_POLL_S)
+    return late
+
+
+async def _ask_old_server(view: ServerView, rights: HttpRights, entry: Fields) -> None:
+    """Fill in the report of a member whose release has none. From 0.4.0 on, its load report has its mode."""
+    server_id = entry["server_id"]
+    load = await view.reports.ask(server_id, load_report.REPORT, rights, {"minute": "0"})
+    mode = load.get("mode", "").replace("not serving", "looking")
+    del entry["trouble"]
+    entry |= {"facts": Facts(server_id, mode, is_old=True).encode(), "warnings": load.get("warnings")}
+    entry |= view.reports.about(server_id, load.get("client_port"))

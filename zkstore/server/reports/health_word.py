@@ -1,0 +1,89 @@
+"""Answers `facts.WORD` at the client port, for `zkstore status` where it has no HTTP port to ask.
+
+Like `srvr`, it needs no entry in the whitelist, and tells anybody the servers' states. Hosts, files and figures are
+only for the owner, or for everybody if the whitelist has all words.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from typing import Final, NamedTuple
+
+import trio
+
+from zkstore.errors import ProtocolError
+from zkstore.model.acl import SUPER
+from zkstore.net import locality
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.waiting import ConnectionState
+from zkstore.server.health.facts import PROBE, WORD
+from zkstore.server.reports import health_reports
+from zkstore.server.reports.ensemble_reports import rights_of
+from zkstore.server.view import ServerView
+
+logger = logging.getLogger("zkstore.server.health_word")  # Released configurations name it.
+
+_LINE_BYTES_MAX: Final = 256
+_PAUSE_S: Final = 0.05
+_WAITING_MAX: Final = 256
+
+
+class _Question(NamedTuple):
+    is_owners: bool
+    probes: bool
+
+
+class HealthWord:
+    """Callers with the same question share one round of queries, so a flood costs the other members little."""
+
+    def __init__(self, view: ServerView, token: str) -> None:
+        self._view, self._token = view, token
+        questions = [_Question(is_owners, probes) for is_owners in (False, True) for probes in (False, True)]
+        self._waiting: dict[_Question, list[ClientConnection]] = {each: [] for each in questions}
+        self._is_asked = {each: trio.Event() for each in questions}
+        view.member.replica.words[WORD.encode()] = self._receive
+
+    def _receive(self, connection: ClientConnection, following: bytes) -> None:
+        if len(following) > _LINE_BYTES_MAX:
+            raise ProtocolError(f"the line after {WORD} is too long")
+        if following.endswith(b"\n"):
+            words = following.decode(errors="replace").split()
+            question = _Question(locality.is_owner(self._token, words, connection.peer[0]), PROBE in words)
+            if len(self._waiting[question]) >= _WAITING_MAX:
+                raise ProtocolError(f"too many connections wait for the reply to {WORD}")
+            connection.state = ConnectionState.REPORTING
+            self._waiting[question].append(connection)
+            self._is_asked[question].set()
+
+    async def run(self) -> None:
+        """Answer until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for question in self._waiting:
+                nursery.start_soon(self._answer_all, question)
+
+    async def _answer_all(self, question: _Question) -> None:
+        while True:
+            await self._is_asked[question].wait()
+            connections = self._waiting[question]
+            self._is_asked[question], self._waiting[question] = trio.Event(), []
+            try:
+                reply = await self._reply(question)
+            except Exception:  # No report may stop the server.
+                logger.exception("the four-letter word %s failed", WORD)
+                reply = b"\n"
+            for connection in connections:
+                if connection.state is ConnectionState.REPORTING:
+                    connection.send_frame(reply)
+                    connection.end(None)
+            self._view.settle()
+            await trio.sleep(_PAUSE_S)
+
+    async def _reply(self, question: _Question) -> bytes:
+        view = self._view
+        sees_all = question.is_owners or "*" in view.config().four_letter_words
+        rights = rights_of(view, "0.0.0.0", (SUPER,) if question.is_owners else ())
+        found = await health_reports.gather(view, rights, with_figures=sees_all, probes=question.probes)
+        for own in (each["figures"] for each in found if each["is_own"] and "figures" in each):
+            own["connections"] = max(0, own["connections"] - 1)  # The caller is no client.
+        return json.dumps({"servers": found if sees_all else health_reports.public(found)}).encode() + b"\n"
