@@ -1,14 +1,15 @@
 """Runs what a page of Markdown shows, word for word, as a reader would: top to bottom, from an empty directory.
 
 - The `sh` blocks of a page run in one shell. A command may have continuation lines and a here-document.
-- Every command has to succeed, except one whose line ends in the comment `# fails`: that one has to fail.
+- Every command has to succeed, except one whose line ends in a comment such as `# exits with 1: why`.
 - `zkstore serve` and `zkstore observe` go on in the background, and the next command comes when they serve.
 - A comment line that begins with `# stop the server` stops the running server that was started last. A `zkstore serve`
   first stops the server that has its data directory (by `--data-dir`, by `dataDir` in its file, or the default).
 - A `python` block is run, by pytest if it has tests. If its first line is `# NAME.py`, it is saved so and not run.
 - A `text` block right after an `sh` or `python` block is the output of that block, stdout and stderr together, and is
-  compared with it. `...` matches anything, also several lines or none; the amount of white space does not count.
+  compared with it. The amount of white space does not count, nor do the values of `_VARYING`, such as times.
   The output of a server is its first line on stdout.
+- A `text excerpt` block is the same, but the output may have more before, between and after its lines.
 - A page whose commands name `data/samples/` finds a copy of it.
 - Other blocks, such as `console`, are only shown.
 
@@ -32,9 +33,21 @@ from tests.trials import require
 from tests.waiting import DEADLINE_S
 from tools.harness.servers.under_test import CHECKOUT
 
-_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+_BLOCK = re.compile(r"^( *)```([\w ]*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _HERE_DOCUMENT = re.compile(r"""(?<!<)<<(?!<)-? *['"]?(\w+)""")
 _SERVER = re.compile(r"(?:\w+=(?:\"[^\"]*\"|'[^']*'|\S*) +)*zkstore (serve|observe)\b(?!.*--help)")
+_VARYING = re.compile(
+    r"""
+      \d{4}-\d\d-\d\d\ \d\d:\d\d(:\d\d)? | \d{8}T\d{6}Z      # a time
+    | \d[\d.,]*(?=\ (ms|acknowledged)\b)                      # a measurement
+    | (?<=;\ )[\d,]+(?=\ bytes)                               # a compressed size
+    | (?<=zxid\ )0x\w+ | \bfence("?:?\ ?|\ is\ )\d+           # a zxid
+    | [0-9a-f]{32}                                            # a UUID
+    | (?<=zkstore\ )\d+\.\d+\.\d+ | (?<=its\ data\ in\ )\S+   # the release, and the reader's directory
+    | (?<=CN)\ ?=\ ?                                          # OpenSSL 3.2 has dropped these spaces
+    """,
+    re.VERBOSE,
+)
 _BEGIN = """\
 set -eu
 stop() { kill $(jobs -p) 2>/dev/null || true; wait; }
@@ -91,25 +104,33 @@ def run(markdown: str, directory: Path) -> None:
     shown = {int(path.stem): path.read_text() for path in directory.glob("*.shown")}
     last = shown[max(shown)] if shown else ""
     assert done.returncode == 0, f"{done.stderr[-3000:]}\nThe last block's output:\n{last[-3000:]}"
-    for number, stated in outputs.items():
-        assert matches(stated, shown[number]), f"The page shows:\n{stated}\nThe output is:\n{shown[number]}"
+    for number, (stated, is_excerpt) in outputs.items():
+        output = shown[number]
+        assert matches(stated, output, is_excerpt=is_excerpt), f"The page shows:\n{stated}\nThe output is:\n{output}"
 
 
-def matches(stated: str, output: str) -> bool:
+def matches(stated: str, output: str, *, is_excerpt: bool) -> bool:
     """Return whether `output` matches what a `text` block states."""
-    pattern = ".*".join(re.escape(" ".join(part.split())) for part in stated.split("..."))
-    return re.fullmatch(pattern, " ".join(output.split())) is not None
+    if not is_excerpt:
+        return _steady(stated) == _steady(output)
+    lines = (rf"(?<!\w){re.escape(_steady(line))}(?!\w)" for line in stated.splitlines())
+    return re.search(".*".join(lines), _steady(output)) is not None
 
 
-def _script(markdown: str) -> tuple[str, dict[int, str]]:
-    """Return the bash script for a page, and the stated outputs by block number."""
+def _steady(text: str) -> str:
+    """Return the text without what differs from run to run."""
+    return _VARYING.sub("_", " ".join(text.split()))
+
+
+def _script(markdown: str) -> tuple[str, dict[int, tuple[str, bool]]]:
+    """Return the bash script for a page, and by block number each stated output and whether it is an excerpt."""
     parts, outputs = [_BEGIN], {}
     end_of_run = None
     for number, block in enumerate(_BLOCK.finditer(markdown)):
         indent, language, text = block.groups()
         lines = [line.removeprefix(indent) for line in text.splitlines()]
-        if language == "text" and end_of_run is not None and not markdown[end_of_run : block.start()].strip():
-            outputs[number - 1] = "\n".join(lines)
+        if language.startswith("text") and end_of_run is not None and not markdown[end_of_run : block.start()].strip():
+            outputs[number - 1] = "\n".join(lines), language == "text excerpt"
         end_of_run = None
         if language == "sh":
             commands = [_command(line, f"{number}-{each}") + rest for each, (line, rest) in enumerate(_commands(lines))]
@@ -149,11 +170,11 @@ def _command(line: str, name: str) -> str:
     if line.lower().startswith("# stop the server"):
         return "_stop_server -1"
     if line.startswith("python3 -m venv"):  # sets up what runs this test
-        line = "zkstore serve" if line.endswith("serve") else ":"
+        line = line.rpartition("&& ")[2] if "zkstore serve" in line else ":"
     for stated, whom in _NAMES.items():
         line = line.replace(stated, f"""$(sed -n 's/^for {whom}: //p' "$_kept/apaches.out")""")
-    if line.endswith("# fails"):
-        return f"if {line.removesuffix('# fails')}; then echo 'this command should have failed'; exit 1; fi"
+    if failing := re.fullmatch(r"(.*)# exits with (\d+).*", line):
+        return f'_code=0; {failing[1]} || _code=$?; [ "$_code" = {failing[2]} ]'
     server = _SERVER.match(line)
     if server is None:
         return line

@@ -23,12 +23,11 @@ print("hello")
    EOF
    python \\
        greet.py
-   ls nothing  # fails
+   test -e nothing  # exits with 1: no file
    ```
 
    ```text
    hello
-   ls: ...
    ```
 """
 
@@ -38,10 +37,27 @@ def test_a_page_has_files_long_commands_and_their_output(tmp_path: Path) -> None
     assert (tmp_path / "empty" / "zoo.cfg").read_text() == "# zkstore serve reads this\ndataDir=data\n"
 
 
-@pytest.mark.parametrize(("right", "wrong"), [("   hello", "   goodbye"), ("ls nothing", "ls"), ("  # fails", "")])
+@pytest.mark.parametrize(
+    ("right", "wrong"), [("   hello", "   goodbye"), ("-e nothing", "-e ."), ("exits with 1", ""), ("with 1", "with 2")]
+)
 def test_a_page_that_is_wrong_fails(right: str, wrong: str, tmp_path: Path) -> None:
     with pytest.raises(AssertionError):
         documented.run(_PAGE.replace(right, wrong), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("stated", "is_excerpt", "is_right"),
+    [
+        ("took 1,200 ms\n10 lost\ndone", False, True),
+        ("took 3 ms\ndone", True, True),
+        ("took 3 ms\ndone", False, False),
+        ("done\ntook 3 ms", True, False),
+        ("0 lost", True, False),
+        ("took ... done", True, False),
+    ],
+)
+def test_an_output_may_differ_only_in_what_varies(stated: str, is_excerpt: bool, is_right: bool) -> None:
+    assert documented.matches(stated, "took  0.5 ms\n10 lost\ndone\n", is_excerpt=is_excerpt) == is_right
 
 
 @pytest.mark.thorough
@@ -53,10 +69,13 @@ zkstore serve --data-dir data
 zkstore serve zoo.cfg  # again
 zkstore shell ls /
 # stop the server: Ctrl-C
-python -c "import socket; socket.create_connection(('127.0.0.1', 2181))"  # fails
+python -c "import socket; socket.create_connection(('127.0.0.1', 2181))"  # exits with 1
 ```
-```text
-zkstore ... serves clients ... zkstore ... serves clients ... [zookeeper] ... Connection refused
+```text excerpt
+zkstore 0.6.0 serves clients
+zkstore 0.6.0 serves clients
+[zookeeper]
+Connection refused
 ```
 """
     documented.run(page, tmp_path)

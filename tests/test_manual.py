@@ -130,7 +130,14 @@ def test_code_can_be_copied_from_a_terminal() -> None:
 
 @pytest.mark.parametrize(
     ("word", "topic"),
-    [("snapshot", "inspect"), ("TLS", "security"), ("watches", "basics"), ("limit", "limits"), ("load.md#top", "load")],
+    [
+        ("page", "web-ui"),
+        ("snapshot", "inspect"),
+        ("TLS", "security"),
+        ("watches", "basics"),
+        ("limit", "limits"),
+        ("load.md#top", "load"),
+    ],
 )
 def test_a_keyword_shows_its_page(word: str, topic: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([word]) == 0
@@ -202,7 +209,7 @@ def test_the_page_on_consensus_has_every_message_and_names_only_what_exists() ->
     owners = Peer, Leader, Learner, Discovery, Synchronisation, LeaderRole, LearnerRole, Leases, Expiry
     classes = {each.__name__: each for each in owners}
     assert all(hasattr(classes[owner], name) for owner, name in re.findall(r"`([A-Z]\w+)\.(\w+)` \|", page))
-    assert set(re.findall(r"\b[IR]\d+\b", page)) <= INVARIANTS.keys()
+    assert set(re.findall(r"\b[FIRS]\d+\b", page)) <= INVARIANTS.keys()
     assert set(re.findall(r"scenario `(.+?)`", page)) <= SCENARIOS.keys()
 
 
@@ -217,7 +224,7 @@ def test_the_source_files_that_a_page_names_are_there(topic: str) -> None:
 @pytest.mark.parametrize("topic", [manual.INDEX, *manual.TOPICS])
 def test_the_generated_tables_of_a_page_are_current(topic: str) -> None:
     source = manual.source(topic)
-    assert manual_tables.refreshed(source) == source, "run: python -m tools.release.manual_tables"
+    assert manual_tables.refreshed(source) == source, "run: python -m tools update-manual"
     assert "<!--" not in manual.page(topic)
 
 
@@ -234,7 +241,7 @@ def test_all_files_are_pages_and_all_pages_are_files() -> None:
 
 @pytest.mark.parametrize("topic", manual.TOPICS)
 def test_pages_that_a_page_refers_to_are_there(topic: str) -> None:
-    for other in re.findall(r"`zkstore manual (\w+)", manual.page(topic)):
+    for other in re.findall(r"`zkstore manual ([a-z-]+)", manual.page(topic)):
         assert other in manual.TOPICS
 
 
@@ -246,7 +253,7 @@ def test_every_setting_stands_in_the_manual_with_all_its_names() -> None:
 
 def test_every_command_and_word_stands_in_the_manual_and_no_other() -> None:
     rows = dict(re.findall(r"^\| `(\w+)` \| (.*) \|$", manual.page("commands"), re.MULTILINE))
-    assert rows.keys() >= command_tables.MEANINGS.keys() | {word.decode() for word in WORDS}
+    assert rows.keys() >= command_tables.MEANINGS.keys() | {word.decode() for word in WORDS} | {"hlth"}
     assert rows["shed_connections"].startswith("`shed` | POST | closes")
     assert rows["configuration"].startswith("`conf`, `config` | GET | ")
 

@@ -31,6 +31,7 @@ GROUPS: Final = {
         "load": Command("bench.load_command", "put a load, a workload or your script on a server"),
         "measure-watches": Command("bench.fanout", "measure how soon a watch event reaches many clients"),
         "measure-lag": Command("bench.lag", "measure how far one server lags behind another"),
+        "copy-keeper": Command("keeper.copy_tree", "copy ClickHouse Keeper's tree for zkstore import"),
     },
     "Simulate": {
         "simulate": Command("sim.simulate", "check the guarantees under simulated faults"),

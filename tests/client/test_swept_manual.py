@@ -9,7 +9,8 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
+from io import StringIO
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ import pytest
 
 from tests.waiting import DEADLINE_S, until
 from tools.harness.servers.under_test import CHECKOUT
+from tools.keeper import copy_tree
 from zkstore import manual
 from zkstore.client import BarrierBrokenError, connect, connect_blocking
 from zkstore.errors import ConnectionLossError, LockLostError, SessionLostError
@@ -33,7 +35,7 @@ EXAMPLES = {
 }
 NEEDS = {"basics/3": ["basics/2"], "basics/4": ["basics/2", "basics/3"], "basics/7": ["basics/2"]}
 PLAIN_CALL = re.compile(
-    r"(client|alice|stranger|worker|keeper)"
+    r"(client|alice|stranger|worker)"
     r"\.(create|ensure_path|delete|set|get|get_acl|exists|children|add_watch|transaction)\("
 )
 Run = Callable[..., dict[str, Any]]
@@ -115,9 +117,14 @@ def test_a_handler_of_a_framework_gives_its_lock_back(zk_proxy: Proxy, run: Run,
         assert held.fence
 
 
-def test_a_copy_of_keeper_is_whole_unless_it_fails(zk_proxy: Proxy, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_copy_of_keeper_is_whole_unless_it_fails(zk_proxy: Proxy) -> None:
     with connect_blocking(zk_proxy.direct) as client:
         client.create("/a/b", makepath=True)
-    monkeypatch.setattr(sys, "argv", ["", zk_proxy.address])
-    with documented_errors(zk_proxy):
-        assert run("clickhouse/copy_keeper.py")["paths"] == ["/a", "/a/b"]
+    try:
+        with redirect_stdout(StringIO()) as out:
+            copy_tree.main([zk_proxy.address])
+    except SystemExit as error:
+        cause = error.__context__
+        assert isinstance(cause, ConnectionLossError | SessionLostError)
+    else:
+        assert re.findall(r'"path": "(.*?)"', out.getvalue()) == ["/a", "/a/b"]

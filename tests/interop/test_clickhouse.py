@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext, redirect_stdout, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -17,9 +15,9 @@ from tests.authority import Authority
 from tests.interop.clickhouse import Engine, QueryError, debian_server, engine
 from tests.interop.conftest import USUAL_FLAGS, StartServer
 from tests.interop.ensemble import Ensemble
-from tests.interop.processes import ENVIRONMENT, ServerProcess, run_zkstore
+from tests.interop.processes import ServerProcess, run_zkstore
 from tests.waiting import DEADLINE_MS, wait_until
-from zkstore import manual
+from tools.keeper.copy_tree import main as copy_keeper
 from zkstore.client import OPEN_ACL, connect_blocking, digest_acl
 from zkstore.model.stat import Stat, wrap32
 from zkstore.protocol.keeper import Feature
@@ -28,7 +26,6 @@ pytestmark = pytest.mark.thorough
 
 MAP = "CREATE TABLE map (k UInt64, v String) ENGINE = KeeperMap('/map') PRIMARY KEY k"
 REPLICATED = "CREATE TABLE replicated (k UInt64) ENGINE = ReplicatedMergeTree('/tables/replicated', 'one') ORDER BY k"
-(COPY_KEEPER,) = re.findall(r"```python\n(# copy_keeper\.py\n.*?)```", manual.page("clickhouse"), re.DOTALL)
 XID_SIZES = pytest.mark.parametrize("use_xid_64", ["false", "true"])
 
 
@@ -74,14 +71,14 @@ def update_and_drop(clickhouse: Engine, hosts: str) -> None:
         assert client.children_of(["/maps", "/tables"]) == [[], []]
 
 
-def copy_tree(hosts: str, directory: Path) -> Path:
-    """Run the manual's program for a move from Keeper, and return the file that it has written."""
-    with (directory / "tree.jsonl").open("w") as out:
-        subprocess.run([sys.executable, "-c", COPY_KEEPER, hosts], stdout=out, env=ENVIRONMENT, check=True)
+def copy_tree(hosts: str, directory: Path, *flags: str) -> Path:
+    """Run the tool for a move from Keeper, and return the file that it has written."""
+    with (directory / "tree.jsonl").open("w") as out, redirect_stdout(out):
+        copy_keeper([hosts, *flags])
     return directory / "tree.jsonl"
 
 
-def test_the_manuals_copy_keeps_data_and_acls_and_counters(
+def test_a_copy_keeps_data_and_acls_and_counters(
     server: ServerProcess, start_server: StartServer, tmp_path: Path
 ) -> None:
     acl = (*digest_acl("ch", "secret"), *OPEN_ACL)
@@ -99,6 +96,15 @@ def test_the_manuals_copy_keeps_data_and_acls_and_counters(
         assert new.create("/table/block-", sequential=True) == "/table/block-0000000007"
 
 
+def test_a_copy_of_closed_znodes_needs_the_identity(server: ServerProcess, tmp_path: Path) -> None:
+    with connect_blocking(server.hosts) as client:
+        client.create("/closed", acl=digest_acl("user", "password"))
+    with pytest.raises(SystemExit, match=r"incomplete.*/closed"):
+        copy_tree(server.hosts, tmp_path)
+    (identity := tmp_path / "identity").write_text("user:password\n")
+    assert '"/closed"' in copy_tree(server.hosts, tmp_path, f"--identity-file={identity}").read_text()
+
+
 def copy_imitation(monkeypatch: pytest.MonkeyPatch, *counters: int) -> None:
     """Run the program on znodes that are named after their counters. As in Keeper, they show no ACL."""
     keeper = SimpleNamespace(
@@ -108,12 +114,11 @@ def copy_imitation(monkeypatch: pytest.MonkeyPatch, *counters: int) -> None:
         create=lambda path, **_: path + path.split("/")[1].zfill(10),
         delete=lambda _: None,
     )
-    monkeypatch.setattr("zkstore.client.connect_blocking", lambda _: nullcontext(keeper))
-    monkeypatch.setattr(sys, "argv", ["copy_keeper.py", "keeper"])
-    exec(COPY_KEEPER, {})
+    monkeypatch.setattr("tools.keeper.copy_tree.connect_blocking", lambda _, auth: nullcontext(keeper))
+    copy_keeper(["keeper"])
 
 
-def test_the_manuals_copy_takes_keepers_open_znodes_and_every_counter_that_fits(
+def test_a_copy_takes_keepers_open_znodes_and_every_counter_that_fits(
     start_server: StartServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     counters = 7, 700_000_000, 1_500_000_000, 2**31 - 2

@@ -15,6 +15,7 @@ from zkstore.admin.four_letter_words import WORDS
 from zkstore.admin.http_routes import SOURCES, Recovering
 from zkstore.net.http.routes import Route
 from zkstore.server.config.config import Config
+from zkstore.server.health.facts import WORD as HEALTH_WORD
 from zkstore.server.view import ServerView
 
 MEANINGS: Final = {
@@ -39,7 +40,8 @@ MEANINGS: Final = {
     "observer_connection_stat_reset": "does nothing; ZooKeeper's tools may call it",
     "observers": "the observers that are in sync with this server",
     "refuse": 'refuses an address on all servers; the body is like `{"target": "10.0.0.7", "duration_s": 600}`',
-    "rebalance": 'sends clients beyond a share on for 10 s; the body is like `{"server_id": 2, "share": 40}`',
+    "rebalance": "for 10 s, a server that has `share` clients turns reconnecting ones away, so that they try another;"
+    ' the body is like `{"server_id": 2, "share": 40}`',
     "restore": "makes the tree equal to the snapshot in the body; sessions stay",
     "ruok": "replies once the server has loaded its data",
     "scrub": "starts a scrub of this server's files, and returns its `number`",
@@ -61,7 +63,13 @@ MEANINGS: Final = {
     "watches_by_path": "the sessions that watch each path",
     "zabstate": "the server's phase in the protocol between servers",
 }
-"""By the primary name of an admin command, or by a four-letter word that is no admin command."""
+"""By the primary name of an admin command."""
+
+_WORD_MEANINGS: Final = {
+    HEALTH_WORD: "the state of the whole ensemble, for `zkstore status`",
+    "ruok": "replies `imok`, even without a leader",
+}
+"""For the words that differ from their admin command, or have none."""
 
 
 def admin_commands() -> Iterator[Sequence[str]]:
@@ -79,10 +87,10 @@ def public_commands() -> str:
 
 
 def four_letter_words() -> Iterator[Sequence[str]]:
-    """Yield each word and its meaning, which is that of the admin command with the same name."""
+    """Yield each word and its meaning, which is usually that of the admin command with the same name."""
     commands = {name: command for command in COMMANDS for name in command.names}
-    for word in sorted(each.decode() for each in WORDS):
-        yield f"`{word}`", _meaning(commands[word].names[0], None) if word in commands else MEANINGS.get(word, "")
+    for word in sorted({each.decode() for each in WORDS} | _WORD_MEANINGS.keys()):
+        yield f"`{word}`", _WORD_MEANINGS.get(word) or _meaning(commands[word].names[0], None)
 
 
 def _routes_by_command() -> dict[str, list[Route]]:

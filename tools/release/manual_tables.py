@@ -1,4 +1,4 @@
-"""Writes the manual's tables of settings, metrics, alerts, commands and differences, and the client's reference.
+"""Writes the manual's tables, such as those of settings, metrics and commands, and the client's reference.
 
     python -m tools update-manual
 
@@ -18,6 +18,8 @@ from tools.release import command_tables
 from tools.release.client_reference import reference, testing_reference
 from zkstore import manual
 from zkstore.admin.metrics import FILES
+from zkstore.cli.main import BY_TASK
+from zkstore.consensus.invariants import INVARIANTS
 from zkstore.manual.differences import CONFIGURATION, DIFFERENCES, KnownDifference
 from zkstore.server.config import settings
 from zkstore.server.config.declaration import Setting
@@ -62,6 +64,22 @@ def _index() -> str:
         rows = (f"| {_cell(tasks)} | [`{topic}`]({topic}.md) |" for topic, tasks in pages.items())
         parts += [f"## {heading}", "\n".join([table(("what you want", "topic"), ()), *rows])]
     return "\n\n".join(parts)
+
+
+def _command_line() -> str:
+    def row(name: str, summary: str) -> Sequence[str]:
+        topic = manual.find(name)
+        return f"`{name}`", summary, f"zkstore manual {topic}" if topic else ""
+
+    parts = []
+    for task, commands in BY_TASK.items():
+        rows = (row(name, summary) for name, (_, summary) in commands.items())
+        parts += [f"## {task}", table(("command", "use it to", "page"), rows)]
+    return "\n\n".join(parts)
+
+
+def _invariants() -> str:
+    return table(("name", "what holds"), ((name, f"{text[0].upper()}{text[1:]}.") for name, text in INVARIANTS.items()))
 
 
 def _settings() -> str:
@@ -133,6 +151,8 @@ _PARTS: Final[dict[str, Callable[[], str]]] = {
     "settings": _settings,
     "foreign settings": _foreign_settings,
     "index": _index,
+    "command line": _command_line,
+    "invariants": _invariants,
     "differences": lambda: _differences(each for each in DIFFERENCES.values() if not each.is_in_3_9),
     "differences from older releases": lambda: _differences(each for each in DIFFERENCES.values() if each.is_in_3_9),
     "differences in configuration": lambda: _differences(CONFIGURATION),

@@ -13,7 +13,7 @@ from zkstore.cli.common import terminal
 from zkstore.server.runtime.pid1 import install_sigterm_handler
 from zkstore.version import VERSION
 
-_BY_TASK: Final = {
+BY_TASK: Final = {
     "Run servers": {
         "serve": ("zkstore.cli.serve.program", "run a server, or a whole ensemble on this machine"),
         "init": ("zkstore.cli.init", "write the files of a secured ensemble: settings, certificates, systemd units"),
@@ -63,7 +63,7 @@ _BY_TASK: Final = {
     },
 }
 
-COMMANDS: Final = {name: command for commands in _BY_TASK.values() for name, command in commands.items()}
+COMMANDS: Final = {name: command for commands in BY_TASK.values() for name, command in commands.items()}
 
 _GC_THRESHOLD: Final = 50_000
 """The garbage collector's threshold. It is high because commands create few reference cycles."""
@@ -196,6 +196,6 @@ def _help() -> str:
     width = max(map(len, COMMANDS))
     sections = [
         "\n".join([f"{task}:", *(f"  {name:<{width}}  {summary}" for name, (_, summary) in commands.items())])
-        for task, commands in _BY_TASK.items()
+        for task, commands in BY_TASK.items()
     ]
     return _HELP.format(version=VERSION, commands="\n\n".join(sections)).rstrip()

@@ -122,11 +122,8 @@ DIFFERENCES: Final = {
         "All failed writes follow one rule, and a gap in zxids does no harm.",
     ),
     "order of ephemerals": KnownDifference(
-        "When a session ends, up to 50,000 ephemerals (`zkstore.closeSessionEphemeralsMax`, on the leader) go in one "
-        "txn, in the order of their creation. More go in several txns, newest first. So do those whose paths exceed "
-        "32 MiB together, or as little as 8 MiB if the leader is short of memory. Other clients then see some without "
-        "the rest, so take a lock before the znodes that it guards. A clean stop finishes such an end. Apache's server "
-        "uses any order, and always one txn.",
+        "A session's ephemerals go in a fixed order, and very many go in several txns; see the next section. Apache's"
+        " server uses any order, and always one txn.",
         "The order is unspecified. One txn for a million znodes would hold up all clients for seconds.",
     ),
     "order of identities": KnownDifference(

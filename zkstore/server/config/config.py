@@ -159,11 +159,11 @@ class Config:
     throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", parse.at_least(1),
         "tokens that a local session costs, if the throttle uses weights")
     requests_max: int = setting(0, "request_throttle_max_requests", parse.limit,
-        "most writes in progress before further ones wait in the throttle's queue; 0: no limit")
+        "most writes in progress before further ones have to wait; 0: no limit")
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", parse.limit,
-        "ms that a request may wait in the throttle's queue before it is refused; 0: no limit")
+        "ms that a request may wait for admission before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", parse.boolean,
-        "close a connection whose request has gone stale in the throttle's queue")
+        "close a connection whose request has gone stale while it waited for admission")
     check_request_age: bool = setting(False, "request_stale_latency_check", parse.boolean,
         "count a request as stale when it has waited longer than its session's timeout")
 

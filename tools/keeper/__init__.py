@@ -1,0 +1,1 @@
+"""The move from ClickHouse Keeper: `copy_tree` reads its tree for `zkstore import`."""
