@@ -26,8 +26,8 @@ import pytest
 from tests.offline.inspection.directories import make
 from tests.waiting import DEADLINE_S
 from zkstore import installation, native
+from zkstore.cli import status
 from zkstore.cli.main import main
-from zkstore.cli.status import program as status
 from zkstore.common import system
 from zkstore.native import build, translation
 from zkstore.server import service

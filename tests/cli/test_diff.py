@@ -13,8 +13,7 @@ from kazoo.security import make_acl
 from tests.interop.processes import ServerProcess
 from tests.offline.inspection.directories import EPOCH, Made, make
 from tests.waiting import DEADLINE_S
-from zkstore.cli import diff, restore, undo
-from zkstore.cli.backup import program as backup
+from zkstore.cli import backup, diff, restore, undo
 
 Captured = pytest.CaptureFixture[str]
 

@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.storage.histories import History, create
-from zkstore.cli import export, import_, main
-from zkstore.cli.backup import program as backup
+from zkstore.cli import backup, export, import_, main
 from zkstore.offline.apache import layout
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store

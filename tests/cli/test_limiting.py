@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from tests.waiting import wait_until
-from zkstore.cli.common import admin_ports, local_servers
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
+from zkstore.control import admin_ports, local_servers
 from zkstore.errors import ClientError
 from zkstore.model.acl import digest_id
 from zkstore.model.client_limits import LIMITS

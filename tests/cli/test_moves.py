@@ -11,10 +11,9 @@ from typing import Any
 import pytest
 
 from tests.waiting import wait_until
-from zkstore.cli import rebalance
-from zkstore.cli.common import admin_ports, local_servers
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
+from zkstore.control import admin_ports, local_servers, rebalancing
 from zkstore.model.acl import digest_id
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble, Server
@@ -26,7 +25,7 @@ Capture = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def ensemble(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ensemble]:
-    monkeypatch.setattr(rebalance, "_RECONNECT_S", 60.0)
+    monkeypatch.setattr(rebalancing, "_RECONNECT_S", 60.0)
     monkeypatch.setattr("zkstore.server.rebalancing.SHARE_MS", 600_000)
     settings = {"super_digest": digest_id(b"super:secret"), "audit_enabled": True, "audit_file": "audit.log"}
     with Ensemble(3, tmp_path, tick_ms=2_000, admin_port=0, **settings) as running:
@@ -175,4 +174,4 @@ def test_clients_that_know_one_server_come_back_and_are_not_closed_again(ensembl
 def test_shares_are_as_even_as_the_movable_clients_allow(
     before: list[int], movable: list[int], after: list[int]
 ) -> None:
-    assert rebalance.shares(before, movable) == after
+    assert rebalancing.shares(before, movable) == after

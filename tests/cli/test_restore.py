@@ -12,8 +12,7 @@ from kazoo.client import KazooClient
 
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore.cli import restore
-from zkstore.cli.backup import program as backup
+from zkstore.cli import backup, restore
 from zkstore.cli.common import progress
 from zkstore.cli.main import main
 from zkstore.testing.servers import Server

@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_MS, wait_until
-from zkstore.cli.common import local_servers
+from zkstore.control import local_servers
 
 _PORT = re.compile(r"answering over HTTP at 127\.0\.0\.1:(\d+)")
 """Long enough for a busy machine."""

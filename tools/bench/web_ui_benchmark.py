@@ -24,7 +24,7 @@ from playwright.sync_api import Browser, Page, sync_playwright
 from tools.harness import load
 from tools.harness.load_requests import Nodes
 from tools.harness.servers.under_test import RunningServer, scratch, zkstore
-from zkstore.cli.common import local_servers
+from zkstore.control import local_servers
 from zkstore.testing.ports import free_ports
 
 _PARENTS: Final = 1000

@@ -157,9 +157,8 @@ def _print_status(config: Config, *, needs_leader: bool) -> int:
     # These imports are local, so that they do not slow down the server's start.
     import trio
 
-    from zkstore.cli.status.ensemble_survey import ask_mode
-    from zkstore.cli.status.word_responses import NOT_SERVING
     from zkstore.client.connect_string import Address
+    from zkstore.control.status.query import Access, Query
 
     speaks_tls = config.client_port is None
     host, port = (
@@ -170,8 +169,10 @@ def _print_status(config: Config, *, needs_leader: bool) -> int:
     host = "localhost" if host in ("0.0.0.0", "::") else host
     print(f"Client port found: {port}. Client address: {host}. Client SSL: {str(speaks_tls).lower()}.")
     context = _tls_context(config) if speaks_tls else None
-    server = trio.run(ask_mode, Address(host, port or 0), context, _STATUS_TIMEOUT_S)
-    if server.trouble and not needs_leader and (server.trouble == NOT_SERVING or _is_starting_member(config)):
+    query = Query(Address(host, port or 0), Access(context, _STATUS_TIMEOUT_S))
+    trio.run(query.ask_words, "srvr")
+    server = query.server
+    if server.trouble and not needs_leader and (server.has_answered or _is_starting_member(config)):
         print("The server runs, but serves no clients. `zkstore status` says why.")
         return 0
     if server.trouble is not None:
@@ -183,20 +184,16 @@ def _print_status(config: Config, *, needs_leader: bool) -> int:
 
 def _is_starting_member(config: Config) -> bool:
     """Ask a member's /livez. One with damaged data waits for the others before it opens its client port."""
-    import trio
-
-    from zkstore.cli.status.member_reports import FAILURES, send_command
     from zkstore.client.connect_string import Address
+    from zkstore.control.admin_ports import AdminClient, AdminError, AdminPort
 
-    async def ask() -> bool:
+    if config.ensemble is not None and config.admin_enabled:
         host = "localhost" if config.admin_host in ("0.0.0.0", "::") else config.admin_host
-        with trio.move_on_after(_STATUS_TIMEOUT_S / 2), suppress(*FAILURES, ConfigError):
+        with suppress(AdminError, ConfigError, OSError):
             context = _tls_context(config) if config.admin_force_https else None
-            reply = await send_command(Address(host, config.admin_port), context, "GET /livez HTTP/1.0\r\n\r\n")
-            return reply.split()[1] == "200"
-        return False
-
-    return config.ensemble is not None and config.admin_enabled and trio.run(ask)
+            port = AdminPort(Address(host, config.admin_port), is_secure=context is not None)
+            return AdminClient(_STATUS_TIMEOUT_S / 2, context).fetch(port, "/livez")[0] == 200
+    return False
 
 
 def _tls_context(config: Config) -> SSLContext | None:

@@ -18,7 +18,8 @@ from typing import Any, Final
 import outcome
 import trio
 
-from zkstore.cli.common import connect_errors, credentials, server_options, terminal, tls_flags
+from zkstore.cli.common import credentials, server_options, terminal, tls_flags
+from zkstore.cli.common.connecting import warn_if_nothing_listens
 from zkstore.cli.common.parsing import Parser, duration
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.client import connect
@@ -102,7 +103,7 @@ async def _test(options: argparse.Namespace) -> int:
 
 
 async def _test_remote(options: argparse.Namespace, ledger: Ledger, signals: AsyncIterator[int]) -> None:
-    connect_errors.warn_if_nothing_listens(options.server)
+    warn_if_nothing_listens(options.server)
     client = partial(connect, options.server, auth=options.auth, dial=tls_flags.dialler(options), renew_session=False)
     await _until_signal(signals, partial(remote.run, ledger, client, options.duration or math.inf, _tell))
     if not ledger.has_path:

@@ -12,17 +12,16 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from zkstore.cli.common import connect_errors, server_options
+from zkstore.cli.common import server_options
+from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import Screen, acl_text, acl_value, bar, data_value, path_text, preview, size_text, table
-from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.cli.inspect.history import data_difference
 from zkstore.client import connect_string
-from zkstore.client.client import connect
 from zkstore.client.restoring import subtrees
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model import record as records_
@@ -173,8 +172,7 @@ def _split(place: str) -> tuple[str, str | None]:
 
 async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> tuple[list[tuple[bytes, bytes]], bool]:
     """Return a live subtree as sorted (path, record) pairs, and whether the digests in its ACLs are visible."""
-    connect_errors.warn_if_nothing_listens(servers)
-    async with connect(servers, auth=options.auth, dial=dialler(options)) as client:
+    async with client_of(servers, options) as client:
         await client.sync()
         znodes = subtrees.read(client, path.decode(), with_zookeepers=options.all or is_reserved(path))
         rows = sorted([(each.encode(), record) async for each, record in znodes])

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkstore.cli.common import terminal
-from zkstore.cli.common.committed import add_allow_stale, open_for_copy, stale_text
+from zkstore.cli.common.copying import add_allow_stale, open_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli.common import local_servers, terminal
+from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser
+from zkstore.control import local_servers
 from zkstore.errors import ZkStoreError
 from zkstore.net import local_sockets
 from zkstore.server.access import owner_token

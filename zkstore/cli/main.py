@@ -17,7 +17,7 @@ BY_TASK: Final = {
     "Run servers": {
         "serve": ("zkstore.cli.serve.program", "run a server, or a whole ensemble on this machine"),
         "init": ("zkstore.cli.init", "write the files of a secured ensemble: settings, certificates, systemd units"),
-        "status": ("zkstore.cli.status.program", "show which server leads, which lag, and whether their trees agree"),
+        "status": ("zkstore.cli.status", "show which server leads, which lag, and whether their trees agree"),
         "top": ("zkstore.cli.top.program", "show which clients and paths cause load, and slow requests"),
         "lead": ("zkstore.cli.lead", "make a server the leader, without losing a session"),
         "rebalance": ("zkstore.cli.rebalance", "even out the clients' connections over the servers"),
@@ -40,10 +40,10 @@ BY_TASK: Final = {
         "inspect": ("zkstore.cli.inspect", "look into a data directory, a snapshot or a backup, without a server"),
         "diff": ("zkstore.cli.diff", "compare two trees: points in time, directories, backups or running servers"),
         "undo": ("zkstore.cli.undo", "revert a txn, or the changes to a subtree"),
-        "forget": ("zkstore.cli.forget.program", "erase a znode's old data from history permanently"),
+        "forget": ("zkstore.cli.forget", "erase a znode's old data from history permanently"),
     },
     "Back up and repair": {
-        "backup": ("zkstore.cli.backup.program", "write a backup file while the server runs"),
+        "backup": ("zkstore.cli.backup", "write a backup file while the server runs"),
         "restore": ("zkstore.cli.restore", "restore a tree or a subtree from a backup or from history"),
         "scrub": ("zkstore.cli.scrub", "have running servers check their files now, and repair them"),
         "verify": ("zkstore.cli.verify", "check a stopped server's data directory, or a backup"),

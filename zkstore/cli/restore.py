@@ -10,20 +10,19 @@ from typing import Final
 
 import trio
 
-from zkstore.cli.common import connect_errors, server_options, terminal
-from zkstore.cli.common.committed import add_allow_stale, open_for_copy
+from zkstore.cli.common import server_options, terminal
+from zkstore.cli.common.connecting import client_of
+from zkstore.cli.common.copying import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice
-from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.common.verdict import Result, conclude
-from zkstore.client.client import Client, connect
-from zkstore.client.restoring import executor, planner, subtrees
+from zkstore.client.restoring import executor, subtrees
 from zkstore.client.restoring.planner import Plan, StepVerb
-from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
+from zkstore.control import live_plans
+from zkstore.errors import StorageError
 from zkstore.model import paths
-from zkstore.model import record as records_
 from zkstore.offline.backup import restore
 from zkstore.offline.inspection.report import Report
 from zkstore.offline.inspection.source import Source
@@ -134,68 +133,12 @@ def _counted(znodes: Iterator[tuple[bytes, bytes]], progress: Callable[[str], No
         yield znode
 
 
-async def _would_overwrite(client: Client, target: str) -> bool:
-    """Return whether restoring would overwrite anything. The root counts only if a client has changed it."""
-    stat = await client.exists(target)
-    if target != "/" or stat is None:
-        return stat is not None
-    return stat.version > 0 or stat.aversion > 0 or any(name != "zookeeper" for name in await client.children(target))
-
-
-async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
-    now: dict[bytes, bytes] = {}
-    async for path, record in subtrees.read(client, target):
-        now[path.encode()] = record
-        progress(f"{terminal.counted(len(now), 'znode')} read from the server")
-    plan = planner.plan(await subtrees.changes(client, now, wanted), checks_versions=False)
-    plan.steps.sort(key=lambda step: (True, "") if step.verb is StepVerb.DELETE else (False, step.path))  # deletes last
-    return plan
-
-
-def _resumes_restore(plan: Plan) -> bool:
-    """Return whether the plan resumes an interrupted restore: work remains, and all znodes are unmodified copies."""
-    return bool(plan.steps and not plan.ephemerals) and all(
-        then is not None
-        and planner.is_partly_restored(now, then)
-        and (path == paths.ROOT or (not records_.stat_of(now).version and _creation(now) != _creation(then)))
-        for path, now, then in plan.changes
-        if now is not None
-    )
-
-
-def _creation(record: bytes) -> tuple[int, int]:
-    stat = records_.stat_of(record)
-    return stat.czxid, stat.ctime_ms
-
-
 async def _restore_subtree(
     options: argparse.Namespace, wanted: dict[bytes, bytes], progress: Callable[[str], None]
 ) -> tuple[Plan, list[str]]:
     target = options.target or options.subtree
-    in_use = StorageError(
-        f"{target} is on the server already" if target != "/" else "there are znodes on the server already",
-        advice="Restore to another path with --as PATH, or replace it with --overwrite (try --dry-run first)",
-    )
-    connect_errors.warn_if_nothing_listens(options.server)
-    async with connect(options.server, auth=options.auth, dial=dialler(options)) as client:
-        await client.sync()
-        parent = paths.parent_of(target.encode()).decode()
-        if await client.exists(parent) is None:
-            raise NoNodeError(f"{parent}, below which {target} is to be created")
-        is_guarded = not options.overwrite and await _would_overwrite(client, target)
-        try:
-            plan = await _plan(client, target, wanted, progress)
-        except (NodeExistsError, NoAuthError) as error:
-            if is_guarded:
-                raise in_use from error
-            if isinstance(error, NoAuthError):
-                raise
-            raise StorageError(
-                f"{error.path} is ephemeral on the server, and its session is still open",
-                advice="End that session first; nothing was written",
-            ) from error
-        if is_guarded and not _resumes_restore(plan):
-            raise in_use
+    async with client_of(options.server, options) as client:
+        plan = await live_plans.for_restore(client, target, wanted, progress, overwrites=options.overwrite)
         if options.dry_run:
             return plan, []
         return plan, await executor.execute(client, plan, progress, advance_max=options.advance_max)

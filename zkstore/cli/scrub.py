@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import argparse
-import time
 from typing import Any, Final
 
-from zkstore.cli.common import admin_ports, members
-from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
-from zkstore.cli.common.members import Outcome
+from zkstore.cli.common import admin_options
+from zkstore.cli.common.admin_options import Outcome
 from zkstore.cli.common.parsing import Parser
+from zkstore.control import members
+from zkstore.control.admin_ports import AdminClient
+from zkstore.control.scrubbing import scrub_all
 
 _EPILOG: Final = """\
 Each server reads its files back from the disk, and rewrites what is damaged. It does so by itself once a day
@@ -26,44 +27,16 @@ examples:
   zkstore scrub zk1:2181,zk2:2181,zk3:2181 --auth-file super.txt
 """
 _TIMEOUT_MS: Final = 10_000
-_POLL_INTERVAL_S: Final = 0.25
 
 
 def main(arguments: list[str]) -> int:
-    return members.run_command("scrub", _parser().parse(arguments), _scrub)
+    return admin_options.run_command("scrub", _parser().parse(arguments), _scrub)
 
 
 def _scrub(client: AdminClient, options: argparse.Namespace) -> Outcome:
-    """Start a scrub on all servers, and then wait for each. Raises AdminError and ConfigError."""
-    ports = members.ports_of_one(client, options.servers)
-    begun = {name: _ask(client, port, "scrub", {}) for name, port in ports.items()}
-    reports = [{"server": name, **_await_end(client, port, begun[name])} for name, port in ports.items()]
+    reports = scrub_all(client, members.ports_of_one(client, options.servers))
     text = "\n".join(f"{report['server']}: {_as_text(report)}" for report in reports)
     return Outcome({"servers": reports}, text, not any(each["failure"] or each["unrepaired"] for each in reports))
-
-
-def _ask(
-    client: AdminClient, port: AdminPort | str, command: str, body: dict[str, object] | None = None
-) -> dict[str, Any] | str:
-    """Return the fields of a command's response, or why there is none."""
-    try:
-        return port if isinstance(port, str) else client.run(port, command, body)
-    except AdminError as error:
-        return str(error)
-
-
-def _await_end(client: AdminClient, port: AdminPort | str, begun: dict[str, Any] | str) -> dict[str, Any]:
-    status = begun
-    while isinstance(begun, dict) and isinstance(status, dict):
-        if status["ended"] >= begun["number"]:
-            found = [part for part, count in status["found"].items() if count > begun["found"][part]]
-            return {"found": found, "unrepaired": status["unrepaired"], "failure": status["failure"]}
-        if status["begun"] + status["is_requested"] < begun["number"]:
-            status = "it has restarted meanwhile; try again"
-        else:
-            time.sleep(_POLL_INTERVAL_S)
-            status = _ask(client, port, "scrub_status")
-    return {"found": [], "unrepaired": [], "failure": status}
 
 
 def _as_text(report: dict[str, Any]) -> str:
@@ -79,5 +52,5 @@ def _as_text(report: dict[str, Any]) -> str:
 def _parser() -> Parser:
     parser = Parser("scrub", "Have running servers check their files now, and repair them.", epilog=_EPILOG)
     parser.add_json()
-    admin_ports.add_arguments(parser, _TIMEOUT_MS)
+    admin_options.add_arguments(parser, _TIMEOUT_MS)
     return parser

@@ -4,25 +4,23 @@ from __future__ import annotations
 
 import argparse
 from pathlib import Path
-from shlex import quote
 from typing import Final
 
 import trio
 
-from zkstore.cli.common import connect_errors, server_options, terminal
+from zkstore.cli.common import credentials, server_options, terminal
+from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, print_failure, step_text, step_value
+from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
-from zkstore.cli.common.tls_flags import dialler
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.client.client import Client, connect
-from zkstore.client.restoring import executor, planner
-from zkstore.client.restoring.planner import Plan, RecordChange
+from zkstore.client.restoring import executor
+from zkstore.client.restoring.planner import Plan
+from zkstore.control import live_plans
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.history import undo
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import parent_of
 from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.source import open_source
@@ -44,8 +42,6 @@ examples:
   zkstore undo /var/lib/zkstore --subtree /app --since "1h ago"
   zkstore undo /var/lib/zkstore --subtree /app --since "1h ago" --to 127.0.0.1:2181 --apply
 """
-
-_CHANGED_ADVICE: Final = "See `zkstore inspect SOURCE history`; a newer --since, or --txn, may still work"
 
 
 def main(arguments: list[str]) -> int:
@@ -71,7 +67,7 @@ def main(arguments: list[str]) -> int:
         _print(options, zxids.text(reverted.back_to_zxid), plan, warnings)
         return 0
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
-        print_failure("undo", error)
+        credentials.print_failure("undo", error)
         return 1
     except KeyboardInterrupt:
         rest = "; some of the writes may be made already. Run the same command again to finish"
@@ -81,29 +77,12 @@ def main(arguments: list[str]) -> int:
 
 async def _run_on_server(options: argparse.Namespace, plan: Plan) -> tuple[Plan, list[str]]:
     """Update the plan from the live server, and execute it if --apply is given. Return it with any warnings."""
-    connect_errors.warn_if_nothing_listens(options.server)
-    async with connect(options.server, auth=options.auth, dial=dialler(options)) as client:
-        by_path = {each.path: each for each in await executor.verify_unchanged(client, plan.written, _CHANGED_ADVICE)}
-        plan = planner.plan(by_path.get(each.path, each) for each in plan.changes)._replace(ephemerals=plan.ephemerals)
-        planner.check_childless(plan.changes)
-        await _require_parents(client, plan.changes)
+    async with client_of(options.server, options) as client:
+        plan = await live_plans.for_undo(client, plan)
         if not options.apply:
             return plan, []
         progress = progress_to_stderr("zkstore undo")
         return plan, await executor.execute(client, plan, progress, advance_max=options.advance_max)
-
-
-async def _require_parents(client: Client, changes: list[RecordChange]) -> None:
-    """Raise StorageError if a znode would be recreated below a parent that is missing and not part of the plan."""
-    created = {each.path: each for each in changes if each.now is None and each.then is not None}
-    for parent in sorted({parent_of(path) for path in created} - created.keys()):
-        if await client.exists(parent.decode()) is None:
-            child = next(path for path in created if parent_of(path) == parent)
-            raise StorageError(
-                f"{child.decode()} cannot be recreated, because {parent.decode()} is gone, too",
-                advice=f"Undo that first: `zkstore inspect SOURCE history {quote(parent.decode())}` tells when it"
-                " was deleted",
-            )
 
 
 def _print(options: argparse.Namespace, back_to: str, plan: Plan, warnings: list[str]) -> None:

@@ -1,4 +1,4 @@
-"""Parses durations with units, for flags, settings and relative times."""
+"""Parses and formats durations with units, for flags, settings and relative times."""
 
 from __future__ import annotations
 
@@ -30,3 +30,9 @@ def _ms_of(unit: str) -> int:
     if (known := _UNITS_MS.get(unit) or _UNITS_MS.get(unit.removesuffix("s"))) is None:
         raise ValueError(f"{unit!r} is no unit of time")
     return known
+
+
+def duration_text(duration_ms: float) -> str:
+    """Format a duration in seconds, minutes, hours or days."""
+    unit = next((each for each in ("days", "hours", "minutes") if duration_ms >= 2 * _ms_of(each)), "s")
+    return f"{duration_ms / _ms_of(unit):.1f} {unit}"

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zkstore.cli.common.screen import bar, duration_text, hex_lines, path_text, preview, size_text, table
+from zkstore.cli.common.screen import bar, hex_lines, path_text, preview, size_text, table
+from zkstore.common.durations import duration_text
 from zkstore.model.escaping import escape_line
 
 

@@ -14,7 +14,7 @@ import msgpack
 import pytest
 
 from tests.storage.histories import History, create, flip, flip_in_file
-from zkstore.cli.backup import program
+from zkstore.cli import backup as program
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.main import main
 from zkstore.offline.backup.atomic_files import flush_for_reading_back

@@ -15,9 +15,9 @@ from types import SimpleNamespace
 import pytest
 
 from tests.waiting import DEADLINE_S
-from zkstore.cli.common import connect_errors
 from zkstore.common import system
 from zkstore.common.system import READABLE, WRITABLE
+from zkstore.control import connect_errors
 from zkstore.net import local_sockets
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.listeners import listen, listen_again, listen_instead

@@ -14,11 +14,11 @@ from tests.authority import Authority
 from tests.server.health.znode_writes import put
 from tests.waiting import wait_until
 from tools.harness.turns import SteppingClock
-from zkstore.cli.common import local_servers
-from zkstore.cli.status import ensemble_survey
-from zkstore.cli.status import program as status
+from zkstore.cli import status
 from zkstore.client import Acl, connect_blocking
 from zkstore.common.clock import wall_ms
+from zkstore.control import local_servers
+from zkstore.control.status.query import ONLY_TLS
 from zkstore.model.acl import ALL, SUPER, digest_id
 from zkstore.model.tree import Tree
 from zkstore.replica.replica import Replica
@@ -185,4 +185,4 @@ def test_status_says_at_once_that_a_local_port_speaks_only_tls(
         tmp_path / "data", client_port=-1, secure_client_host="127.0.0.1", secure_client_port=0, **tls
     ) as server:
         shown = status_of(server, capsys, code=1)
-    assert ensemble_survey.ONLY_TLS in shown
+    assert ONLY_TLS.text in shown

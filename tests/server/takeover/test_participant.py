@@ -19,10 +19,10 @@ from tests.authority import Authority
 from tests.server.cluster.apache_voter import Voter, records
 from tests.waiting import wait_until
 from tools.harness.fake_apache.ensemble import MEMBERS, Ensemble
-from zkstore.cli.common import local_servers
-from zkstore.cli.takeover import plan
-from zkstore.cli.takeover.driver import NewServers
 from zkstore.client.connect_string import Address
+from zkstore.control import local_servers
+from zkstore.control.takeover import plan
+from zkstore.control.takeover.driver import NewServers
 from zkstore.errors import ProtocolError
 from zkstore.model.paths import CONFIG
 from zkstore.protocol.segment import Segment

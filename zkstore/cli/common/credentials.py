@@ -41,6 +41,12 @@ def explain(error: Exception) -> str:
     return f"{error}: clients have to log in there. {how}" if isinstance(error, AuthRequiredError) else str(error)
 
 
+def print_failure(command: str, error: Exception) -> None:
+    """Print an error, followed by its notes on how far the command got."""
+    for message in (f"zkstore {command}: {explain(error)}", *getattr(error, "__notes__", ())):
+        terminal.print_error(message)
+
+
 class Identities(list[tuple[str, bytes]]):
     """A list of (scheme, credential) pairs for `client.connect`.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Any
 
-from zkstore.cli.common import credentials, terminal
+from zkstore.cli.common import terminal
 from zkstore.cli.common.screen import acl_text, acl_value, data_value, path_text, preview
 from zkstore.client.restoring.executor import ADVANCE_MAX
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
@@ -55,9 +55,3 @@ def add_advance_max(parser: argparse.ArgumentParser) -> None:
         help=f"advance a counter of sequential names by at most N (default {ADVANCE_MAX:,}); each number costs the"
         " server a create and a delete. A counter that is further behind stays, and you get a warning",
     )
-
-
-def print_failure(command: str, error: Exception) -> None:
-    """Print an error, followed by its notes on how far the command got."""
-    for message in (f"zkstore {command}: {credentials.explain(error)}", *getattr(error, "__notes__", ())):
-        terminal.print_error(message)

@@ -119,14 +119,6 @@ def time_text(time_ms: int) -> str:
         return f"{time_ms} ms"
 
 
-def duration_text(duration_ms: float) -> str:
-    """Format a duration in seconds, minutes, hours or days."""
-    for unit, unit_ms in (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000), ("s", 1_000)):
-        if duration_ms >= 2 * unit_ms or unit == "s":
-            return f"{duration_ms / unit_ms:.1f} {unit}"
-    raise AssertionError("the last unit takes all")
-
-
 def path_text(path: bytes) -> str:
     """Return a path as printable text. A corrupt path may contain any bytes."""
     text = text_of(path)

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.cli.common import client_properties as client_properties_
+from zkstore.cli.common import client_properties
 from zkstore.cli.common.client_properties import ClientProperties, NamedFile
 from zkstore.errors import ConfigError
 from zkstore.net.tls.certificates import CLIENT_SETTING_NAMES, restrict_protocols
@@ -38,9 +38,9 @@ class TlsOptions(NamedTuple):
 def from_arguments(options: argparse.Namespace) -> TlsOptions:
     """Merge flags and properties. Naming a store enables TLS, unless the properties disable it. Raises ConfigError."""
     given = (
-        client_properties_.from_variables(os.environ)
+        client_properties.from_variables(os.environ)
         if options.properties is None
-        else client_properties_.read(options.properties)
+        else client_properties.read(options.properties)
     )
     is_on = given.secure
     if is_on is None and (given.key_store or given.trust_store):

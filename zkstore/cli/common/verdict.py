@@ -62,8 +62,7 @@ def conclude(command: str, work: Callable[[Report], Result], *, failure_code: in
         return failure_code
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
         _print_report(command, report, said=str(error))
-        for line in (f"zkstore {command}: {credentials.explain(error)}", *getattr(error, "__notes__", ())):
-            terminal.print_error(line)
+        credentials.print_failure(command, error)
         return failure_code
     if not report.parts:
         report.add(Kind.UNVERIFIED, "no source has reported what it could read")

@@ -12,7 +12,6 @@ from zkstore.cli.common.screen import (
     acl_text,
     acl_value,
     data_value,
-    duration_text,
     origin_text,
     origin_value,
     path_text,
@@ -24,6 +23,7 @@ from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.summary import forgotten_text
+from zkstore.common.durations import duration_text
 from zkstore.consensus.membership import parse
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model import zxid as zxids

@@ -5,10 +5,11 @@ from __future__ import annotations
 import argparse
 from struct import Struct
 
-from zkstore.cli.common.screen import Screen, duration_text, origin_text, origin_value, path_text, table, time_text
+from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, table, time_text
 from zkstore.cli.inspect.arguments import read_progress, view_of
 from zkstore.cli.inspect.history import life_value
 from zkstore.cli.inspect.program import print_next_page_hint
+from zkstore.common.durations import duration_text
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.model.integers import hex_text, parse_long

@@ -5,9 +5,10 @@ from __future__ import annotations
 import argparse
 from typing import Any, Final
 
-from zkstore.cli.common.screen import Screen, duration_text, path_text, size_text, table, time_text
+from zkstore.cli.common.screen import Screen, path_text, size_text, table, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import view_of
+from zkstore.common.durations import duration_text
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.sessions import without_tombstones

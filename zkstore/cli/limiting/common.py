@@ -8,10 +8,11 @@ from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
-from zkstore.cli.common import admin_ports, local_servers, terminal
-from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
+from zkstore.cli.common import admin_options, terminal
 from zkstore.cli.common.parsing import Parser, duration
 from zkstore.cli.common.screen import time_text
+from zkstore.control import local_servers
+from zkstore.control.admin_ports import AdminClient, AdminError, AdminPort
 from zkstore.errors import ConfigError
 
 Fields = Mapping[str, Any]
@@ -30,7 +31,7 @@ def new_parser(command: str, description: str, notes: str, *examples: str) -> Pa
     epilog = notes + _EPILOG + "".join(f"  zkstore {command} {example}".rstrip() + "\n" for example in examples)
     parser = Parser(command, description, epilog=epilog)
     parser.add_json()
-    admin_ports.add_arguments(parser, _TIMEOUT_MS, is_positional=False)
+    admin_options.add_arguments(parser, _TIMEOUT_MS, is_positional=False)
     return parser
 
 
@@ -53,7 +54,7 @@ def _duration_s(text: str) -> int | None:
 def find_servers(parser: Parser, options: argparse.Namespace) -> tuple[AdminClient, dict[str, AdminPort | str]]:
     """Return the servers of one ensemble. Exits if there are none, or if it would have to guess the ensemble."""
     try:
-        client = AdminClient(options)
+        client = admin_options.client(options)
         ports = client.find([options.server or ""])
     except ConfigError as error:
         parser.error(str(error))
@@ -72,8 +73,6 @@ def change(
     troubles = []
     for name, port in ports.items():
         try:
-            if isinstance(port, str):
-                raise AdminError(port)
             fields = client.run(port, command, body)
         except AdminError as error:
             if error.status == HTTPStatus.BAD_REQUEST:

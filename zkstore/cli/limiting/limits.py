@@ -8,7 +8,6 @@ from functools import partial
 from typing import Final
 
 from zkstore.cli.common import screen, terminal
-from zkstore.cli.common.admin_ports import AdminClient, AdminError, AdminPort
 from zkstore.cli.limiting import common
 
 _NOTES: Final = """\
@@ -23,7 +22,8 @@ def main(arguments: list[str]) -> int:
     options = parser.parse(arguments)
     client, ports = common.find_servers(parser, options)
     with ThreadPoolExecutor(len(ports)) as threads:
-        replies = dict(zip(ports, threads.map(partial(_ask, client), ports.values()), strict=True))
+        asked = threads.map(partial(client.ask, command="limits?servers=all"), ports.values())
+        replies = dict(zip(ports, asked, strict=True))
     answers = {name: reply for name, reply in replies.items() if not isinstance(reply, str)}
     counted = _by_server(answers)
     if not any("name" in each for each in counted.values()):  # Otherwise, a member has spoken for all.
@@ -61,14 +61,6 @@ def _by_server(answers: Mapping[str, common.Fields]) -> dict[str, common.Fields]
 
 def _key(limit: common.Fields) -> tuple[str, str]:
     return limit["action"], limit["target"]
-
-
-def _ask(client: AdminClient, port: AdminPort | str) -> common.Fields | str:
-    """Return a server's limits, or why it has told none."""
-    try:
-        return port if isinstance(port, str) else client.run(port, "limits?servers=all")
-    except AdminError as error:
-        return str(error)
 
 
 def _row(limit: common.Fields) -> tuple[str, ...]:

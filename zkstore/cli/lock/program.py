@@ -15,13 +15,13 @@ from contextlib import suppress
 from typing import Final
 
 from zkstore.cli.common import credentials, parsing, terminal, tls_flags
-from zkstore.cli.common.connect_errors import warn_if_nothing_listens
+from zkstore.cli.common.connecting import warn_if_nothing_listens
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.lock.supervisor import SIGNAL_STATUS_BASE, CommandOutcome, Supervisor
 from zkstore.cli.shell.program import add_server_arguments, decode_argument, identities_of
 from zkstore.client import Client, Held, Lock, connect
 from zkstore.client.session.deadline import MARGIN
 from zkstore.common import system
+from zkstore.control.supervisor import SIGNAL_STATUS_BASE, CommandOutcome, Supervisor
 from zkstore.errors import LockLostError, LockTimeoutError, ZkStoreError
 
 _BUSY: Final = 75  # EX_TEMPFAIL

@@ -120,7 +120,7 @@ def run(config: Config) -> int:
 def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, str]) -> int:
     """Run several servers on this machine, and pass the remaining flags to each."""
     # Imported here so that it does not delay the start of a single server.
-    from zkstore.cli.serve.local_ensemble import CLIENT_PORT, PER_SERVER_SETTINGS, LocalEnsemble, prepare
+    from zkstore.control.local_ensemble import CLIENT_PORT, PER_SERVER_SETTINGS, LocalEnsemble, prepare
 
     with ExitStack() as claims:
         try:

@@ -115,7 +115,7 @@ class LiveShell(Shell):
     async def _report_slow_connect(self, client: Client) -> None:
         await trio.sleep(SLOW_CONNECT_S)
         if client.state is SessionState.CONNECTING:
-            from zkstore.cli.common.connect_errors import no_listener_hint  # Imported here to keep startup fast.
+            from zkstore.control.connect_errors import no_listener_hint  # Imported here to keep startup fast.
 
             terminal.print_error(f"still trying {self.servers} ({client.failure}){no_listener_hint(self.servers)}")
 

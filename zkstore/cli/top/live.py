@@ -17,8 +17,8 @@ from typing import Final
 
 from zkstore.cli.common.screen import Screen
 from zkstore.cli.top import layout
-from zkstore.cli.top.collecting import Collector
 from zkstore.cli.top.layout import GROUPS, SORTS, VIEWS, Choices, Line
+from zkstore.control.load_collector import Collector
 from zkstore.server.load.load_merging import Row
 
 KEYS: Final = """\

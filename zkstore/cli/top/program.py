@@ -9,15 +9,14 @@ import time
 from datetime import datetime, timedelta
 from typing import Final
 
-from zkstore.cli.common import admin_ports, parsing, terminal
-from zkstore.cli.common.admin_ports import AdminClient
+from zkstore.cli.common import admin_options, parsing, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen
 from zkstore.cli.top import layout
-from zkstore.cli.top.collecting import Collector
 from zkstore.cli.top.layout import GROUPS, SORTS, Choices
 from zkstore.cli.top.live import KEYS, LiveView
 from zkstore.common import durations
+from zkstore.control.load_collector import Collector
 from zkstore.errors import ConfigError
 
 _EPILOG: Final = f"""\
@@ -55,7 +54,7 @@ def main(arguments: list[str]) -> int:
     """Run the command, and return its exit code."""
     options = _parser().parse(arguments)
     try:
-        collector = Collector(AdminClient(options), options.servers)
+        collector = Collector(admin_options.client(options), options.servers)
     except ConfigError as error:
         terminal.print_error(f"zkstore top: {error}")
         return 2
@@ -119,5 +118,5 @@ def _parser() -> Parser:
         views.add_argument(f"--{view}", dest="view", action="store_const", const=view, help=f"show {text}")
     parser.set_defaults(view="overview")
     parser.add_argument("--limit", metavar="ROWS", type=parsing.positive, help="the rows of each table with --once")
-    admin_ports.add_arguments(parser, _TIMEOUT_MS)
+    admin_options.add_arguments(parser, _TIMEOUT_MS)
     return parser

@@ -23,21 +23,22 @@ _RENEW: Final = "Replace the certificate's file; no restart is needed. See `zkst
 _FORK_CURE: Final = f"{_ASK_THERE}. See Forks in `zkstore manual recovery`"
 _ONE_ID: Final = "Stop the server that is not at the address of that server.N line, or correct its myid"
 _MORE_MEMORY: Final = "Delete znodes, or raise the memory limit (zkstore.memoryBytesMax, or the container's)"
+_START: Final = "Start it. If it does not stay up, its log says why"
+_CHECK_IT_RUNS: Final = (
+    "Check that it runs, and that the network passes the traffic of its quorum port: firewalls, proxies, and"
+    " large packets (MTU)"
+)
 _CURES_BY_FAILURE: Final = (
     ("two servers seem", _ONE_ID),
     ("expired", _RENEW),
     ("certificate|TLS", "Check the ssl.quorum.* files of both servers: `zkstore manual security`"),
     ("secret|proof", "Give all servers the same secret (zkstore.ensembleSecretFile)"),
     ("not a member|answers there", "Compare the server.N lines and the myid of both servers"),
-    ("[Cc]onnection refused", "Start it. If it does not stay up, its log says why"),
+    ("[Cc]onnection refused", _START),
     ("DNS|[Nn]ame (server|resolution|or service)", "Check the name servers, and the host in its server.N line"),
-    (
-        "",
-        "Check that it runs, and that the network passes the traffic of its quorum port: firewalls, proxies, and"
-        " large packets (MTU)",
-    ),
+    ("", _CHECK_IT_RUNS),
 )
-"""Cures for a member that cannot be reached, each with a pattern that matches the reason."""
+"""Cures for a member that cannot be reached, by a pattern for the reason, which servers send only as text."""
 
 _HARMLESS_TO_QUORUM: Final = frozenset(
     {FaultKind.MEMORY, FaultKind.CONNECTIONS, FaultKind.NETWORK, FaultKind.CERTIFICATE, FaultKind.DUPLICATE_ID}
@@ -389,7 +390,7 @@ def _cure_of(failure: str) -> str:
 def _cure_of_link(failure: str) -> str:
     """Return the cure for a connection between two servers that both run."""
     cure = _cure_of(failure)
-    is_for_the_dead = cure.startswith(("Start it", "Check that it runs"))
+    is_for_the_dead = cure in (_START, _CHECK_IT_RUNS)
     return "Check their server.N lines, and the firewalls and proxies between them" if is_for_the_dead else cure
 
 

@@ -1,10 +1,10 @@
 """The takeover: zkstore servers replace a running Apache ZooKeeper ensemble without downtime.
 
-This happens once in an ensemble's life, so only `server.cluster` and the command (`cli.takeover`) import this package.
+This happens once in an ensemble's life, so only `server.cluster` and the command import this package.
 
                      state machine (pure)   I/O
     each new server  `participant_state`    `participant`, and `first_segment` for its disk
-    the command      `coordinator`          `cli.takeover`
+    the command      `coordinator`          `control.takeover`
 
 The command calls the new servers through `rpc`. Read `participant_state` first: it explains why no acknowledged write
 is lost, and why the old and the new ensemble never both continue.

@@ -1,0 +1,242 @@
+"""`zkstore backup` of running servers: where it ends, who may make it, and what the servers learn of it."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from importlib import resources
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+
+from tests.storage.histories import flip
+from tests.trials import require
+from tests.waiting import wait_until
+from zkstore.admin.commands import transfers
+from zkstore.cli import backup as program
+from zkstore.cli.main import main as zkstore
+from zkstore.client import Acl, connect_blocking
+from zkstore.control import committed
+from zkstore.errors import HistoryError, NoAuthError
+from zkstore.model.acl import ALL, digest_id
+from zkstore.offline.inspection.source import open_source
+from zkstore.storage import backup_markers
+from zkstore.storage.lock import DirectoryLock
+from zkstore.testing.servers import Ensemble, Server
+
+SUPER = b"super:pw"
+
+
+def newest_ms(server: Server) -> int | None:
+    return server.run(lambda service: service.view.warnings.backups.newest_ms())
+
+
+def holds(file: Path, path: bytes) -> bool:
+    with open_source(file) as source:
+        return source.view().get(path) is not None
+
+
+@pytest.mark.heavy
+def test_a_member_is_backed_up_to_its_last_commit_and_all_members_learn_of_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(committed, "COMMIT_WAIT_S", 60)
+    with Ensemble(3, tmp_path / "three") as ensemble:
+        follower = ensemble.followers()[0]
+        with connect_blocking(follower.address) as client:
+            client.create("/zookeeper/backup", b"1")
+            assert newest_ms(follower) is None, "anybody can write this znode"
+            client.create("/last")  # No later txn shows that this one is committed.
+            assert program.main([str(follower.data_dir), str(tmp_path / "a.zkb")]) == 0
+            assert capsys.readouterr().err == ""
+            assert holds(tmp_path / "a.zkb", b"/last")
+            made_ms = backup_markers.read_last_backup(follower.data_dir)
+            assert made_ms is not None
+            wait_until(lambda: {newest_ms(each) for each in ensemble.servers.values()} == {made_ms})
+            client.delete("/zookeeper/backup")
+            wait_until(lambda: client.exists("/zookeeper/backup"))
+            with pytest.raises(NoAuthError):
+                client.set("/zookeeper/backup", b"1")
+            leader_dir = ensemble.leader().data_dir
+            (leader_dir / backup_markers.SYNCED).unlink()  # An older release is asked at its client port.
+            assert zkstore(["restore", str(leader_dir), str(tmp_path / "restored")]) == 0
+            said = capsys.readouterr()
+            assert "warning" not in said.err
+            assert "zkstore serve" not in said.out
+            assert "stop all members" in said.out
+            assert holds(tmp_path / "restored", b"/last")
+            client.create("/unconfirmed")
+            zxid = follower.run(lambda service: service.replica.tree.zxid)
+            copy = shutil.copytree(follower.data_dir, tmp_path / "copy")
+
+    assert program.main([str(copy), str(tmp_path / "crashed.zkb")]) == 0
+    assert "is not known to be committed" in capsys.readouterr().err
+    assert holds(tmp_path / "crashed.zkb", b"/unconfirmed")
+    assert backup_markers.read_last_backup(copy) == made_ms, "a stopped server's directory is not changed"
+
+    monkeypatch.setattr(committed, "COMMIT_WAIT_S", 0)
+    backup_markers.write_committed(copy, zxid - 1)
+    lock = DirectoryLock(copy)  # as if its server ran, and had lost its leader
+    try:
+        assert program.main(["--allow-stale", str(copy), str(tmp_path / "cut.zkb")]) == 0
+    finally:
+        lock.release()
+    assert f"--at {zxid:#x} includes them" in capsys.readouterr().err
+    assert holds(tmp_path / "cut.zkb", b"/last")
+    assert not holds(tmp_path / "cut.zkb", b"/unconfirmed")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("was_leader", [False, True])
+def test_a_member_that_is_cut_off_is_backed_up_only_for_a_rescue(
+    was_leader: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(committed, "COMMIT_WAIT_S", 0.5)
+    file = tmp_path / "a.zkb"
+    with Ensemble(3, tmp_path / "three", read_only_mode=True, local_sessions=True, history_enabled=True) as ensemble:
+        lonely = ensemble.leader() if was_leader else ensemble.followers()[0]
+        with connect_blocking(lonely.address) as client:
+            client.create("/before")
+        ids = {number for number, each in ensemble.servers.items() if each is lonely}
+        ensemble.partition([*ids], [*ensemble.servers.keys() - ids])
+        assert program.main([str(lonely.data_dir), str(file)]) == 1
+        assert "behind" in capsys.readouterr().err
+        assert not file.exists()
+        wait_until(lambda: lonely.run(lambda service: service.replica.role.is_read_only))
+        for source in (lonely.address, str(lonely.data_dir)):
+            assert program.main(["--allow-stale", "--force", source, str(file)]) == 0
+            assert "does not count as the last backup" in capsys.readouterr().err
+            assert holds(file, b"/before")
+        assert backup_markers.read_last_backup(lonely.data_dir) is None
+
+
+def test_only_super_backs_up_a_server_without_history_and_that_is_remembered(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file, login = tmp_path / "a.zkb", ["--auth", f"digest:{SUPER.decode()}"]
+    with Server(tmp_path / "data", super_digest=digest_id(SUPER)) as server:
+        with connect_blocking(server.address) as client:
+            client.create("/a")
+            with pytest.raises(HistoryError, match="shows no history"):
+                client.history.report_backup(1)
+            client.create("/b")
+        assert program.main([server.address, str(file)]) == 1
+        assert "it is enough to log in as super" in capsys.readouterr().err
+        assert program.main([*login, "--at", "0x2", server.address, str(tmp_path / "old.zkb")]) == 0
+        assert program.main(["--at", "0x2", str(server.data_dir), str(tmp_path / "older.zkb")]) == 0
+        assert program.main([*login, server.address, str(tmp_path / "missing" / "a.zkb")]) == 1
+        assert backup_markers.read_last_backup(server.data_dir) is None
+        capsys.readouterr()
+
+        assert program.main([*login, "--history", server.address, str(file)]) == 0
+        assert capsys.readouterr().err == ""
+        assert holds(file, b"/b")
+        made_ms = wait_until(lambda: newest_ms(server))
+        server.restart()
+        assert newest_ms(server) == made_ms
+
+
+def test_only_a_client_that_could_make_a_backup_may_report_one() -> None:
+    with Server(history_enabled=True) as server, connect_blocking(server.address) as client:
+        client.create("/closed", acl=[Acl(ALL, "digest", digest_id(b"alice:pw"))])
+        zxid = client.history.facts().end_zxid
+        with pytest.raises(NoAuthError):
+            client.history.report_backup(zxid)
+        assert backup_markers.read_last_backup(server.data_dir) is None
+        client.add_auth("digest", b"alice:pw")
+        client.history.report_backup(zxid)
+        wait_until(lambda: newest_ms(server))
+
+
+def test_a_backup_succeeds_even_if_the_server_cannot_be_told(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Server(tmp_path / "data", history_enabled=True) as server:
+        (server.data_dir / backup_markers.LAST_BACKUP).mkdir()
+        for source in (str(server.data_dir), server.address):
+            assert program.main(["--force", source, str(tmp_path / "a.zkb")]) == 0
+            assert "the backup is complete, but the server could not be told" in capsys.readouterr().err
+        assert list(server.data_dir.glob("*.draft")) == []
+
+
+@pytest.mark.thorough
+def test_a_snapshot_over_http_counts_as_a_backup(tmp_path: Path) -> None:
+    with Server(tmp_path / "data", admin_port=0) as server:
+        url, _, token = (server.data_dir / "owner-link").read_text().strip().partition("/?token=")
+        with urlopen(Request(f"{url}/commands/snapshot", headers={"Authorization": f"Bearer {token}"})) as response:
+            assert response.read()
+        wait_until(lambda: newest_ms(server))
+
+
+@pytest.mark.thorough
+def test_a_stale_snapshot_is_sent_only_on_request_and_does_not_count(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    export = transfers._export
+
+    async def stale_export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> dict[str, str]:
+        return {**await export(data_dir, log_dir, temp_path), "stale": "7 txns behind"}
+
+    monkeypatch.setattr(transfers, "_export", stale_export)
+    with Server(tmp_path / "data", admin_port=0) as server:
+        url, _, token = (server.data_dir / "owner-link").read_text().strip().partition("/?token=")
+        headers = {"Authorization": f"Bearer {token}"}
+        with pytest.raises(HTTPError, match="503") as refusal:
+            urlopen(Request(f"{url}/commands/snapshot", headers=headers))
+        with refusal.value as response:
+            assert b"7 txns behind" in response.read()
+        with urlopen(Request(f"{url}/commands/snapshot?allow_stale=true", headers=headers)) as response:
+            assert response.headers["stale"] == "7 txns behind"
+            assert response.read()
+    assert backup_markers.read_last_backup(tmp_path / "data") is None
+
+
+@pytest.mark.thorough
+def test_a_snapshot_of_a_damaged_directory_is_refused_and_starts_a_scrub(tmp_path: Path) -> None:
+    with Server(tmp_path / "data", admin_port=0) as server:
+        url, _, token = (server.data_dir / "owner-link").read_text().strip().partition("/?token=")
+        file = server.data_dir / "format"
+        intact = file.read_bytes()
+        file.write_bytes(flip(intact, 20))
+        with pytest.raises(HTTPError, match="503") as refusal:
+            urlopen(Request(f"{url}/commands/snapshot", headers={"Authorization": f"Bearer {token}"}))
+        with refusal.value as response:
+            assert b"a file of this server is damaged" in response.read()
+        wait_until(lambda: file.read_bytes() == intact)
+    assert backup_markers.read_last_backup(tmp_path / "data") is None
+
+
+# --- the timer's script ---------------------------------------------------------------------------
+
+
+@pytest.mark.thorough
+def test_the_timers_script_drops_old_backups_only_after_a_good_one(tmp_path: Path) -> None:
+    require("rclone")
+    script = resources.files("zkstore.provisioning").joinpath("files/zkstore-backup").read_text()
+    here, bucket = tmp_path / "my backups", tmp_path / "bucket"
+    old = [f"zkstore-2020{number:04d}.zkb" for number in range(50)]
+    for file in [*(here / name for name in (*old, "other")), bucket / "zkstore-2019.zkb", bucket / "other"]:
+        file.parent.mkdir(exist_ok=True)
+        file.touch()
+    for file in bucket.iterdir():
+        os.utime(file, (1, 1))
+    environ = {"BACKUPS": str(here), "REMOTE": str(bucket), "HOME": str(tmp_path)}
+    environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+
+    def run(source: Path) -> int:
+        return subprocess.run(["sh", "-c", script, "sh", source], env=os.environ | environ, check=False).returncode
+
+    assert run(tmp_path / "no server") == 1
+    assert (len(list(here.iterdir())), len(list(bucket.iterdir()))) == (51, 2)
+
+    with Server(tmp_path / "data") as server, connect_blocking(server.address) as client:
+        client.create("/app")
+        assert run(server.data_dir) == 0
+    *kept, new = sorted(file.name for file in here.iterdir())
+    assert kept == ["other", *old[3:]]
+    assert sorted(file.name for file in bucket.iterdir()) == [*kept, new]
+    assert holds(bucket / new, b"/app")

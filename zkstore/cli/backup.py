@@ -1,0 +1,207 @@
+"""`zkstore backup`: writes the tree at one exact zxid, and optionally its history, to a single file."""
+
+from __future__ import annotations
+
+import argparse
+import re
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+from zkstore.cli.common import credentials, server_options, terminal, tls_flags, tls_options
+from zkstore.cli.common.copying import add_allow_stale, open_for_copy, stale_text
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.cli.common.verdict import Result, conclude
+from zkstore.client import connect_string
+from zkstore.errors import ConfigError, DirectoryUnusableError, MovedOnError, StorageError, ZkStoreError
+from zkstore.offline.backup import backup_writer
+from zkstore.offline.backup.atomic_files import atomic_write, flush_for_reading_back
+from zkstore.offline.backup.backup_writer import BackupSummary
+from zkstore.offline.inspection.report import Report
+from zkstore.storage import backup_markers
+
+_EPILOG: Final = """\
+SOURCE is one of these:
+  - a data directory; its server may be running, and is not disturbed
+  - a folder below its snapshots/, or another backup
+  - HOST:PORT of a running server; or leave it out, and give --server or a profile
+
+Over the network, the user super gets everything. Other users need a server with --history-enabled. They get a backup
+only if the ACLs, then and now, let them read the whole tree, and none of it has been deleted since. Their backup lacks
+the passwords of sessions.
+
+The backup of a running server has every write that was acknowledged before the command began.
+A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
+behind it is. --allow-stale takes what it has, for a rescue.
+
+The server is told of the backup, unless it is stale or you give --at, and warns when its newest backup gets too old.
+`zkstore manual backup` shows how to make backups on a schedule.
+
+The directory of a member that has crashed may end with txns that were never committed; the command warns of that.
+The command fails if it finds damage in SOURCE, and it reads the new file back. It cannot see what arrives through a
+pipe, so run `zkstore verify` there. The file is compressed, and each of its parts has a checksum.
+`zkstore inspect FILE` shows a backup's contents, and `zkstore restore FILE ...` restores it.
+
+Exit code 0: the backup is complete and on disk; 1: it failed, and there is no file; 2: wrong usage.
+
+examples:
+  zkstore backup /var/lib/zkstore monday.zkb
+  zkstore backup --at "yesterday 14:00" /var/lib/zkstore before.zkb
+  zkstore backup --history /var/lib/zkstore all.zkb
+  zkstore backup --auth-file super.auth zk1:2181,zk2:2181 now.zkb
+  zkstore backup /var/lib/zkstore - | ssh vault 'cat > monday.zkb'
+"""
+
+_ADDRESSES: Final = re.compile(
+    r"(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+(?:,(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+)*"
+)
+"""Matches one or more server addresses, without a chroot."""
+
+_ATTEMPTS: Final = 3
+"""How often a backup begins, if the server purges what it is about to copy."""
+
+
+def main(arguments: list[str]) -> int:
+    parser = _parser()
+    options = parser.parse(arguments)
+    if options.source is None and (options.server is None or options.file.is_dir()):
+        parser.error("name a SOURCE or a --server, and then the new FILE")
+    if options.source is not None and options.is_server_named:
+        parser.error("--server takes the place of SOURCE, so name only the new FILE beside it")
+    return conclude("backup", partial(_back_up, options), stopped="stopped; nothing was written")
+
+
+def _back_up(options: argparse.Namespace, report: Report) -> Result:
+    is_piped = str(options.file) == "-"
+    if not is_piped and options.file.is_file() and not options.force:
+        raise DirectoryUnusableError(
+            "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
+        )
+    write = _write_remote if _is_online(options) else _write
+    for attempts_left in reversed(range(_ATTEMPTS)):
+        try:
+            written = write(options, report, progress_to_stderr("zkstore backup"))
+            break
+        except MovedOnError:
+            if is_piped or not attempts_left:
+                raise
+            report.parts.clear()
+    value = {**_summary(str(options.file), written), "stale": stale_text(report)}
+    if report.findings:
+        report.warn("this backup does not count as the last backup")
+    done = "the backup was made"
+    if is_piped:
+        return Result(claim=f"{_as_text(value)}; check what has arrived with `zkstore verify`", done=done)
+    return Result(_as_text(value), value if options.json else None, done=done)
+
+
+@contextmanager
+def _output(path: Path, progress: Callable[[str], None]) -> Iterator[BinaryIO]:
+    """Yield the file to write. It gets its name, and replaces an older backup, only once it has been read back."""
+    if str(path) == "-":
+        yield sys.stdout.buffer
+        return
+    with atomic_write(path) as file:
+        yield file
+        backup_writer.read_back(flush_for_reading_back(file), progress)
+
+
+def _is_online(options: argparse.Namespace) -> bool:
+    return options.source is None or (not options.source.exists() and bool(_ADDRESSES.fullmatch(str(options.source))))
+
+
+def _note(text: str) -> None:
+    terminal.clear_status()
+    print(f"zkstore backup: {text}", file=sys.stderr)
+
+
+def _note_unrecorded(error: ZkStoreError) -> None:
+    _note(f"the backup is complete, but the server could not be told, and may warn that its newest is old: {error}")
+
+
+def _write(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> BackupSummary:
+    if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
+        raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
+    with open_for_copy("backup", options, report) as (source, zxid), _output(options.file, progress) as file:
+        written = backup_writer.write(source, file, zxid=zxid, with_history=options.history, progress=progress)
+    if options.at is None and source.info.holder and not report.findings:
+        try:
+            backup_markers.write_last_backup(source.info.path)
+        except StorageError as error:
+            _note_unrecorded(error)
+    return written
+
+
+def _write_remote(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> BackupSummary:
+    from zkstore.cli.common.connecting import client_of  # A backup of a directory does not need the client.
+    from zkstore.control import remote_backup
+
+    if options.log_directory is not None:
+        raise StorageError("--log-directory is for a data directory, not for a running server", advice="Leave it out")
+    servers = str(options.source or options.server)
+    if chroot := connect_string.parse(servers).chroot:
+        raise ConfigError(f"a backup has the whole tree; name the servers without {chroot}")
+    client = client_of(servers, options, timeout_ms=30_000, connect_timeout_ms=10_000, read_only=options.allow_stale)
+    job = remote_backup.RemoteBackup(client, servers, options.at, options.history, options.allow_stale)
+    output = _output(options.file, progress)
+    try:
+        written, has_passwords, of_server, unrecorded = remote_backup.write(job, output, progress)
+    except (StorageError, ConfigError):
+        raise
+    except ZkStoreError as error:
+        raise StorageError(f"{servers}: {credentials.explain(error)}") from error
+    report.include(of_server)
+    if not has_passwords and written.sessions:
+        _note(
+            "sessions have other passwords in this backup, because only the user super (see `zkstore manual security`)"
+            " may see the real ones. After a restore, clients cannot resume these sessions, and their ephemerals expire"
+        )
+    if unrecorded is not None:
+        _note_unrecorded(unrecorded)
+    return written
+
+
+def _summary(out: str, written: BackupSummary) -> dict[str, Any]:
+    return {
+        "out": out,
+        "zxid": f"{written.zxid:#x}",
+        "committed": f"{written.committed_zxid:#x}",
+        "digest": f"{written.digest:016x}",
+        "znodes": written.znodes,
+        "sessions": written.sessions,
+        "first_zxid": f"{written.first_zxid:#x}",
+        "segments": written.segments,
+        "bytes": written.size_bytes,
+    }
+
+
+def _as_text(value: dict[str, Any]) -> str:
+    history = f", with its history since {value['first_zxid']}" if value["segments"] else ""
+    counts = f"{terminal.counted(value['znodes'], 'znode')}, {terminal.counted(value['sessions'], 'session')}"
+    return f"backed up to {value['out']}: {counts}, as of zxid {value['zxid']}{history}; {value['bytes']:,} bytes"
+
+
+def _parser() -> Parser:
+    parser = Parser("backup", "Write the tree as of one exact zxid into a file, while the server runs.", epilog=_EPILOG)
+    parser.add_argument(
+        "source",
+        type=Path,
+        nargs="?",
+        metavar="SOURCE",
+        help="a data directory, a snapshot folder, a backup, or HOST:PORT",
+    )
+    parser.add_argument("file", type=Path, metavar="FILE", help="the new file, or - for standard output")
+    parser.add_argument("--at", metavar="ZXID|TIME", help="back up the tree as of this zxid or time (default: now)")
+    parser.add_argument(
+        "--history", action="store_true", help="include the history: all known txns that lead to this tree"
+    )
+    parser.add_argument("--force", action="store_true", help="replace FILE, once the new one is complete")
+    add_allow_stale(parser)
+    parser.add_log_directory()
+    parser.add_json()
+    server_options.add_arguments(parser, is_online=_is_online)
+    return parser

@@ -1,0 +1,85 @@
+"""Opens the source of `backup`, `export` and `restore`, on the terms that their options set."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.control.committed import STALE_ADVICE, CopyPoint, after_sync, is_running_member, warn_of_uncommitted
+from zkstore.offline import any_source
+from zkstore.offline.inspection import time_parsing
+from zkstore.offline.inspection.report import Kind, Report
+from zkstore.offline.inspection.source import Source, open_source
+from zkstore.offline.inspection.source_info import SourceInfo
+
+
+def add_allow_stale(parser: Parser) -> None:
+    """Add the flag `--allow-stale`."""
+    parser.add_argument(
+        "--allow-stale",
+        action="store_true",
+        help="copy even if the newest writes may be missing: the member is behind or cut off, or a file is damaged",
+    )
+
+
+@contextmanager
+def open_for_copy(
+    command: str, options: argparse.Namespace, report: Report, *, takes_any: bool = False
+) -> Iterator[CopyPoint]:
+    """Open `options.source`, include its report in `report`, and yield it with the zxid to copy.
+
+    That is `options.at`, or else a running member's last committed txn, or else the newest txn. Raises StorageError,
+    also for a member that is stale, unless `options.allow_stale`. With `takes_any`, Apache's files and archives are
+    opened too.
+    """
+    with ExitStack() as stack:
+
+        def reopen() -> Source:
+            stack.close()
+            return stack.enter_context(open_source(options.source, log_directory=options.log_directory))
+
+        if takes_any and not any_source.is_own(options.source, options.log_directory):
+            progress = progress_to_stderr(f"zkstore {command}")
+            source, _ = stack.enter_context(any_source.open_any(options.source, options.log_directory, progress))
+        else:
+            source = reopen()
+        zxid = source.resolve_or_newest(options.at)
+        # A time after the last txn means the end of the log only if no later txn is missing.
+        wants_end = options.at is None or (time_parsing.zxid_of(options.at) is None and zxid >= source.info.end.zxid)
+        if wants_end and is_running_member(source.info):
+            source, zxid = after_sync(source.info.path, reopen, options.at)
+        report.include(source.report)
+        _set_terms(source.info, options, wants_end=wants_end)
+        if source.report.has(Kind.STALE):
+            source.report.require()
+        warn_of_uncommitted(source.info, zxid)
+        yield CopyPoint(source, zxid)
+
+
+def stale_text(report: Report) -> str | None:
+    """Return the JSON field `stale`: why a copy does not count as the last backup, or None."""
+    return next((finding.message for finding in report.findings), None)
+
+
+def _set_terms(info: SourceInfo, options: argparse.Namespace, *, wants_end: bool) -> None:
+    """Say which findings the flags accept, and what to do about the others."""
+    report = info.report
+    if options.allow_stale:
+        report.accepted |= {Kind.MISSING, Kind.STALE, Kind.UNVERIFIED, Kind.REDUNDANT}
+    elif not wants_end:  # An earlier tree is proved by the log up to it.
+        report.accepted |= {Kind.MISSING, Kind.REDUNDANT}
+    elif info.clean is not None and info.log_path is None and not getattr(options, "history", False):
+        report.accepted.add(Kind.REDUNDANT)  # The checkpoint of a clean shutdown needs no --log-directory.
+    if report.has(Kind.STALE):
+        report.advice = STALE_ADVICE
+        return
+    report.advice = "`zkstore verify` lists the damage, and says what to do"
+    if info.holder:
+        report.advice = "Keep the server running, let `zkstore scrub` repair its files, and try again"
+    if report.failures:
+        report.advice += f". --allow-stale takes what can be read, up to {info.end.zxid:#x}"
+    if info.kind == "data directory" and info.log_path is None:
+        report.advice = f"To get the newest tree that can be seen without it, name its moment: --at {info.end.zxid:#x}"

@@ -1,0 +1,376 @@
+"""`zkstore status`: shows an ensemble's servers in a table, and checks that they have one leader and equal trees."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shutil
+import sys
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict
+from itertools import groupby
+from textwrap import wrap
+from typing import Final
+
+from zkstore import native
+from zkstore.cli.common import admin_options, parsing, terminal
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.screen import size_text
+from zkstore.cli.common.tls_flags import tls_context
+from zkstore.client import connect_string
+from zkstore.client.connect_string import Address
+from zkstore.common.durations import duration_text
+from zkstore.control.status import ok_to_stop
+from zkstore.control.status.member_status import MemberStatus
+from zkstore.control.status.query import Access
+from zkstore.control.status.survey import DEFAULT_ADDRESS, Survey, survey_all
+from zkstore.errors import ConfigError
+from zkstore.model import zxid as zxids
+from zkstore.net import local_sockets
+from zkstore.protocol.versions import Versions
+from zkstore.server.health.kinds import FaultKind, WarningKind
+from zkstore.server.health.stopping import Verdict
+from zkstore.version import VERSION
+
+_EPILOG: Final = """\
+Without addresses, it finds your zkstore servers on this machine, and shows all members of their ensembles. It also
+asks localhost:2181 if another program listens there, or if it finds no server. Below the table, it names each fault
+with its cause and its cure, and says how many more servers may fail.
+
+columns:
+  LAG      how many txns the server is behind the leader
+  DIGEST   whether its tree equals the leader's, at the last zxid for which both have a digest
+  HISTORY  how far back its history reaches, and how much of its disk budget that takes
+
+A dash means that the server did not report the value. From another machine, these columns need mntr, hash and dirs in
+4lw.commands.whitelist. A narrow terminal gets fewer columns.
+
+Warnings follow the table: of large znodes, certificates that expire, and a backup that is too old. They do not change
+the exit code. A server names the znodes only on its machine, or to a login that its HTTP port accepts; see
+`zkstore manual monitoring`.
+
+exit codes:
+  0  one server leads, all members are in sync with it, and writes are taken; with --ok-to-stop, the others would go on
+  1  something is wrong, and the output says what; with --ok-to-stop, they would not go on, or that cannot be known
+  2  wrong usage
+
+examples:
+  zkstore status
+  zkstore status zk1:2181,zk2:2181,zk3:2181
+  zkstore status --ok-to-stop 2 --wait 5m && systemctl restart zkstore
+"""
+
+_HEADINGS: Final = ("SERVER", "MODE", "EPOCH", "ZXID", "LAG", "DIGEST", "SESSIONS", "CLIENTS", "DISK", "HISTORY")
+_AGREEMENT: Final = {None: "-", True: "agrees", False: "DIFFERS"}
+_LEFT_ALIGNED: Final = frozenset({"SERVER", "MODE", "DIGEST", "HISTORY"})
+_DROPPED_FIRST: Final = ("HISTORY", "EPOCH", "SESSIONS", "DISK", "CLIENTS", "ZXID")
+_OF_ZNODES: Final = (WarningKind.LARGE_VALUE, WarningKind.LARGE_LIST)
+_ZNODES_BESIDE_FAULTS: Final = 2  # More would push the faults off the screen.
+_WAIT_PAUSE_S: Final = 1.0
+
+
+def main(arguments: list[str]) -> int:
+    options = _parser().parse(arguments)
+    try:
+        named = connect_string.parse(options.server).addresses if options.servers else ()
+        surveys, verdict = _wait(named, options)
+    except ConfigError as error:
+        terminal.print_error(f"zkstore status: {error}")
+        return 2
+    columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+    if options.json:
+        terminal.print_text(as_json(*surveys, verdict=verdict), is_json=True)
+    elif verdict is not None:
+        terminal.print_text("\n".join(_wrapped([*_findings(surveys[0]), verdict.reason], columns)))
+    else:
+        to_text = as_text if named else _as_text_of_local
+        texts = (to_text(found, with_versions=options.versions, columns=columns) for found in surveys)
+        terminal.print_text("\n\n".join(texts))
+    is_absent = any(each.data_dir is None and not each.has_answered for each in surveys[0].servers[:1])
+    if not named and len(surveys) == 1 and surveys[0].health is None and is_absent:
+        why = "no server was found on this machine"
+        if not local_sockets.is_visible():
+            why = f"this system does not show which servers run, and none answers at port {DEFAULT_ADDRESS.port}"
+        terminal.print_error(
+            f"zkstore status: {why}. Start one with `zkstore serve` (a member with its zoo.cfg), run this as the"
+            " server's user, or name the servers: `zkstore status HOST:PORT,...`"
+        )
+    return 1 if _objection(surveys, verdict) else 0
+
+
+def _objection(surveys: Sequence[Survey], verdict: Verdict | None) -> str:
+    """Return the first reason to exit with 1, or ""."""
+    if verdict is not None:
+        return "" if verdict.is_ok else verdict.reason
+    return next((str(finding) for found in surveys for finding in found.findings), "")
+
+
+def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[Survey], Verdict | None]:
+    """Survey the servers until nothing is wrong, or the time of --wait is over. Raises ConfigError."""
+    tls, wanted = tls_context(options), options.ok_to_stop
+    login = admin_options.client(options, tls) if len(options.auth) and wanted is None else None
+    deadline_s = time.monotonic() + options.wait_s
+    while True:
+        surveys, verdict = survey_all(named, Access(tls, options.timeout_ms / 1000, wanted is not None, login)), None
+        left_s = deadline_s - time.monotonic()
+        if wanted is not None and len(surveys) == 1:
+            verdict = ok_to_stop.verdict(surveys[0], wanted)
+        elif wanted is not None:  # For a moment, a member that starts looks like another program's server.
+            verdict = Verdict(False, "servers of several ensembles run on this machine; name one of them as HOST:PORT")
+            if left_s <= 0:
+                raise ConfigError(verdict.reason)
+        if not (objection := _objection(surveys, verdict)) or left_s <= 0:
+            return surveys, verdict
+        if terminal.can_redraw(sys.stderr):
+            terminal.show_status(f"waiting: {terminal.on_a_line(objection, sys.stderr)}", sys.stderr)
+        time.sleep(min(left_s, _WAIT_PAUSE_S))
+
+
+def _as_text_of_local(surveyed: Survey, *, with_versions: bool, columns: int | None) -> str:
+    """Format a survey of discovered servers, adding their data directories and a note on missing voters."""
+    lines = []
+    if directories := [server.data_dir for server in surveyed.servers if server.data_dir]:
+        lines.append(f"data: {', '.join(directories)}")
+    voters = max((server.voters or 0 for server in surveyed.servers), default=0)
+    shown = sum(server.mode != "observer" for server in surveyed.servers)
+    if 0 < shown < voters:
+        lines.append(
+            f"only {shown} of the ensemble's {voters} voters {'was' if shown == 1 else 'were'} found on this machine;"
+            " to check all, name them: zkstore status HOST:PORT,..."
+        )
+    return "\n".join([as_text(surveyed, with_versions=with_versions, columns=columns), *_wrapped(lines, columns)])
+
+
+def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | None = None) -> str:
+    """Format a survey as a table, followed by findings, warnings, versions and the state of the C extension."""
+    health, leaders = surveyed.health, sum(each.mode == "leader" for each in surveyed.servers)
+    is_led = health is not None and leaders == 1 and not surveyed.contradictions
+    why = "" if health is None else health.why_elections_disconnect
+    lines = [
+        *_findings(surveyed),
+        *([_healthy_summary(surveyed.servers)] if is_led or not surveyed.findings else []),
+        *([health.summary] if health is not None and health.summary else []),
+        *([f"an election closes all clients' connections: {why}"] if why else []),
+        *_whitelist_advice(surveyed.servers),
+        *(f"warning: {note}" for note in (() if health is None else health.notes)),
+        *_warnings(surveyed),
+        *_versions(surveyed.servers, is_asked=with_versions),
+        *_extension(surveyed.servers),
+    ]
+    return "\n".join([*_table(surveyed.servers, columns), "", *_wrapped(lines, columns)])
+
+
+def _findings(surveyed: Survey) -> Iterator[str]:
+    """Yield the findings. A cure follows the last of the neighbouring faults that share it."""
+    for cure, findings in groupby(surveyed.findings, lambda each: each.cure):
+        yield from map(str, findings)
+        if cure:
+            yield f"  -> {cure}."
+    if surveyed.health and surveyed.health.faults and not any("warnings" in each for each in surveyed.reports.values()):
+        yield "for details, run `zkstore status` on a server's machine, as its user or as root, or log in as super"
+
+
+def _wrapped(lines: Iterable[str], columns: int | None) -> Iterator[str]:
+    for line in map(terminal.on_a_line, lines):
+        if columns is None:
+            yield line
+        else:
+            indent = " " * (5 if line.startswith(" ") else 2)
+            yield from wrap(line, columns, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+
+
+def _table(servers: Sequence[MemberStatus], columns: int | None) -> Iterator[str]:
+    """Yield the table's lines, without the columns that do not fit. A server's trouble spans all columns."""
+    headings = [*_HEADINGS, *["ID"] * any(each.server_id is not None and not each.trouble for each in servers)]
+    rows = [dict(zip(headings, map(terminal.on_a_line, row), strict=False)) for row in (headings, *map(_row, servers))]
+    widths = {name: max(len(row[name]) for row in rows if len(row) > 2 or name == "SERVER") for name in headings}
+    for name in _DROPPED_FIRST:
+        if columns is not None and sum(widths.values()) + 2 * (len(widths) - 1) > columns:
+            del widths[name]
+    for row in rows:
+        cells = (
+            f"{row.get(name, ''):{'<' if name in _LEFT_ALIGNED else '>'}{width}}" for name, width in widths.items()
+        )
+        yield "  ".join(cells).rstrip()[:columns]
+
+
+def _row(server: MemberStatus) -> tuple[str, ...]:
+    if server.trouble is not None:
+        return server.address, server.trouble.text
+    return (
+        server.address,
+        server.mode or "-",
+        _text(server.epoch),
+        "-" if server.zxid is None else zxids.text(server.zxid),
+        _text(server.lag),
+        _AGREEMENT[server.agrees],
+        _text(server.sessions),
+        _text(None if server.connections is None else server.connections - 1),  # not counting this command's own
+        "-" if server.disk_bytes is None else size_text(server.disk_bytes),
+        _history(server),
+        _text(server.server_id),
+    )
+
+
+def _history(server: MemberStatus) -> str:
+    """Format how far back a server's history reaches, and how much of its budget it uses."""
+    if server.history_bytes is None or server.history_bytes_max is None:
+        return "-"
+    size = f"{size_text(server.history_bytes)} of {size_text(server.history_bytes_max)}"
+    return size if server.history_s is None else f"{duration_text(server.history_s * 1000)} in {size}"
+
+
+def _text(number: int | None) -> str:
+    return "-" if number is None else str(number)
+
+
+def _healthy_summary(servers: Sequence[MemberStatus]) -> str:
+    leader = next((server for server in servers if server.mode == "leader"), None)
+    if leader is None and servers[0].mode != "standalone":
+        return f"a server that is not shown leads in epoch {servers[0].epoch}"
+    if leader is None:
+        return f"{servers[0].address} runs standalone"
+    epoch = leader.epoch or servers[0].epoch
+    learners = len(servers) - 1
+    compared = sum(server.agrees is True for server in servers if server is not leader)
+    if not learners:
+        return f"{leader.address} leads in epoch {epoch}"
+    agreement = f"{compared} of {learners} others compared, and they agree"
+    if not compared:
+        agreement = "no other tree could be compared with its own"
+    return f"{leader.address} leads in epoch {epoch}; {agreement}"
+
+
+def _whitelist_advice(servers: Sequence[MemberStatus]) -> Iterator[str]:
+    if refusing := [server.address for server in servers if server.refused_words]:
+        words = ",".join(dict.fromkeys(word for server in servers for word in server.refused_words or ()))
+        where = "each server" if len(refusing) == len(servers) > 1 else ", ".join(refusing)
+        yield f"not all was checked: add {words} to 4lw.commands.whitelist on {where}"
+
+
+def _warnings(surveyed: Survey) -> Iterator[str]:
+    """Yield each warning once. It names its servers, unless all have it."""
+    servers, faults = surveyed.servers, () if surveyed.health is None else surveyed.health.faults
+    has_fork = any(fault.kind is FaultKind.FORK for fault in faults)
+    reports: dict[tuple[str, str], tuple[str, list[str]]] = {}
+    for server in servers:
+        for warning in server.warnings or ():
+            is_fault = any(warning["message"] == fault.cause for fault in faults)
+            if is_fault or (has_fork and warning["kind"] == WarningKind.FORK):
+                continue
+            key = warning["kind"], warning.get("path") or warning["message"]  # A znode's size differs as servers lag.
+            reports.setdefault(key, (warning["message"], []))[1].append(server.address)
+    if surveyed.findings and (surplus := [key for key in reports if key[0] in _OF_ZNODES][_ZNODES_BESIDE_FAULTS:]):
+        reports = {key: each for key, each in reports.items() if key not in surplus}
+        reports["", ""] = "there are more large znodes; --json lists them", [each.address for each in servers]
+    for message, addresses in reports.values():
+        where = "" if len(addresses) == len(servers) else f"{', '.join(addresses)}: "
+        yield f"warning: {where}{message}"
+
+
+def _versions(servers: Sequence[MemberStatus], *, is_asked: bool) -> Iterator[str]:
+    """Yield the releases in use. During an upgrade or a downgrade, add whether servers can go back to release 0.1.0."""
+    releases = {server.release for server in servers if server.release}
+    if len(releases) == 1:
+        yield f"release: {min(releases)}"
+    elif releases:
+        yield "releases: " + ", ".join(f"{each.address} {each.release}" for each in servers if each.release)
+    version, can_go_back = _ensemble_version(servers)
+    is_changing = releases != {VERSION} or any(each.version_held or each.downgrade_ordered for each in servers)
+    if version is None or not (is_asked or is_changing):
+        return
+    ranges = {
+        each.address: Versions(each.version_least, each.version_most)
+        for each in servers
+        if each.version_least is not None and each.version_most is not None
+    }
+    if len(ranges) == len(servers) > 1 == len(set(ranges.values())):
+        spoken = f"all speak {next(iter(ranges.values()))}"
+    else:
+        spoken = "; ".join(f"{address} speaks {range_}" for address, range_ in ranges.items() if range_.most != version)
+    holding = [each.address for each in servers if each.version_held]
+    held = f", and {', '.join(holding)} keeps it there (zkstore.upgradeHold)" if holding else ""
+    if any(each.downgrade_ordered for each in servers):
+        held = ", and is kept there until `zkstore downgrade --cancel`" if can_go_back else ", and is to be lowered"
+    safe = (
+        "servers can go back to release 0.1.0"
+        if can_go_back
+        else "run `zkstore downgrade` before going back to release 0.1.0"
+    )
+    yield f"the ensemble's version is {version}{held}: {safe}{f'; {spoken}' if spoken else ''}"
+
+
+def _extension(servers: Sequence[MemberStatus]) -> Iterator[str]:
+    """Yield lines on which servers use the C extension, and why others do not. Older releases do not report it."""
+    for state, meaning in native.STATE_DESCRIPTIONS.items():
+        addresses = [server.address for server in servers if server.extension is state]
+        if len(addresses) == 1:
+            yield f"{addresses[0]} runs {meaning}"
+        elif addresses:
+            yield f"{'all' if len(addresses) == len(servers) else ', '.join(addresses)} run {meaning}"
+
+
+def _ensemble_version(servers: Sequence[MemberStatus]) -> tuple[int | None, bool | None]:
+    """Return the highest reported ensemble version, since a server may lag, and whether all servers can go back.
+
+    Both are None if no server reports a version.
+    """
+    reporting = [server for server in servers if server.ensemble_version is not None]
+    version = max((server.ensemble_version or 0 for server in reporting), default=None)
+    return version, all(server.can_go_back for server in reporting) if reporting else None
+
+
+def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
+    """Format surveys as one JSON object with `servers`, `findings` and ensemble-wide fields. Zxids are hex strings.
+
+    The field `groups` lists the addresses of each ensemble or standalone server, and `health` has its judgement.
+    """
+    surveyed = [server for group in groups for server in group.servers]
+    findings = [str(finding) for group in groups for finding in group.findings]
+    servers = []
+    for server in surveyed:
+        fields = asdict(server) | {"trouble": server.trouble and server.trouble.text}
+        del fields["digests"], fields["symptoms"]
+        for name in ("zxid", "history_zxid"):
+            fields[name] = None if fields[name] is None else zxids.text(fields[name])
+        servers.append(fields)
+    version, can_go_back = _ensemble_version(surveyed)
+    addresses = [[server.address for server in group.servers] for group in groups]
+    about_all: dict[str, object] = {"ensemble_version": version, "can_go_back": can_go_back, "groups": addresses}
+    about_all["health"] = [group.health and group.health.fields() for group in groups]
+    if verdict is not None:
+        about_all |= {"ok_to_stop": verdict.is_ok, "reason": verdict.reason}
+    return json.dumps({"servers": servers, "findings": findings, **about_all}, indent=2)
+
+
+def _duration_s(text: str) -> float:
+    return parsing.duration(f"{text}s" if text.isdecimal() else text, "s")
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "status",
+        "Show which server leads, what is wrong and what cures it, and how many more servers may fail.",
+        epilog=_EPILOG,
+    )
+    parser.add_argument(
+        "--versions", action="store_true", help="always show the ensemble's version, and whether it can be downgraded"
+    )
+    parser.add_argument(
+        "--ok-to-stop",
+        metavar="SERVER",
+        help="exit with 0 only if the others would go on writing without this server: its id, host or client address,"
+        " or several with commas",
+    )
+    parser.add_argument(
+        "--wait",
+        dest="wait_s",
+        metavar="DURATION",
+        type=_duration_s,
+        default=0.0,
+        help="ask again until the exit code would be 0, for at most this long; give a unit, or a number of seconds",
+    )
+    parser.add_json()
+    admin_options.add_arguments(parser)
+    return parser

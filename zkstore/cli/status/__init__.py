@@ -1,1 +1,0 @@
-"""`zkstore status`: queries the servers of an ensemble, and shows them side by side."""

@@ -1,0 +1,34 @@
+"""Syncs a local server at its client port, because its release or its disk keeps it from using `backup_markers`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from zkstore.client import connect
+from zkstore.client.connect_string import Address
+from zkstore.control import local_servers
+from zkstore.errors import ConnectionLossError, ZkStoreError
+
+
+def sync_server_of(data_dir: Path, timeout_s: float) -> int | None:
+    """Return the zxid that the directory's server has applied after a sync. Raises TimeoutError if it fails.
+
+    Return None if that server cannot be found from here, or needs TLS or a login.
+    """
+    for server in local_servers.running():
+        address = server.client_address(is_secure=False)
+        if address and server.addresses.plain and server.data_dir == data_dir.resolve():
+            with suppress(ZkStoreError):
+                return trio.run(_sync, str(Address(*address)), timeout_s)
+    return None
+
+
+async def _sync(server: str, timeout_s: float) -> int:
+    with trio.move_on_after(timeout_s), suppress(ConnectionLossError):
+        async with connect(server) as client:
+            await client.sync()
+            return client._session.last_zxid
+    raise TimeoutError

@@ -1,0 +1,146 @@
+"""Chooses the zxid at which `backup`, `export` and `restore` copy a source.
+
+A member's log may be ahead of its ensemble, with txns that can still be dropped. It may also be behind, and the member
+need not know that. So a running member has to sync with its leader, as for a client that wants a current read, and its
+log has to reach the result. The copy then has every write that was acknowledged before the command began.
+
+A standalone server acknowledges only what is in its log, so its directory is current unless it is damaged.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from zkstore.common.clock import wall_ms
+from zkstore.common.durations import duration_text
+from zkstore.model import zxid as zxids
+from zkstore.offline.inspection.report import Kind
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source_info import SourceInfo
+from zkstore.server import addresses_file
+from zkstore.storage import backup_markers
+
+COMMIT_WAIT_S: Final = 5.0
+"""How long a member gets for its sync, and then again for its log."""
+
+NO_QUORUM: Final = "this server cannot sync with a leader that has a quorum"
+STALE_ADVICE: Final = "Use another member (see `zkstore status`), or add --allow-stale to take what this one has"
+_NO_ANSWER: Final = "this server does not answer: it is frozen, starting or cut off, or its disk takes no writes"
+_CANNOT_ASK: Final = "this server is starting, or is of an older release that cannot be asked to sync from here"
+_POLL_S: Final = 0.05
+
+
+class CopyPoint(NamedTuple):
+    """What to copy."""
+
+    source: Source
+    zxid: int
+
+
+def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> CopyPoint:
+    """Open a running member's directory once it has all that its ensemble has committed, or else report it as stale."""
+    synced = _sync(data_dir)
+    applied_zxid = backup_markers.read_committed(data_dir)
+    needed_zxid = synced if isinstance(synced, int) else applied_zxid or 0
+    for _ in _polls():
+        source = reopen()
+        if source.info.end.zxid >= needed_zxid:
+            break
+    info, zxid = source.info, source.resolve_or_newest(at)
+    stale = _staleness(source, needed_zxid, synced if isinstance(synced, str) else None)
+    if stale is None:
+        info.committed_zxid = max(info.committed_zxid, needed_zxid)
+        return CopyPoint(source, min(zxid, info.committed_zxid))
+    info.report.add(Kind.STALE, stale)
+    # Nothing speaks against a server that cannot be asked, so the backups that it has always had go on.
+    if synced == _CANNOT_ASK and info.end.zxid >= max(needed_zxid, 1):
+        info.report.accepted.add(Kind.STALE)
+    return CopyPoint(source, zxid if applied_zxid is None else _without_uncommitted(info, zxid))
+
+
+def unknown_lag_text(last_zxid: int, last_time_ms: int | None) -> str:
+    """Say how far a server may be behind, if nobody can tell it what the ensemble has committed."""
+    age = "" if last_time_ms is None else f", written {duration_text(max(0, wall_ms() - last_time_ms))} ago"
+    return f"It may be behind by all writes since its last commit, {last_zxid:#x}{age}"
+
+
+def is_running_member(info: SourceInfo) -> bool:
+    """Return whether a member holds the source. A new member has no ensemble id yet, and a former one keeps it."""
+    if not info.holder:
+        return False
+    with suppress(OSError, ValueError):
+        addresses = addresses_file.parse((info.path / addresses_file.NAME).read_text(encoding="utf-8"))
+        if addresses.client_ports:
+            return bool(addresses.members)
+    return bool(info.ensemble_id) or (info.path / backup_markers.SYNCED).exists()
+
+
+def _polls() -> Iterator[None]:
+    """Yield at once, and then at short intervals for `COMMIT_WAIT_S`."""
+    deadline_s = time.monotonic() + COMMIT_WAIT_S
+    yield
+    while time.monotonic() < deadline_s:
+        time.sleep(_POLL_S)
+        yield
+
+
+def _sync(data_dir: Path) -> int | str:
+    """Have the directory's server sync with its leader. Return the zxid that it has applied then, or why it has not."""
+    has_marker = (data_dir / backup_markers.SYNCED).exists()
+    if has_marker:
+        before, has_begun = backup_markers.read_synced(data_dir), False
+        with backup_markers.sync_requests(data_dir) as ask:
+            for _ in _polls():
+                ask()
+                now = backup_markers.read_synced(data_dir)
+                before = before or now
+                if now and before and now.ticket != before.ticket:  # So this sync began after the command did.
+                    if now.zxid is not None:
+                        return now.zxid
+                    has_begun = True
+        if has_begun:
+            return NO_QUORUM
+    from zkstore.control import client_sync  # Imports the client, which a healthy member's backup does not need.
+
+    try:
+        zxid = client_sync.sync_server_of(data_dir, COMMIT_WAIT_S)
+    except TimeoutError:
+        return _NO_ANSWER
+    if zxid is None:
+        return _NO_ANSWER if has_marker else _CANNOT_ASK
+    return zxid
+
+
+def _staleness(source: Source, needed_zxid: int, sync_failure: str | None) -> str | None:
+    info = source.info
+    if info.end.zxid >= needed_zxid:
+        zxid = info.committed_zxid  # A deposed leader goes on logging, so the end of its log would look fresh.
+        return sync_failure and f"{sync_failure}. {unknown_lag_text(zxid, source.time_ms_at(zxid) if zxid else None)}"
+    lag = f"{zxids.lag_text(info.end.zxid, needed_zxid)}. Its disk is slow, full or hangs"
+    return f"this server's log is {lag}" if sync_failure is None else f"{sync_failure}. Its log is {lag}"
+
+
+def _without_uncommitted(info: SourceInfo, zxid: int) -> int:
+    if info.is_committed or zxid <= info.committed_zxid:
+        return zxid
+    info.report.warn(
+        f"this member has logged txns up to {zxid:#x}, but has not seen them committed,"
+        f" so they are left out. Check `zkstore status`; --at {zxid:#x} includes them"
+    )
+    return info.committed_zxid
+
+
+def warn_of_uncommitted(info: SourceInfo, zxid: int) -> None:
+    """Add a warning to the source's report unless all up to `zxid` is known to be committed."""
+    if not info.is_committed and info.committed_zxid < zxid <= info.end.zxid:
+        advice = "Choose an earlier point with --at, or back up HOST:PORT, which gives only committed txns"
+        if info.is_member:
+            advice = "Apache logs no commits; if this member crashed or was cut off, compare the log of another"
+        info.report.warn(
+            f"what comes after {info.committed_zxid:#x} is not known to be committed: this member"
+            f" wrote it, but its ensemble may have dropped it. {advice}"
+        )

@@ -1,0 +1,45 @@
+"""Asks one server for the load of its whole ensemble, and merges the members' reports."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from zkstore.control.admin_ports import AdminClient, AdminPort
+from zkstore.server.load.load_merging import Row, merged
+
+
+class Collector:
+    """Collects through the named servers, or else through this machine's. Raises ConfigError."""
+
+    def __init__(self, client: AdminClient, names: Sequence[str]) -> None:
+        self._client, self._names = client, names
+        self.ensembles = client.find_ensembles(names)
+        self._has_trouble = False
+
+    def collect(self, minute_ms: int | None) -> Row:
+        """Return the ensemble's load in a minute, or in the last seconds. A server that fails only has `trouble`."""
+        if self._has_trouble:  # A server that has started again has a new token.
+            self.ensembles = self._client.find_ensembles(self._names) or self.ensembles
+        reports: dict[str, Row] = {}
+        for ports in self.ensembles:
+            reports |= self._ask_any(ports, minute_ms)
+        self._has_trouble = any("trouble" in each for each in reports.values())
+        return merged(reports, minute_ms)
+
+    def _ask_any(self, ports: dict[str, AdminPort | str], minute_ms: int | None) -> dict[str, Row]:
+        """Return what the first member that answers knows of all. Standalone servers each speak for themselves."""
+        alone: dict[str, Row] = {}
+        for name, port in list(ports.items()):
+            reports = self._ask(port, minute_ms)
+            if any("name" in report for report in reports):
+                return {report.get("name", name): report for report in reports}
+            alone[name] = reports[0]
+            if "trouble" in reports[0]:
+                ports[name] = ports.pop(name)  # It goes last, so that it does not delay each refresh.
+        return alone
+
+    def _ask(self, port: AdminPort | str, minute_ms: int | None) -> list[Row]:
+        fields = self._client.ask(port, "top?servers=all" + ("" if minute_ms is None else f"&minute={minute_ms}"))
+        if isinstance(fields, str) or isinstance(port, str):
+            return [{"trouble": fields}]
+        return fields.get("servers") or [{"trouble": f"port {port.address.port} belongs to another program"}]

@@ -1,0 +1,126 @@
+"""Evens out the clients' connections over an ensemble's servers, by giving each server its share."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from zkstore.control.admin_ports import AdminError, AdminPort
+from zkstore.control.members import Ensemble
+
+_ROUND_MAX: Final = 500  # Connections that one server closes at once. More would be a burst of handshakes and watches.
+_SPARE_ROUNDS: Final = 4  # For clients that did not go where there was room.
+_RECONNECT_S: Final = 6.0  # Java's client pauses for up to a second before each server that it tries.
+_POLL_S: Final = 0.05
+
+
+@dataclass(slots=True)
+class Row:
+    """One server's numbers of connected sessions. `movable` are those that it could close now."""
+
+    address: str
+    server_id: int
+    before: int = 0
+    closed: int = 0
+    after: int = 0
+    movable: int = 0
+
+
+def rebalance(ensemble: Ensemble, named: dict[str, AdminPort | str], *, dry_run: bool) -> tuple[list[Row], list[str]]:
+    """Even out the named servers, or else the voters. Return their counts, and the problems. Raises AdminError."""
+    rows, findings = _survey(ensemble, named)
+    if len(rows) < 2:
+        raise AdminError("; ".join(["this needs two servers or more", *findings]))
+    if dry_run:
+        for row, share in _shares_of(rows):
+            row.closed, row.after = max(0, row.before - share), share
+    elif _surplus(rows):
+        try:
+            _move_clients(ensemble, rows)
+        finally:
+            _lift_shares(ensemble, rows)
+    if max(row.after for row in rows) - min(row.after for row in rows) > 1:
+        findings.append("the counts stay uneven: clients have local sessions, know too few addresses, or come and go")
+    return rows, findings
+
+
+def _survey(ensemble: Ensemble, named: Mapping[str, AdminPort | str]) -> tuple[list[Row], list[str]]:
+    """Return a row for each server that takes part, and a line for each other one."""
+    chosen, findings = set(), []
+    if len(named) < 2:
+        chosen = {member for member in ensemble.members.values() if member.is_voter}
+    else:
+        for name, port in named.items():
+            try:
+                chosen.add(ensemble.named(name, port))
+            except AdminError as error:
+                findings.append(f"left out: {error}")
+    rows = []
+    for each in sorted(chosen, key=lambda member: member.server_id):
+        if each.trouble:
+            findings.append(f"left out: server {each.server_id} {each.trouble}")
+        else:
+            rows.append(Row(each.name, each.server_id, each.connections, 0, each.connections, each.movable))
+    return rows, findings
+
+
+def _recount(ensemble: Ensemble, rows: Sequence[Row]) -> None:
+    found = ensemble.survey()
+    for row in rows:
+        member = found.get(row.server_id)
+        if member is None or member.trouble:
+            raise AdminError(f"server {row.server_id} {'has left' if member is None else member.trouble}")
+        row.after, row.movable = member.connections, member.movable
+
+
+def shares(counts: Sequence[int], movable: Sequence[int]) -> list[int]:
+    """Return the most even counts that can be reached, with the fewest moves."""
+    result = [count - free for count, free in zip(counts, movable, strict=True)]
+    for _ in range(sum(movable)):
+        # Among the servers with the fewest, one that has the client already comes first.
+        result[min(range(len(result)), key=lambda at: (result[at], result[at] >= counts[at]))] += 1
+    return result
+
+
+def _shares_of(rows: Sequence[Row]) -> list[tuple[Row, int]]:
+    return list(zip(rows, shares([row.after for row in rows], [row.movable for row in rows]), strict=True))
+
+
+def _move_clients(ensemble: Ensemble, rows: Sequence[Row]) -> None:
+    """Move clients in rounds, until they are spread evenly or a round brings that no nearer. Raises AdminError."""
+    surplus = _surplus(rows)
+    for _ in range(surplus // _ROUND_MAX + _SPARE_ROUNDS):
+        if not surplus:
+            return
+        total, wanted = sum(row.after for row in rows), _shares_of(rows)
+        for row, share in wanted:  # All servers must know their shares before the first client moves.
+            ensemble.run("rebalance", {"server_id": row.server_id, "share": share})
+        for row, share in wanted:
+            if row.after > share:
+                fields = ensemble.run(
+                    "rebalance", {"server_id": row.server_id, "share": share, "close_max": _ROUND_MAX}
+                )
+                row.after, row.movable = fields["connections"], fields["movable"]
+                row.closed += fields["closed"]
+        until_s = time.monotonic() + _RECONNECT_S
+        while sum(row.after for row in rows) < total and time.monotonic() < until_s:
+            time.sleep(_POLL_S)
+            _recount(ensemble, rows)
+        if sum(max(0, row.after - share) for row, share in wanted) >= surplus:
+            return
+        surplus = _surplus(rows)
+
+
+def _lift_shares(ensemble: Ensemble, rows: Sequence[Row]) -> None:
+    """Let each server take all clients again. Or else those of a server that fails now would find no room."""
+    share = sum(row.before for row in rows)
+    for row in rows:
+        with suppress(AdminError):  # A share also ends by itself.
+            ensemble.run("rebalance", {"server_id": row.server_id, "share": share})
+
+
+def _surplus(rows: Sequence[Row]) -> int:
+    return sum(max(0, row.after - share) for row, share in _shares_of(rows))

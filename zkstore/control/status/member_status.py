@@ -1,0 +1,235 @@
+"""The status of one server, made from its health report or from its four-letter words, and compared with others."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeAlias
+
+from zkstore.control.status.findings import Finding, Kind
+from zkstore.model import zxid as zxids
+from zkstore.native import ExtensionState
+from zkstore.server.health.facts import LATE_MS
+from zkstore.server.health.kinds import FaultKind, WarningKind
+
+Fields: TypeAlias = dict[str, Any]
+
+WORDS: Final = ("srvr", "mntr", "hash", "dirs")
+NOT_SERVING: Final = Finding(
+    Kind.NOT_SERVING, "not serving: it has no leader, or its disk takes no writes; its log says which"
+)
+
+_ZKSTORE_ONLY: Final = ("version_", "downgrade_", "ensemble_version", "can_go_back")
+"""Metrics about a zkstore ensemble. They do not apply to an observer of an Apache ensemble."""
+
+_RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")
+
+_UNNAMED_WARNINGS: Final = {
+    WarningKind.BACKUP: "there is no recent backup (zkstore.backupWarningHours)",
+    WarningKind.CERTIFICATE: "a certificate expires soon, or has expired; the log names it",
+    WarningKind.DAMAGE: "a file was found damaged; the log says whether it is repaired",
+    WarningKind.LARGE_VALUE: "values near jute.maxbuffer, where clients fail: {}; the log names them",
+    WarningKind.LARGE_LIST: "lists of children near jute.maxbuffer, where clients fail: {}; the log names them",
+    WarningKind.FORK: "the histories of some servers have forked; their logs name the cure",
+}
+
+
+@dataclass(slots=True)
+class MemberStatus:
+    """One server's status. A field is None if the server did not report it.
+
+    Attributes:
+        trouble: why the server gave no status. If set, the other fields are empty.
+        mode: leader, follower, observer, standalone or read-only.
+        zxid: the last zxid that it has applied.
+        lag: how many txns it was behind the leader, or None if that cannot be computed.
+        history_bytes, history_bytes_max: the disk space that its history uses, and the budget for it.
+        history_zxid, history_s: the oldest zxid in its history, and that zxid's age.
+        digests: its tree's digests, by zxid.
+        agrees: whether its digest equals the leader's at their last common zxid, or None if they have none.
+        release: the zkstore release that it runs.
+        version_least, version_most: the range of ensemble versions that it supports.
+        version_held: whether it holds the ensemble at its current version (zkstore.upgradeHold).
+        downgrade_ordered: whether `zkstore downgrade` holds the ensemble at the lower version.
+        ensemble_version: the format version that the ensemble may write.
+        can_go_back: whether servers can be rolled back to release 0.1.0.
+        voters: the number of voters in its ensemble.
+        compiled, extension: whether it uses the C extension, and the extension's state, which says why not.
+        data_dir: its data directory, if the server was found on this machine.
+        refused_words: the four-letter words that its whitelist lacks.
+        warnings: as the admin command `warnings` returns them. From `mntr`, each has only `kind` and `message`.
+        server_id: its id, if it is known as a member of a zkstore ensemble.
+        symptoms: the faults that show in its `mntr`. They matter for a server that reports no facts.
+    """
+
+    address: str
+    trouble: Finding | None = None
+    mode: str | None = None
+    epoch: int | None = None
+    zxid: int | None = None
+    lag: int | None = None
+    agrees: bool | None = None
+    sessions: int | None = None
+    connections: int | None = None
+    disk_bytes: int | None = None
+    history_bytes: int | None = None
+    history_bytes_max: int | None = None
+    history_zxid: int | None = None
+    history_s: int | None = None
+    release: str | None = None
+    version_least: int | None = None
+    version_most: int | None = None
+    version_held: bool | None = None
+    downgrade_ordered: bool | None = None
+    ensemble_version: int | None = None
+    can_go_back: bool | None = None
+    voters: int | None = None
+    compiled: bool | None = None
+    extension: ExtensionState | None = None
+    data_dir: str | None = None
+    refused_words: list[str] | None = None
+    warnings: list[Fields] | None = None
+    server_id: int | None = None
+    symptoms: list[Finding] = field(default_factory=list, repr=False)
+    digests: dict[int, int] = field(default_factory=dict, repr=False)
+
+    @property
+    def has_answered(self) -> bool:
+        """Whether it serves, or has said in response to `srvr` that it does not."""
+        return self.trouble is None or self.trouble.kind is Kind.NOT_SERVING
+
+
+def from_report(address: str, report: Fields) -> MemberStatus:
+    """Return the status in a health report, or in the load report of release 0.4.0."""
+    if "trouble" in report and "facts" not in report:
+        return MemberStatus(address, Finding(FaultKind.MISSING, report["trouble"]))
+    mode = report.get("facts", report).get("mode")
+    if mode in ("looking", "not serving"):
+        return MemberStatus(address, Finding(FaultKind.NO_LEADER, "not serving"), warnings=report.get("warnings"))
+    server = MemberStatus(address, mode=mode or None, warnings=report.get("warnings"))
+    if figures := report.get("figures"):
+        _add_figures(server, figures["version"], figures["zxid"], figures["connections"], figures["mntr"])
+        server.digests, server.disk_bytes, server.refused_words = dict(figures["digests"]), figures["disk_bytes"], []
+    return server
+
+
+def parse_word(word: str, text: str) -> Fields | None:
+    """Return a word's response as the fields of the admin command of that name, or None if the whitelist lacks it."""
+    if word != "srvr" and "not in the whitelist" in text:
+        return None
+    separator = "\t" if word == "mntr" else ": "
+    lines = dict(line.split(separator, 1) for line in text.splitlines() if separator in line)
+    if word == "hash":
+        digests = ({"zxid": _number(at, 16), "digest": _number(digest)} for at, digest in lines.items())
+        return {"digests": [each for each in digests if None not in each.values()]}
+    if word != "srvr":
+        return {name.removeprefix("zk_"): _number(value.partition(".")[0]) for name, value in lines.items()}
+    if "Mode" not in lines:
+        return {"error": " ".join(text.split())}
+    connections = _number(lines.get("Connections", ""))
+    stats = {
+        "server_state": lines["Mode"].strip(),
+        "last_processed_zxid": _number(lines.get("Zxid", ""), 16),
+        "num_alive_client_connections": None if connections is None else connections - 1,
+    }
+    return {"version": lines.get("Zookeeper version", ""), "server_stats": stats}
+
+
+def from_words(address: str, responses: Mapping[str, Fields | None]) -> MemberStatus:
+    """Return the status in the responses to `WORDS`, which come from `parse_word` or from the admin commands."""
+    srvr, mntr, hashes, dirs = (responses.get(word) or {} for word in WORDS)
+    if (said := srvr.get("error")) is not None:
+        stranger = Finding(Kind.UNREACHABLE, f"no ZooKeeper server: it said {said[:40]!r}")
+        return MemberStatus(address, NOT_SERVING if "not currently serving" in said else stranger)
+    stats, sizes = srvr["server_stats"], [dirs.get("datadir_size"), dirs.get("logdir_size")]
+    server = MemberStatus(address, mode=stats["server_state"], warnings=_counted_warnings(mntr))
+    _add_figures(server, srvr["version"], stats["last_processed_zxid"], stats["num_alive_client_connections"], mntr)
+    server.digests = {each["zxid"]: each["digest"] for each in hashes.get("digests", ())}
+    server.disk_bytes = None if None in sizes else sum(size or 0 for size in sizes)
+    server.refused_words = [word for word in WORDS if responses.get(word) is None]
+    server.symptoms = list(_symptoms(server, mntr))
+    return server
+
+
+def _add_figures(server: MemberStatus, version: str, zxid: int | None, clients: int | None, mntr: Fields) -> None:
+    if mntr.get("observes_apache"):
+        mntr = {name: value for name, value in mntr.items() if not name.startswith(_ZKSTORE_ONLY)}
+        # The observer itself compares its tree with the leader's after each txn. It does not report whether a mismatch
+        # was repaired later, so a mismatch leaves the result unknown.
+        server.agrees = True if mntr.get("digests_compared") and not mntr.get("digests_differing") else None
+    server.zxid, server.epoch = zxid, mntr.get("epoch")
+    if server.epoch is None and zxid is not None and server.mode != "standalone":
+        server.epoch = zxids.epoch_of(zxid)
+    server.connections = None if clients is None else clients + 1  # `srvr` counts its own connection.
+    server.sessions, server.voters = mntr.get("global_sessions"), mntr.get("quorum_size")
+    server.history_bytes, server.history_bytes_max = mntr.get("history_used_bytes"), mntr.get("history_budget_bytes")
+    server.history_zxid, server.history_s = mntr.get("history_oldest_zxid"), mntr.get("history_seconds")
+    server.release = release[1] if (release := _RELEASE.search(version)) else None
+    server.version_least, server.version_most = mntr.get("version_least"), mntr.get("version_most")
+    flags = {name: bool(value) for name, value in mntr.items() if value is not None}
+    server.version_held, server.downgrade_ordered = flags.get("version_held"), flags.get("downgrade_ordered")
+    server.ensemble_version, server.can_go_back = mntr.get("ensemble_version"), flags.get("can_go_back")
+    server.extension = next((state for state in ExtensionState if f"{state}_zkstore_extension" in mntr), None)
+    server.compiled = None if server.extension is None else server.extension is ExtensionState.USED
+
+
+def _symptoms(server: MemberStatus, mntr: Fields) -> Iterator[Finding]:
+    voters, followers = server.voters, mntr.get("synced_followers")
+    if server.mode == "leader" and voters is not None and followers is not None and followers + 1 < voters:
+        yield Finding(FaultKind.MISSING, f"it leads, but only {followers + 1} of {voters} voters are in sync")
+    if (wait_s := int(mntr.get("zkstore_disk_wait_seconds") or 0)) * 1000 >= LATE_MS:
+        yield Finding(FaultKind.DISK, f"its disk has stored nothing for {wait_s} s")
+
+
+def _counted_warnings(mntr: Fields) -> list[Fields] | None:
+    counts = {kind: mntr.get(f"{kind}_zkstore_warnings") for kind in WarningKind}
+    if all(count is None for count in counts.values()):
+        return None
+    return [{"kind": kind, "message": _UNNAMED_WARNINGS[kind].format(count)} for kind, count in counts.items() if count]
+
+
+def _number(text: str, base: int = 10) -> int | None:
+    try:
+        return int(text, base)
+    except ValueError:
+        return None
+
+
+def compare(servers: Sequence[MemberStatus], *, may_lack_leader: bool = False) -> list[Finding]:
+    """Set each server's `lag` and `agrees`, and return the problems."""
+    findings = [server.trouble._replace(server=server.address) for server in servers if server.trouble]
+    serving = [server for server in servers if server.trouble is None]
+    leaders = [server for server in serving if server.mode == "leader"]
+    if len(leaders) > 1:
+        names = ", ".join(f"{each.address} (epoch {each.epoch})" for each in leaders)
+        findings.append(Finding(Kind.SEVERAL_LEAD, f"several servers lead: {names}"))
+    standalone = [server.address for server in serving if server.mode == "standalone"]
+    led_modes = ("observer", "follower") if may_lack_leader else ("observer",)
+    has_unlisted_leader = bool(serving) and all(server.mode in led_modes for server in serving)
+    has_answers = any(server.has_answered for server in servers)  # A silent server may well lead.
+    if has_answers and not leaders and not has_unlisted_leader and (not standalone or len(servers) > 1):
+        findings.append(Finding(Kind.NONE_LEADS, "none of these servers leads"))
+    stale = "has lost its leader, and serves only reads, which may be stale"
+    findings += [Finding(Kind.READ_ONLY, stale, server.address) for server in serving if server.mode == "read-only"]
+    if standalone and len(servers) > 1:
+        findings.append(Finding(Kind.NO_ENSEMBLE, f"no ensemble: {', '.join(standalone)} runs standalone"))
+    for server in serving:
+        reference = max(leaders, key=lambda leader: leader.epoch or 0, default=serving[0])
+        _compare(server, reference)
+        if server.agrees is False:
+            text = f"its tree differs from that of {reference.address}"
+            findings.append(Finding(Kind.TREE_DIFFERS, text, server.address))
+    return findings
+
+
+def _compare(server: MemberStatus, reference: MemberStatus) -> None:
+    common = server.digests.keys() & reference.digests.keys()
+    if common:
+        server.agrees = server.digests[max(common)] == reference.digests[max(common)]
+    if server.zxid is None or reference.zxid is None or reference.mode == "standalone":
+        return
+    if server.zxid == reference.zxid:
+        server.lag = 0
+    elif zxids.epoch_of(server.zxid) == zxids.epoch_of(reference.zxid):
+        server.lag = max(0, reference.zxid - server.zxid)

@@ -1,0 +1,34 @@
+"""`zkstore status --ok-to-stop`: finds the members that the user means. `server.health.stopping` decides."""
+
+from __future__ import annotations
+
+from zkstore.control.status.survey import Survey, members_at
+from zkstore.errors import ConfigError
+from zkstore.server.health.judgement import servers_text
+from zkstore.server.health.stopping import Verdict, ok_to_stop
+
+
+def verdict(surveyed: Survey, wanted: str) -> Verdict:
+    """Judge ids, hosts or client addresses that are joined by commas. Raises ConfigError if one names no member."""
+    health = surveyed.health
+    if health is None:
+        return Verdict(False, f"not ok to stop {wanted}: no member of a zkstore ensemble from 0.5.0 on has answered")
+    ids = {_server_id(surveyed, name.strip()) for name in wanted.split(",")} if health.votings else set()
+    is_ok, reason = ok_to_stop(health, ids)
+    if is_ok and surveyed.contradictions:
+        is_ok, reason = False, surveyed.contradictions[0]
+    return Verdict(is_ok, f"{'ok' if is_ok else 'not ok'} to stop {servers_text(ids) if ids else wanted}: {reason}")
+
+
+def _server_id(surveyed: Survey, name: str) -> int:
+    assert surveyed.health is not None
+    member_ids = surveyed.health.member_ids
+    ids = {each.server_id for each in surveyed.servers if each.address == name and each.server_id is not None}
+    if name.isdecimal():
+        ids = {each for each in member_ids if str(each) == name}
+    elif name and not ids:
+        ids = members_at(name, surveyed.reports)
+    if len(ids) != 1:
+        problem = "fits several members" if ids else "is not known as a member"
+        raise ConfigError(f"--ok-to-stop: {name!r} {problem}; give the id of one of {servers_text(ids or member_ids)}")
+    return ids.pop()

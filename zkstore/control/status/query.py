@@ -1,0 +1,160 @@
+"""Asks one server for its status, and for the health reports of all its members."""
+
+from __future__ import annotations
+
+import json
+import ssl
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import trio
+
+from zkstore.client.connect_string import Address
+from zkstore.common.ipv6_zones import with_numeric_zone
+from zkstore.control import connect_errors, local_servers
+from zkstore.control.admin_ports import AdminClient, AdminError, AdminPort, is_local
+from zkstore.control.status.findings import Finding, Kind
+from zkstore.control.status.member_status import WORDS, Fields, MemberStatus, from_report, from_words, parse_word
+from zkstore.server.health.facts import PROBE, PROBE_S_MAX, WORD
+from zkstore.server.health.judgement import judge_reports
+
+ONLY_TLS: Final = Finding(Kind.UNREACHABLE, "this port speaks only TLS; add --tls, or --ca and --cert")
+
+_STARTING: Final = "it is still starting: it loads its data, or waits for the others to replace it"
+_HANGS: Final = "its process runs, so check that it is not stopped, swapping, or waiting for a disk"
+_NO_REPORT: Final = "it has not reported on its health; try again, or raise --timeout-ms"
+_OLD_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
+_FAILURES: Final = (AdminError, OSError, trio.BrokenResourceError, ValueError, LookupError, TypeError, AttributeError)
+"""What a broken connection or a malformed response raises."""
+
+_RELAY_S: Final = 2.0  # how long the server waits for the others
+_RESPONSE_BYTES_MAX: Final = 16 << 20
+
+
+class Access(NamedTuple):
+    """How to ask. For `probes`, see `facts.PROBE`. `login` asks the servers on other machines for their details."""
+
+    tls: ssl.SSLContext | None
+    timeout_s: float
+    probes: bool = False
+    login: AdminClient | None = None
+
+
+class Query:
+    """Asks one server. It has `http` if it runs on this machine. `is_closed` means that its client port cannot be used.
+
+    Attributes:
+        port_trouble: why its client port has not answered.
+        old_members: what a local server of release 0.4.0 knows of the other members.
+    """
+
+    def __init__(self, at: Address, access: Access, http: AdminPort | None = None, is_closed: bool = False) -> None:
+        self.address, self.access, self.http, self.is_closed = at, access, http, is_closed
+        self.server = MemberStatus(str(at), ONLY_TLS)
+        self.reports: list[Fields] = []
+        self.old_members: list[Fields] = []
+        self.port_trouble: Finding | None = None
+        self._responses: dict[str, Fields | None] = {}
+        self._report_timeout_s = access.timeout_s + _RELAY_S + access.probes * PROBE_S_MAX
+
+    @property
+    def own_report(self) -> Fields | None:
+        """The server's report on itself."""
+        return next((each for each in self.reports if each["is_own"]), None)
+
+    async def run(self) -> None:
+        """Ask in every way that the server allows, and set the attributes."""
+        if not self.is_closed:
+            await self.ask_words(*WORDS)
+        if self.http is not None:
+            await self._ask_http(self.http)
+        is_current = self.server.release not in (None, *_OLD_RELEASES)
+        is_idle = self.server.trouble is not None and self.server.trouble.kind is Kind.NOT_SERVING
+        if not self.reports and not self.is_closed and (is_current or is_idle):
+            await self._ask_health_word()
+            if is_current and not self.reports:
+                self.server.symptoms.append(Finding(Kind.SILENT, _NO_REPORT))
+            if self.reports and self.access.login is not None:
+                await trio.to_thread.run_sync(self._ask_details, self.access.login)
+        if own := self.own_report:
+            if self.server.trouble or "warnings" in own:
+                self.server = from_report(str(self.address), own)
+            self.server.server_id = own["server_id"] if "votings" in own["facts"] else None
+            self.server.symptoms.clear()
+
+    async def ask_words(self, *words: str) -> None:
+        """Set `server` by four-letter words alone, for which a server waits for no other. One must be `srvr`."""
+        try:
+            with trio.fail_after(self.access.timeout_s):
+                for word in words:
+                    self._responses[word] = parse_word(word, await _send_word(self.address, self.access.tls, word))
+        except trio.TooSlowError:
+            self.port_trouble = Finding(Kind.SILENT, f"no answer within {self.access.timeout_s:g} s")
+        except (OSError, UnicodeError, trio.BrokenResourceError) as error:  # UnicodeError: an invalid host name.
+            self.port_trouble = Finding(Kind.UNREACHABLE, connect_errors.describe(error))
+        name = str(self.address)
+        self.server = MemberStatus(name, self.port_trouble) if self.port_trouble else from_words(name, self._responses)
+
+    async def _ask_http(self, http: AdminPort) -> None:
+        client = AdminClient(self._report_timeout_s)
+
+        async def ask(command: str) -> Fields:
+            _, body = await trio.to_thread.run_sync(client.fetch, http, f"/commands/{command}", abandon_on_cancel=True)
+            return dict(json.loads(body))
+
+        with trio.move_on_after(self._report_timeout_s), suppress(*_FAILURES):
+            fields = await ask(f"health?{PROBE}=true" if self.access.probes else "health")
+            if fields.get("is_recovering"):
+                self.server.trouble = Finding(Kind.STARTING, _STARTING)
+            else:
+                self.reports = _checked(fields["servers"])
+            return
+        if self.port_trouble:
+            if self.port_trouble.kind is Kind.SILENT:
+                self.server.symptoms.append(Finding(Kind.SILENT, _HANGS))
+            return
+        with trio.move_on_after(2 * self.access.timeout_s), suppress(*_FAILURES):  # An older release has no report.
+            self._responses |= {word: await ask(word) for word in WORDS if self._responses.get(word) is None}
+            self.server = from_words(str(self.address), self._responses)
+            self.server.warnings = (await ask("warnings"))["warnings"]
+            own_id = (await ask("zabstate"))["myid"]
+            members = (await ask("top?servers=all&minute=0"))["servers"]
+            self.server.server_id, self.old_members = own_id, [each for each in members if "name" in each]
+
+    async def _ask_health_word(self) -> None:
+        tokens = local_servers.tokens_at(*self.address)[:4] if is_local(self.address) else []
+        line = " ".join([WORD, *tokens, *[PROBE] * self.access.probes])
+        with trio.move_on_after(self._report_timeout_s), suppress(*_FAILURES):
+            self.reports = _checked(json.loads(await _send_word(self.address, self.access.tls, f"{line}\n"))["servers"])
+
+    def _ask_details(self, login: AdminClient) -> None:
+        """Take what the server tells the user at its HTTP port, unless another server answers there."""
+        (port,) = login.find([str(self.address)]).values()
+        with suppress(*_FAILURES):
+            detailed = _checked(login.run(port, "health")["servers"])
+            if len({each["facts"].get("run_id") for each in (*self.reports, *detailed) if each["is_own"]}) == 1:
+                self.reports = detailed
+
+
+def _checked(reports: list[Fields]) -> list[Fields]:
+    """Raise one of `_FAILURES` unless the reports can be judged, and one is the server's own."""
+    judge_reports(reports).fields()
+    [_] = [each["facts"] for each in reports if each["is_own"]]
+    return reports
+
+
+async def _send_word(address: Address, tls: ssl.SSLContext | None, word: str) -> str:
+    """Send one command on a new connection, and read until the server closes it. Raises OSError."""
+    stream: trio.abc.Stream = await trio.open_tcp_stream(with_numeric_zone(address.host), address.port)
+    if tls is not None:
+        stream = trio.SSLStream(stream, tls, server_hostname=address.host, https_compatible=True)
+    reply = bytearray()
+    try:
+        await stream.send_all(word.encode())
+        async for chunk in stream:
+            reply += chunk
+            if len(reply) > _RESPONSE_BYTES_MAX:
+                raise OSError(f"its response to {word[:4]} is too long; is it a ZooKeeper server?")
+    finally:
+        await trio.aclose_forcefully(stream)
+    return reply.decode("utf-8", "replace")

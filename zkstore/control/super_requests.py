@@ -1,0 +1,121 @@
+"""Requests that the user super writes as znodes, and that the servers answer there: to forget, and to downgrade."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Final
+
+import trio
+
+from zkstore.client import Client
+from zkstore.consensus import membership
+from zkstore.errors import ClientError, InvalidAclError, NoAuthError, NodeExistsError, NoNodeError, UnimplementedError
+from zkstore.model import downgrade_request, forget_requests
+from zkstore.model.downgrade_request import DOWNGRADE, ORDER, DowngradeRequest
+from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetReport
+from zkstore.model.forgetting import SCRATCH_BYTES, ForgetTarget
+
+_POLL_INTERVAL_S: Final = 0.1
+_CONFIG: Final = "/zookeeper/config"
+
+
+async def forget(
+    client: Client, wanted: ForgetTarget, who: str, wait_s: float
+) -> tuple[dict[int, ForgetReport], list[int]]:
+    """Return the reports by server id, and the servers that did not report within `wait_s`. Raises ZkStoreError."""
+    async with client:
+        await _require_super(client, "erase data from history")
+        name = secrets.token_hex(8)
+        await _request_forgetting(client, name, wanted, who)
+        config, _ = await client.get(_CONFIG)
+        members = set(membership.parse(config).by_id) if config else set()
+        reports: dict[int, ForgetReport] = {}
+        with trio.move_on_after(wait_s):
+            while not reports or not members <= reports.keys():
+                await trio.sleep(_POLL_INTERVAL_S)
+                znodes = await client.children_with_data(forget_requests.path_of(name).decode())
+                reports |= {int(key): forget_requests.decode_report(data) for key, (data, _) in znodes.items()}
+                if any(report.is_alone for report in reports.values()):
+                    return reports, []  # A standalone server's config znode may still list former members.
+        return reports, sorted(members - reports.keys())
+
+
+async def _require_super(client: Client, what: str) -> None:
+    """Raise ClientError unless the client is the user super. `what` names the operation for the message."""
+    try:
+        identities = await client.who_am_i()
+    except UnimplementedError:
+        return  # An older server lacks whoAmI. It will reject the operation itself.
+    if not any(identity.scheme == "super" for identity in identities):
+        raise ClientError(
+            f"only the user super may {what}; log in with --auth-file or ZKSTORE_AUTH (see `zkstore manual security`)"
+        )
+
+
+async def _make_parent(client: Client, path: str) -> None:
+    """Create the parent znode for requests, with an ACL that lets only the user super add or remove one.
+
+    Raises InvalidAclError if the leader runs release 0.1.0.
+    """
+    try:
+        await client.create(path, acl=SUPER_ACL)
+    except NodeExistsError:
+        if (await client.get_acl(path))[0] != SUPER_ACL:
+            await client.set_acl(path, SUPER_ACL)
+
+
+async def _request_forgetting(client: Client, name: str, wanted: ForgetTarget, who: str) -> None:
+    """Write the request, in one transaction with the random scratch data that belongs to it."""
+    path, scratch = forget_requests.path_of(name).decode(), forget_requests.scratch_of(name).decode()
+    try:
+        await _make_parent(client, FORGOTTEN.decode())
+        transaction = client.transaction()
+        transaction.create(path, forget_requests.encode(wanted, who), acl=SUPER_ACL)
+        transaction.create(scratch, secrets.token_bytes(SCRATCH_BYTES), acl=SUPER_ACL).delete(scratch)
+        await transaction.commit()
+    except InvalidAclError:
+        raise ClientError(
+            "the leader cannot forget. If it runs an older release, upgrade it. If it is Apache ZooKeeper, stop"
+            " the observer and run this command with --data-dir on its directory"
+        ) from None
+    except NoAuthError:
+        raise ClientError(
+            "the servers accept this command from the user super only; see `zkstore manual security`"
+        ) from None
+
+
+async def downgrade(client: Client, who: str, wait_s: float | None) -> tuple[str, tuple[str, ...]]:
+    """Request the downgrade and wait up to `wait_s` for it, or cancel it if `wait_s` is None. Raises ZkStoreError."""
+    async with client:
+        await _require_super(client, "downgrade the ensemble")
+        return await _cancel_downgrade(client) if wait_s is None else await _request_downgrade(client, who, wait_s)
+
+
+async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[str, tuple[str, ...]]:
+    """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw the request."""
+    try:
+        await _make_parent(client, DOWNGRADE.decode())
+        await client.create(ORDER.decode(), downgrade_request.encode(DowngradeRequest(who)), acl=SUPER_ACL)
+    except NodeExistsError:
+        pass  # This command, or an earlier one that did not wait, has already made the request.
+    except InvalidAclError:
+        raise ClientError(
+            "the leader already runs release 0.1.0, or Apache ZooKeeper; go on with the other servers"
+        ) from None
+    hindrances: tuple[str, ...] | None = None
+    with trio.move_on_after(wait_s):
+        while hindrances != ():
+            await trio.sleep(_POLL_INTERVAL_S)
+            hindrances = downgrade_request.decode((await client.get(ORDER.decode()))[0]).hindrances
+    if hindrances == ():
+        return "servers can now go back to release 0.1.0, one at a time; --cancel reverses this", ()
+    await _cancel_downgrade(client)
+    return "nothing was changed", hindrances or ("no leader has accepted the downgrade in time",)
+
+
+async def _cancel_downgrade(client: Client) -> tuple[str, tuple[str, ...]]:
+    try:
+        await client.transaction().delete(ORDER.decode()).delete(DOWNGRADE.decode()).commit()
+    except NoNodeError:
+        return "there is no downgrade to cancel", ()
+    return "cancelled: the ensemble returns to the newest version once all its servers support it", ()

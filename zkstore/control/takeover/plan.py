@@ -1,0 +1,167 @@
+"""Preflight checks for a takeover: collects the state of the new and old servers, and finds obstacles."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import trio
+
+from zkstore.client import connect, dial_tcp, dial_tls
+from zkstore.client.connect_string import Address
+from zkstore.consensus import membership
+from zkstore.consensus.membership import host_and_port
+from zkstore.control import connect_errors
+from zkstore.control.admin_ports import hosts_of
+from zkstore.control.takeover.old_machines import OldServer
+from zkstore.errors import ConfigError, ProtocolError, ZkStoreError
+from zkstore.model.zxid import epoch_of
+from zkstore.server.takeover import rpc
+from zkstore.server.takeover.participant_state import Place, TakeoverStage
+
+_CALL_TIMEOUT_S: Final = 3.0
+_CONFIG: Final = "/zookeeper/config"
+_FREE_BYTES_MIN: Final = 256 << 20
+_SERVERS_MIN: Final = 3
+_HOLD_MS_MAX: Final = 5_000
+_HOLD_FRACTION: Final = 0.4
+"""The hold time as a fraction of the old leader's sync timeout. The leader must last until the barrier is passed."""
+
+
+@dataclass(slots=True)
+class NewServer:
+    """A new server's report (`server.takeover.participant`), or the reason why there is none."""
+
+    address: Address
+    report: Mapping[str, Any]
+    trouble: str = ""
+
+    @property
+    def stage(self) -> TakeoverStage | None:
+        """The server's stage in the takeover, or None if it did not respond."""
+        return TakeoverStage(self.report["stage"]) if "stage" in self.report else None
+
+
+async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> list[NewServer]:
+    """Fetch the reports of all new servers concurrently."""
+    by_address = {address: NewServer(address, {}, f"no answer within {_CALL_TIMEOUT_S:g} s") for address in addresses}
+
+    async def ask(address: Address) -> None:
+        try:
+            with trio.move_on_after(_CALL_TIMEOUT_S):
+                reply = await rpc.call(*address, {"verb": rpc.STATUS}, tls)
+                by_address[address] = NewServer(address, reply)
+        except ProtocolError as error:
+            hint = " (if this port speaks TLS, add --tls)" if tls is None else ""
+            by_address[address] = NewServer(address, {}, f"{error}{hint}")
+        except (OSError, UnicodeError) as error:  # UnicodeError: an invalid host name.
+            by_address[address] = NewServer(address, {}, connect_errors.describe(error))
+
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(ask, address)
+    return list(by_address.values())
+
+
+def are_healthy(servers: Sequence[NewServer]) -> bool:
+    """Return whether all servers follow a leader of the old ensemble, or all have taken over."""
+    stages = {each.stage for each in servers}
+    if stages == {TakeoverStage.FOLLOWING}:
+        return all(each.report["epoch"] for each in servers)
+    return stages == {TakeoverStage.SUCCEEDED}
+
+
+def find_problems(servers: Sequence[NewServer]) -> list[str]:
+    """Return one line for each problem that must be fixed before a takeover."""
+    problems = [f"{each.address}: {each.trouble}" for each in servers if each.trouble]
+    if problems:
+        return problems
+    if len(servers) < _SERVERS_MIN:
+        problems.append("name at least three new servers: a smaller ensemble cannot survive the loss of one")
+    for each in servers:
+        report = each.report
+        if each.stage is not TakeoverStage.FOLLOWING:
+            problems.append(
+                f"{each.address}: a takeover is in progress or done ({report['stage']}); see `takeover status`"
+            )
+        elif not report["epoch"]:
+            problems.append(f"{each.address}: it has no leader in the old ensemble yet")
+        if report["digests_differing"]:
+            problems.append(
+                f"{each.address}: its tree differed from the old leader's; restart it, and watch zk_digests_differing"
+            )
+        if report["free_bytes"] < _FREE_BYTES_MIN:
+            problems.append(
+                f"{each.address}: {report['free_bytes'] >> 20} MiB of disk are free; it needs {_FREE_BYTES_MIN >> 20}"
+            )
+    must_match = {
+        "lines": "the server.N lines are not the same on all new servers",
+        "epoch": "the new servers follow different leaders",
+    }
+    problems += [text for name, text in must_match.items() if len({str(each.report[name]) for each in servers}) > 1]
+    if len({each.report["server_id"] for each in servers}) < len(servers):
+        problems.append("one server is named twice, or two have the same number")
+    named = servers[0].report["lines"]
+    if len([line for line in named if line.startswith("server.")]) != len(servers):
+        problems.append(f"name every server of the new server.N lines: {' '.join(named)}")
+    return problems
+
+
+async def old_servers(
+    servers: Sequence[NewServer], auth: Sequence[tuple[str, bytes]], tls: ssl.SSLContext | None
+) -> list[OldServer]:
+    """Return the old ensemble's servers, from its own membership. Raises ZkStoreError."""
+    dial = dial_tcp if tls is None else dial_tls(tls)
+    addresses = ",".join(str(each.address) for each in servers)
+    async with connect(addresses, auth=list(auth), dial=dial) as client:
+        data, stat = await client.get(_CONFIG)
+    report = servers[0].report
+    old_members = str(report.get("old_members", "")).encode()
+    # A change to the old servers' files produces no txn, so /zookeeper/config on the new servers may be stale. Prefer
+    # the membership that the leader sent them, unless a reconfig in the current epoch has replaced it.
+    return servers_in(old_members if old_members and epoch_of(stat.mzxid) != report["epoch"] else data or b"")
+
+
+def servers_in(config: bytes) -> list[OldServer]:
+    """Parse the servers from the data of /zookeeper/config. Raises ZkStoreError."""
+    try:
+        members = membership.parse(config, _CONFIG)
+    except ConfigError as error:
+        raise ZkStoreError(f"the old ensemble does not list its members. {error}") from None
+    # A takeover counts voters. With weights, the leader alone could be a quorum and keep committing.
+    if members.groups:
+        raise ZkStoreError(
+            "the old ensemble decides by groups and weights, and a takeover needs a simple majority of"
+            " voters: remove its group.N and weight.N lines first, or export and import its data"
+        )
+    return [
+        OldServer(each.server_id, address.host, address.peer_port, address.election_port, each.is_voter)
+        for each in members.members
+        for address in each.addresses[:1]
+    ]
+
+
+def leader_of(servers: Sequence[OldServer], address: str) -> OldServer:
+    """Return the old server whose quorum address is `address`. Raises ZkStoreError."""
+    host, _, port = address.rpartition(":")
+    same_port = [each for each in servers if str(each.peer_port) == port]
+    named = [each for each in same_port if each.host == host.strip("[]")]
+    leaders = named or [each for each in same_port if hosts_of(each.host) & hosts_of(host.strip("[]"))]
+    if len(leaders) != 1:
+        names = ", ".join(host_and_port(each.host, each.peer_port) for each in servers)
+        raise ZkStoreError(
+            f"{address} leads the old ensemble, but its servers are called {names}. Use these in zkstore.observe"
+        )
+    return leaders[0]
+
+
+def hold_ms(servers: Sequence[NewServer]) -> int:
+    """Return the default for how long the old followers may be suspended."""
+    return min(_HOLD_MS_MAX, int(min(each.report["silence_ms"] for each in servers) * _HOLD_FRACTION))
+
+
+def election_ports(servers: Sequence[OldServer]) -> tuple[Place, ...]:
+    """Return the servers' election addresses, on which they listen for as long as they run."""
+    return tuple((each.host, each.election_port) for each in servers)
