@@ -119,7 +119,7 @@ def test_a_server_with_the_number_zero_is_named_too(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     reports = {0: ForgetReport(3, copies=("/a/copy",)), 1: ForgetReport(3)}
-    monkeypatch.setattr(super_requests, "forget", AsyncMock(return_value=(reports, [])))
+    monkeypatch.setattr(super_requests, "forget", AsyncMock(return_value=super_requests.ForgetResult(reports)))
     assert main(["forget", "/app/db"]) == 0
     assert capsys.readouterr().out.splitlines() == [
         "forgotten: 3 earlier versions of /app/db, on server 0, 1",

@@ -61,6 +61,9 @@ _ADDRESSES: Final = re.compile(
 )
 """Matches one or more server addresses, without a chroot."""
 
+_UNRECORDED: Final = (
+    "zkstore backup: the backup is complete, but the server could not be told, and may warn that its newest is old"
+)
 _ATTEMPTS: Final = 3
 """How often a backup begins, if the server purges what it is about to copy."""
 
@@ -114,15 +117,6 @@ def _is_online(options: argparse.Namespace) -> bool:
     return options.source is None or (not options.source.exists() and bool(_ADDRESSES.fullmatch(str(options.source))))
 
 
-def _note(text: str) -> None:
-    terminal.clear_status()
-    print(f"zkstore backup: {text}", file=sys.stderr)
-
-
-def _note_unrecorded(error: ZkStoreError) -> None:
-    _note(f"the backup is complete, but the server could not be told, and may warn that its newest is old: {error}")
-
-
 def _write(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> BackupSummary:
     if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
@@ -132,7 +126,7 @@ def _write(options: argparse.Namespace, report: Report, progress: Callable[[str]
         try:
             backup_markers.write_last_backup(source.info.path)
         except StorageError as error:
-            _note_unrecorded(error)
+            terminal.print_error(f"{_UNRECORDED}: {error}")
     return written
 
 
@@ -156,12 +150,13 @@ def _write_remote(options: argparse.Namespace, report: Report, progress: Callabl
         raise StorageError(f"{servers}: {credentials.explain(error)}") from error
     report.include(of_server)
     if not has_passwords and written.sessions:
-        _note(
-            "sessions have other passwords in this backup, because only the user super (see `zkstore manual security`)"
-            " may see the real ones. After a restore, clients cannot resume these sessions, and their ephemerals expire"
+        terminal.print_error(
+            "zkstore backup: sessions have other passwords in this backup, because only the user super (see `zkstore"
+            " manual security`) may see the real ones. After a restore, clients cannot resume these sessions, and their"
+            " ephemerals expire"
         )
     if unrecorded is not None:
-        _note_unrecorded(unrecorded)
+        terminal.print_error(f"{_UNRECORDED}: {unrecorded}")
     return written
 
 
@@ -196,10 +191,8 @@ def _parser() -> Parser:
     )
     parser.add_argument("file", type=Path, metavar="FILE", help="the new file, or - for standard output")
     parser.add_argument("--at", metavar="ZXID|TIME", help="back up the tree as of this zxid or time (default: now)")
-    parser.add_argument(
-        "--history", action="store_true", help="include the history: all known txns that lead to this tree"
-    )
-    parser.add_argument("--force", action="store_true", help="replace FILE, once the new one is complete")
+    parser.add_flag("--history", text="include the history: all known txns that lead to this tree")
+    parser.add_flag("--force", text="replace FILE, once the new one is complete")
     add_allow_stale(parser)
     parser.add_log_directory()
     parser.add_json()

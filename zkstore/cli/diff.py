@@ -13,10 +13,11 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from zkstore.cli.common import server_options
+from zkstore.cli.common.acl_format import acl_text, acl_value
 from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
-from zkstore.cli.common.screen import Screen, acl_text, acl_value, bar, data_value, path_text, preview, size_text, table
+from zkstore.cli.common.screen import Screen, bar, data_value, path_text, preview, size_text
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
@@ -88,8 +89,10 @@ def main(arguments: list[str]) -> int:
             parser.error(str(error))
     if is_span == (options.b is not None) or (is_span and options.since is None):
         parser.error("name two trees, A and B, or one directory with --from ZXID|TIME (and --to ZXID|TIME)")
-    first = options.a if not is_span else _at(options.a, options.since, parser)
-    second = options.b if not is_span else _at(options.a, options.until, parser)
+    if is_span and _is_server(options.a):
+        parser.error("--from and --to need a directory or a backup; a live server is compared only as it is now")
+    first = (options.a, options.since) if is_span else _split(options.a)
+    second = (options.a, options.until) if is_span else _split(options.b)
     if options.growth and (options.data or options.stat):
         parser.error("--growth compares only sizes, so leave out --data and --stat")
     screen = CsvScreen() if options.csv else Screen(is_json=options.json)
@@ -101,7 +104,7 @@ def main(arguments: list[str]) -> int:
             stack.callback(screen.finish)
             path = path_of(options.path)
             first_log, second_log = [*options.log_directory, None, None][:2]
-            if is_span or _split(options.a)[0] == _split(options.b)[0] or _is_server(options.a):
+            if first[0] == second[0] or _is_server(options.a):
                 second_log = second_log or first_log
             before = _open(first, first_log, path, options, stack, report)
             after = _open(second, second_log, path, options, stack, report)
@@ -120,14 +123,8 @@ def _is_server(place: str) -> bool:
     return _SERVER.fullmatch(place) is not None and not Path(place).exists()
 
 
-def _at(place: str, moment: str | None, parser: argparse.ArgumentParser) -> tuple[str, str | None]:
-    if _is_server(place):
-        parser.error("--from and --to need a directory or a backup; a live server is compared only as it is now")
-    return place, moment
-
-
 def _open(
-    place: str | tuple[str, str | None],
+    place: tuple[str, str | None],
     log_directory: Path | None,
     path: bytes,
     options: argparse.Namespace,
@@ -135,10 +132,7 @@ def _open(
     report: Report,
 ) -> _Side:
     """Open one side of the comparison. Raises StorageError, or any of the client's errors."""
-    if isinstance(place, str):
-        name, moment = _split(place)
-    else:
-        name, moment = place
+    name, moment = place
     if _is_server(name):
         if moment is not None:
             raise StorageError(
@@ -203,7 +197,7 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
         aspects = f"  ({', '.join(aspect.value for aspect in each.aspects)})" if each.aspects else ""
         screen.line(screen.colour(f"{sign} {path_text(each.path)}", colour) + aspects)
         if options.data:
-            _print_details(each, screen)
+            screen.difference(_details(each))
     summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count)
     names = f"{before.name} and {after.name}{'' if path == ROOT else f' below {path_text(path)}'}"
     claim = "" if screen.is_json else f"{names}: {summary or 'equal'}"
@@ -230,7 +224,7 @@ def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Na
     if not screen.is_json:
         if not grown:
             return Result("", claim="nothing grew or shrank", done="no growth was seen")
-        screen.line("\n".join(table(lines, (0, 1))))
+        screen.table(lines, (0, 1))
     return Result(code=int(bool(grown)))
 
 
@@ -242,26 +236,20 @@ def _counted(side: _Side, progress: Callable[[str], None]) -> Iterator[Rows]:
         yield rows
 
 
-def _print_details(each: ZnodeDifference, screen: Screen) -> None:
-    lines: list[str] = []
+def _details(each: ZnodeDifference) -> Iterator[str]:
     if each.before is None or each.after is None:
-        record = each.before or each.after or b""
-        if data := records_.data_of(record):
-            lines.append(f"{'+' if each.before is None else '-'} {preview(data)}")
-    else:
-        if Aspect.DATA in each.aspects:
-            lines += data_difference(records_.data_of(each.before), records_.data_of(each.after))
-        if Aspect.ACL in each.aspects:
-            lines += [
-                f"- acl {acl_text(records_.acl_of(each.before))}",
-                f"+ acl {acl_text(records_.acl_of(each.after))}",
-            ]
-        if Aspect.STAT in each.aspects:
-            old, new = records_.stat_of(each.before), records_.stat_of(each.after)
-            pairs = zip(old._fields, old, new, strict=True)
-            lines += [f"  {name} {was} -> {now}" for name, was, now in pairs if was != now]
-    for line in lines:
-        screen.line("    " + screen.colour(line, *{"+": ("green",), "-": ("red",)}.get(line[:1], ("dim",))))
+        if data := records_.data_of(each.before or each.after or b""):
+            yield f"{'+' if each.before is None else '-'} {preview(data)}"
+        return
+    if Aspect.DATA in each.aspects:
+        yield from data_difference(records_.data_of(each.before), records_.data_of(each.after))
+    if Aspect.ACL in each.aspects:
+        yield f"- acl {acl_text(records_.acl_of(each.before))}"
+        yield f"+ acl {acl_text(records_.acl_of(each.after))}"
+    if Aspect.STAT in each.aspects:
+        old, new = records_.stat_of(each.before), records_.stat_of(each.after)
+        pairs = zip(old._fields, old, new, strict=True)
+        yield from (f"  {name} {was} -> {now}" for name, was, now in pairs if was != now)
 
 
 def _value(word: str, each: ZnodeDifference) -> dict[str, Any]:
@@ -303,15 +291,11 @@ def _parser() -> Parser:
         default=[],
         help="the directory of A's txn log, if it is separate (dataLogDir); give it again for B's",
     )
-    parser.add_argument("--data", action="store_true", help="show what changed in data and ACLs")
-    parser.add_argument(
-        "--growth", action="store_true", help="show what grew, ephemerals included, with look-alike names folded"
-    )
-    parser.add_argument("--ephemerals", action="store_true", help="compare ephemeral znodes, too")
-    parser.add_argument(
-        "--stat", action="store_true", help="compare Stats, too (zxids, times, versions), and ephemerals"
-    )
-    parser.add_argument("--all", action="store_true", help="compare /zookeeper, too")
+    parser.add_flag("--data", text="show what changed in data and ACLs")
+    parser.add_flag("--growth", text="show what grew, ephemerals included, with look-alike names folded")
+    parser.add_flag("--ephemerals", text="compare ephemeral znodes, too")
+    parser.add_flag("--stat", text="compare Stats, too (zxids, times, versions), and ephemerals")
+    parser.add_flag("--all", text="compare /zookeeper, too")
     server_options.add_arguments(parser, is_online=_is_online)
     output = parser.add_mutually_exclusive_group()
     output.add_argument("--csv", action="store_true", help=CSV_HELP)

@@ -55,9 +55,7 @@ def main(arguments: list[str]) -> int:
 
 def _parser() -> Parser:
     parser = Parser("downgrade", "Prepare a running ensemble for going back to release 0.1.0.", epilog=_EPILOG)
-    parser.add_argument(
-        "--cancel", action="store_true", help="cancel the downgrade: the ensemble moves to its newest version again"
-    )
+    parser.add_flag("--cancel", text="cancel the downgrade: the ensemble moves to its newest version again")
     parser.add_timeout("-timeout", "--timeout", default_ms=10_000, text="how long to wait until it becomes possible")
     server_options.add_arguments(parser, server_options.LOCALHOST, is_positional=True)
     return parser

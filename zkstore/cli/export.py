@@ -140,13 +140,9 @@ def _epochs(source: Source) -> Epochs:
 
 def _as_text(value: dict[str, Any]) -> str:
     changes = f" {counted(value['changes'], 'change')}," if "changes" in value else ""
-    return "\n".join(
-        [
-            f"exported to {value['out']}: {counted(value['znodes'], 'znode')},"
-            f" {counted(value['sessions'], 'session')},{changes} as of zxid {value['zxid']}",
-            *(f"note: {note}" for note in value["notes"]),
-        ]
-    )
+    counts = f"{counted(value['znodes'], 'znode')}, {counted(value['sessions'], 'session')},{changes}"
+    notes = "".join(f"\nnote: {note}" for note in value["notes"])
+    return f"exported to {value['out']}: {counts} as of zxid {value['zxid']}{notes}"
 
 
 def _parser() -> Parser:

@@ -6,9 +6,8 @@ import argparse
 import getpass
 import socket
 import time
-from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import trio
 
@@ -17,6 +16,7 @@ from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
 from zkstore.client import connect_string
 from zkstore.control import super_requests
+from zkstore.control.super_requests import ForgetResult
 from zkstore.errors import BadArgumentsError, ConfigError, ZkStoreError
 from zkstore.model import paths
 from zkstore.model.forget_requests import ForgetReport, ForgetRequest
@@ -42,13 +42,6 @@ examples:
   zkstore forget /app -R -server zk1:2181,zk2:2181 --auth-file super.auth
   zkstore forget /app/db/password --data-dir /var/lib/zkstore
 """
-
-
-class ForgetResult(NamedTuple):
-    """The reports by server id (0 for an offline directory), and the ids of servers that have not reported yet."""
-
-    reports: Mapping[int, ForgetReport]
-    missing: Collection[int] = ()
 
 
 def main(arguments: list[str]) -> int:
@@ -107,7 +100,7 @@ def _online(options: argparse.Namespace, path: bytes) -> ForgetResult:
     named = connect_string.parse(options.server or server_options.LOCALHOST)
     wanted = ForgetTarget(named.chroot.encode() + path.rstrip(b"/") or path, options.recursive)
     client = client_of(",".join(map(str, named.addresses)), options, connect_timeout_ms=10_000)
-    return ForgetResult(*trio.run(super_requests.forget, client, wanted, local_user(), options.timeout / 1000))
+    return trio.run(super_requests.forget, client, wanted, local_user(), options.timeout / 1000)
 
 
 def local_user() -> str:
@@ -122,7 +115,7 @@ def local_user() -> str:
 def _lines(options: argparse.Namespace, result: ForgetResult) -> list[str]:
     below = " and all below it" if options.recursive else ""
     what, lines = f"{options.path}{below}", []
-    where = _where(result.reports) if options.data_dir is None else ""
+    where = f", on server {', '.join(map(str, sorted(result.reports)))}" if options.data_dir is None else ""
     versions = max((report.versions for report in result.reports.values()), default=0)
     if versions:
         lines.append(f"forgotten: {terminal.counted(versions, 'earlier version')} of {what}{where}")
@@ -144,10 +137,6 @@ def _lines(options: argparse.Namespace, result: ForgetResult) -> list[str]:
     return lines
 
 
-def _where(reports: Collection[int]) -> str:
-    return f", on server {', '.join(map(str, sorted(reports)))}"
-
-
 def _value(path: str, result: ForgetResult) -> dict[str, object]:
     reports = {str(server_id): report._asdict() for server_id, report in sorted(result.reports.items())}
     return {"path": path, "servers": reports, "missing": sorted(result.missing)}
@@ -156,9 +145,7 @@ def _value(path: str, result: ForgetResult) -> dict[str, object]:
 def _parser() -> Parser:
     parser = Parser("forget", "Erase a znode's earlier data from history permanently.", epilog=_EPILOG)
     parser.add_argument("path", metavar="PATH", help="the znode's path; it may have been deleted")
-    parser.add_argument(
-        "-R", "--recursive", action="store_true", help="also forget the earlier data of all znodes below PATH"
-    )
+    parser.add_flag("-R", "--recursive", text="also forget the earlier data of all znodes below PATH")
     parser.add_argument("--data-dir", type=Path, metavar="DIR", help="a data directory that no server uses")
     parser.add_log_directory()
     parser.add_timeout("-timeout", "--timeout", default_ms=60_000, text="how long to wait for all servers")

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from zkstore.cli.common.parsing import Parser, positive
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
-from zkstore.cli.common.start_advice import start_advice
+from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.errors import ConfigError, StorageError
@@ -19,7 +19,6 @@ from zkstore.model.integers import parse_long
 from zkstore.offline.apache import importing, layout, snappy, snapshot_reader
 from zkstore.offline.apache.importing import ImportResult
 from zkstore.offline.backup import compressed_files, jsonlines_reader, new_directory
-from zkstore.offline.backup.new_directory import NewDirectory
 from zkstore.offline.inspection import source_kind
 from zkstore.offline.inspection.backup_file import MAGIC
 from zkstore.offline.inspection.report import Report
@@ -70,35 +69,20 @@ def _import(options: argparse.Namespace, report: Report) -> Result:
         options.log_directory = options.log_directory or log_directory
         if log_directory is not None:  # Keep the new log out of Apache's dataLogDir.
             start += ["--data-log-dir", directory]
-    if is_lone_snapshot(options.source):
-        value = _import_snapshot(options, report, progress)
-    elif options.source.exists() and not options.source.is_dir():  # a file or a pipe
-        value = _import_lines(options, report, progress)
-    else:
-        value = _import_apache(options, report, progress)
+    is_lines = options.source.exists() and not options.source.is_dir() and not is_lone_snapshot(options.source)
+    value = {"directory": directory, **(_import_lines if is_lines else _import_apache)(options, report, progress)}
     return Result(_as_text(value, start), value if options.json else None, done="the directory was made")
 
 
 def _import_apache(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> dict[str, Any]:
-    imported = importing.import_directory(
-        options.source,
-        options.directory,
-        log_directory=options.log_directory,
-        up_to_zxid=options.up_to,
-        ignores_digests=options.ignore_digests,
-        progress=progress,
-    )
+    if is_lone_snapshot(options.source):
+        _reject_directory_options(options)
+        run = partial(importing.import_snapshot)
+    else:
+        run = partial(importing.import_directory, log_directory=options.log_directory, up_to_zxid=options.up_to)
+    imported = run(options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress)
     report.include(imported.recovery.report)
-    return {**_result_fields(options, imported.landed), **_origin(imported)}
-
-
-def _import_snapshot(options: argparse.Namespace, report: Report, progress: Callable[[str], None]) -> dict[str, Any]:
-    _reject_directory_options(options)
-    imported = importing.import_snapshot(
-        options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress
-    )
-    report.include(imported.recovery.report)
-    return {**_result_fields(options, imported.landed), **_origin(imported)}
+    return {**tree_fields(imported.landed), **_origin(imported)}
 
 
 def _reject_directory_options(options: argparse.Namespace) -> None:
@@ -132,17 +116,7 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Callabl
             expected=len(lines.records),
             gives_up_later=True,  # The exporting server may have committed more txns since.
         )
-    return {**_result_fields(options, landed), "from": [options.source.name], "notes": [], "left_out": []}
-
-
-def _result_fields(options: argparse.Namespace, landed: NewDirectory) -> dict[str, Any]:
-    return {
-        "directory": str(options.directory),
-        "znodes": landed.znodes,
-        "sessions": landed.sessions,
-        "zxid": f"{landed.zxid:#x}",
-        "digest": f"{landed.digest:016x}",
-    }
+    return {**tree_fields(landed), "from": [options.source.name], "notes": [], "left_out": []}
 
 
 def _origin(imported: ImportResult) -> dict[str, Any]:
@@ -167,8 +141,7 @@ def _origin(imported: ImportResult) -> dict[str, Any]:
 def _as_text(value: dict[str, Any], start: list[str]) -> str:
     txns = f", {counted(value['txns'], 'txn')} replayed" if "txns" in value else ""
     lines = [
-        f"imported into {value['directory']}: {counted(value['znodes'], 'znode')},"
-        f" {counted(value['sessions'], 'session')}, as of zxid {value['zxid']}",
+        f"imported into {value['directory']}: {tree_text(value)}",
         f"from {', '.join(value['from'])}{txns}",
         *(f"note: {note}" for note in value["notes"]),
         *(f"left out: {what}" for what in value["left_out"]),
@@ -199,17 +172,11 @@ def _parser() -> Parser:
     )
     parser.add_argument("source", type=_source, metavar="SOURCE", help="a dataDir, a configuration, or JSON lines")
     parser.add_argument("directory", type=Path, metavar="DIR", help="the new data directory; it must be empty")
-    parser.add_argument(
-        "--log-directory", type=Path, metavar="DIR", help="where Apache's transaction logs are (its dataLogDir)"
-    )
+    parser.add_log_directory("where Apache's transaction logs are (its dataLogDir)")
     parser.add_argument(
         "--up-to", type=_zxid, metavar="ZXID", help="stop after this txn: to leave out damage, or a mistake"
     )
-    parser.add_argument(
-        "--ignore-digests",
-        action="store_true",
-        help="import the tree even if its digest differs from the one in the files",
-    )
+    parser.add_flag("--ignore-digests", text="import the tree even if its digest differs from the one in the files")
     parser.add_argument(
         "--line-bytes-max",
         type=positive,

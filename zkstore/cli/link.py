@@ -29,14 +29,11 @@ def main(arguments: list[str]) -> int:
     parser.add_argument(
         "--data-dir", type=Path, metavar="DIR", help="the server's data directory; by default, look for running servers"
     )
-    parser.add_argument("--token", action="store_true", help="print only the token, for the Authorization header")
+    parser.add_flag("--token", text="print only the token, for the Authorization header")
     options = parser.parse(arguments)
     try:
-        print(
-            _links_from_running_servers(options.token)
-            if options.data_dir is None
-            else _link_from_directory(options.data_dir, options.token)
-        )
+        data_dir, is_token = options.data_dir, options.token
+        print(_links_from_running_servers(is_token) if data_dir is None else _link_from_directory(data_dir, is_token))
     except ZkStoreError as error:
         terminal.print_error(f"zkstore link: {error}")
         return 1

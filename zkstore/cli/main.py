@@ -32,12 +32,15 @@ BY_TASK: Final = {
         "lift": ("zkstore.cli.limiting.lift", "remove a rate limit or a refusal"),
     },
     "Read and change data": {
-        "shell": ("zkstore.cli.shell", "read and write znodes, with the commands of zkCli.sh"),
+        "shell": ("zkstore.cli.shell.program", "read and write znodes, with the commands of zkCli.sh"),
         "lock": ("zkstore.cli.lock.program", "run a command while holding a lock, as flock does on one machine"),
         "link": ("zkstore.cli.link", "print the link that opens a server's web UI as its owner"),
     },
     "Look into history": {
-        "inspect": ("zkstore.cli.inspect", "look into a data directory, a snapshot or a backup, without a server"),
+        "inspect": (
+            "zkstore.cli.inspect.program",
+            "look into a data directory, a snapshot or a backup, without a server",
+        ),
         "diff": ("zkstore.cli.diff", "compare two trees: points in time, directories, backups or running servers"),
         "undo": ("zkstore.cli.undo", "revert a txn, or the changes to a subtree"),
         "forget": ("zkstore.cli.forget", "erase a znode's old data from history permanently"),
@@ -56,7 +59,7 @@ BY_TASK: Final = {
         "export": ("zkstore.cli.export", "write a tree as ZooKeeper's files, or as JSON lines"),
     },
     "Learn and test": {
-        "manual": ("zkstore.cli.manual", "read the manual"),
+        "manual": ("zkstore.cli.manual.program", "read the manual"),
         "sweep": ("zkstore.cli.sweep", "run your program once for each of its requests and each fault"),
         "crash-test": ("zkstore.cli.crash_test", "check that a server on your disk loses no write in a crash"),
         "failpoints": ("zkstore.cli.failpoints", "list the places where a test can make a server crash, wait or fail"),

@@ -60,7 +60,7 @@ def _parser() -> Parser:
     parser = Parser(
         "rebalance", "Even out the clients over an ensemble's servers, moving as few as possible.", epilog=_EPILOG
     )
-    parser.add_argument("--dry-run", action="store_true", help="only show how many clients would move")
+    parser.add_flag("--dry-run", text="only show how many clients would move")
     parser.add_json()
     admin_options.add_arguments(parser, _TIMEOUT_MS)
     return parser

@@ -31,7 +31,7 @@ def main(arguments: list[str]) -> int:
     description = "Set a stopped member's data aside. At its next start, it gets the tree from the other servers."
     parser = Parser("reset", description, epilog=_EPILOG)
     parser.add_argument("directory", type=Path, metavar="DIR", help="the member's data directory")
-    parser.add_argument("--log-directory", type=Path, metavar="DIR", help="its dataLogDir, if it has one")
+    parser.add_log_directory("its dataLogDir, if it has one")
     options = parser.parse(arguments)
     try:
         lines = _reset(options.directory, options.log_directory)

@@ -16,7 +16,7 @@ from zkstore.cli.common.copying import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
-from zkstore.cli.common.start_advice import start_advice
+from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client.restoring import executor, subtrees
 from zkstore.client.restoring.planner import Plan, StepVerb
@@ -82,16 +82,9 @@ def _into_directory(
     options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]
 ) -> Result:
     landed = restore.restore(source, options.directory, zxid, progress)
-    value = {
-        "directory": str(options.directory),
-        "znodes": landed.znodes,
-        "sessions": landed.sessions,
-        "zxid": f"{landed.zxid:#x}",
-        "digest": f"{landed.digest:016x}",
-    }
-    counts = f"{terminal.counted(landed.znodes, 'znode')}, {terminal.counted(landed.sessions, 'session')}"
+    value = {"directory": str(options.directory), **tree_fields(landed)}
     advice = start_advice("restored", "--data-dir", str(options.directory))
-    text = f"restored into {options.directory}: {counts}, as of zxid {landed.zxid:#x}\n{advice}"
+    text = f"restored into {options.directory}: {tree_text(value)}\n{advice}"
     return Result(text, value if options.json else None, done="the directory was made")
 
 
@@ -157,8 +150,8 @@ def _parser() -> Parser:
     parser.add_argument(
         "--as", dest="target", metavar="PATH", help="the path that the subtree gets (default: its old path)"
     )
-    parser.add_argument("--overwrite", action="store_true", help="change and delete what is there already")
-    parser.add_argument("--dry-run", action="store_true", help="show what would be written, and write nothing")
+    parser.add_flag("--overwrite", text="change and delete what is there already")
+    parser.add_flag("--dry-run", text="show what would be written, and write nothing")
     add_advance_max(parser)
     server_options.add_arguments(parser, aliases=["--to"], is_online=lambda options: options.directory is None)
     add_allow_stale(parser)

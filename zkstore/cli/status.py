@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
 from itertools import groupby
 from textwrap import wrap
-from typing import Final
+from typing import Any, Final
 
 from zkstore import native
 from zkstore.cli.common import admin_options, parsing, terminal
@@ -330,7 +330,7 @@ def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
     findings = [str(finding) for group in groups for finding in group.findings]
     servers = []
     for server in surveyed:
-        fields = asdict(server) | {"trouble": server.trouble and server.trouble.text}
+        fields: dict[str, Any] = asdict(server) | {"trouble": server.trouble and server.trouble.text}
         del fields["digests"], fields["symptoms"]
         for name in ("zxid", "history_zxid"):
             fields[name] = None if fields[name] is None else zxids.text(fields[name])
@@ -354,9 +354,7 @@ def _parser() -> Parser:
         "Show which server leads, what is wrong and what cures it, and how many more servers may fail.",
         epilog=_EPILOG,
     )
-    parser.add_argument(
-        "--versions", action="store_true", help="always show the ensemble's version, and whether it can be downgraded"
-    )
+    parser.add_flag("--versions", text="always show the ensemble's version, and whether it can be downgraded")
     parser.add_argument(
         "--ok-to-stop",
         metavar="SERVER",

@@ -106,7 +106,7 @@ def _parser() -> Parser:
     parser.add_argument("--txn", metavar="ZXID", help="revert the txn with this zxid")
     parser.add_argument("--subtree", metavar="PATH", help="revert the changes at and below PATH; needs --since")
     parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time that the subtree goes back to")
-    parser.add_argument("--apply", action="store_true", help="make the writes; without it, the server is only compared")
+    parser.add_flag("--apply", text="make the writes; without it, the server is only compared")
     add_advance_max(parser)
     server_options.add_arguments(parser, aliases=["--to"], is_online=lambda options: options.apply or options.profile)
     parser.add_log_directory()

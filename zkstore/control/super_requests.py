@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import secrets
-from typing import Final
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
 
 import trio
 
@@ -19,9 +20,14 @@ _POLL_INTERVAL_S: Final = 0.1
 _CONFIG: Final = "/zookeeper/config"
 
 
-async def forget(
-    client: Client, wanted: ForgetTarget, who: str, wait_s: float
-) -> tuple[dict[int, ForgetReport], list[int]]:
+class ForgetResult(NamedTuple):
+    """The reports by server id (0 for an offline directory), and the ids of servers that have not reported yet."""
+
+    reports: Mapping[int, ForgetReport]
+    missing: Collection[int] = ()
+
+
+async def forget(client: Client, wanted: ForgetTarget, who: str, wait_s: float) -> ForgetResult:
     """Return the reports by server id, and the servers that did not report within `wait_s`. Raises ZkStoreError."""
     async with client:
         await _require_super(client, "erase data from history")
@@ -36,8 +42,8 @@ async def forget(
                 znodes = await client.children_with_data(forget_requests.path_of(name).decode())
                 reports |= {int(key): forget_requests.decode_report(data) for key, (data, _) in znodes.items()}
                 if any(report.is_alone for report in reports.values()):
-                    return reports, []  # A standalone server's config znode may still list former members.
-        return reports, sorted(members - reports.keys())
+                    return ForgetResult(reports)  # A standalone server's config znode may still list former members.
+        return ForgetResult(reports, sorted(members - reports.keys()))
 
 
 async def _require_super(client: Client, what: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import redirect_stderr, redirect_stdout
 from io import StringIO
 
-from zkstore.cli.inspect import main
+from zkstore.cli.inspect.program import main
 
 
 def run(arguments: list[str]) -> tuple[int, str, str]:

@@ -29,7 +29,7 @@ from typing import Any, Final, NoReturn
 
 from zkstore.testing import environment
 
-_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.shell")
+_PRELOADED: Final = ("zkstore.cli.main", "zkstore.cli.serve", "zkstore.cli.shell.program")
 
 
 class ForkedChild:

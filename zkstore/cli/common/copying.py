@@ -18,10 +18,9 @@ from zkstore.offline.inspection.source_info import SourceInfo
 
 def add_allow_stale(parser: Parser) -> None:
     """Add the flag `--allow-stale`."""
-    parser.add_argument(
+    parser.add_flag(
         "--allow-stale",
-        action="store_true",
-        help="copy even if the newest writes may be missing: the member is behind or cut off, or a file is damaged",
+        text="copy even if the newest writes may be missing: the member is behind or cut off, or a file is damaged",
     )
 
 

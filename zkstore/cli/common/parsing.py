@@ -68,17 +68,16 @@ class Parser(argparse.ArgumentParser):
         text = f"{text}; give a unit, or a number of ms{default}"
         self.add_argument(*flags, action=_StoreMilliseconds, default=default_ms, metavar="DURATION", help=text)
 
-    def add_log_directory(self) -> None:
+    def add_flag(self, *flags: str, text: str) -> None:
+        """Add an option that takes no value."""
+        self.add_argument(*flags, action="store_true", help=text)
+
+    def add_log_directory(self, text: str = "the directory of the txn log, if it is separate (dataLogDir)") -> None:
         """Add `--log-directory`, for a txn log that is on a separate disk."""
-        self.add_argument(
-            "--log-directory",
-            type=Path,
-            metavar="DIR",
-            help="the directory of the txn log, if it is separate (dataLogDir)",
-        )
+        self.add_argument("--log-directory", type=Path, metavar="DIR", help=text)
 
     def add_json(self) -> None:
-        self.add_argument("--json", action="store_true", help="print JSON, for programs")
+        self.add_flag("--json", text="print JSON, for programs")
 
     def parse(self, arguments: Sequence[str]) -> argparse.Namespace:
         """Parse the arguments, which may be mixed with options. A usage error exits with code 2."""

@@ -6,7 +6,8 @@ import argparse
 from typing import Any
 
 from zkstore.cli.common import terminal
-from zkstore.cli.common.screen import acl_text, acl_value, data_value, path_text, preview
+from zkstore.cli.common.acl_format import acl_text, acl_value
+from zkstore.cli.common.screen import data_value, path_text, preview
 from zkstore.client.restoring.executor import ADVANCE_MAX
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
 

@@ -14,7 +14,6 @@ from typing import IO, Any, Final
 from zkstore.cli.common import terminal
 from zkstore.cli.common.progress import ProgressMeter
 from zkstore.model import escaping
-from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
@@ -51,6 +50,16 @@ class Screen:
         """Print one or more lines. On a terminal, control sequences other than colours are escaped."""
         terminal.clear_status()
         self._out.write((escaping.escape_lines(text, has_colours=True) if self.is_terminal else text) + "\n")
+
+    def table(self, rows: Sequence[Sequence[str]], right: Iterable[int] = ()) -> None:
+        """Print rows as the function `table` aligns them."""
+        for line in table(rows, right):
+            self.line(line)
+
+    def difference(self, lines: Iterable[str]) -> None:
+        """Print the lines of a diff, indented and coloured."""
+        for line in lines:
+            self.line("    " + self.colour(line, {"+": "green", "-": "red"}.get(line[:1], "dim")))
 
     def raw(self, data: bytes) -> None:
         """Write bytes to the output unchanged."""
@@ -191,20 +200,6 @@ def _width(text: str) -> int:
 
 
 # --- a client's address and authenticated identities --------------------------------------------------
-
-
-def acl_text(acl: tuple[Acl, ...]) -> str:
-    """Format an ACL on one line."""
-    return escape_line(", ".join(f"{entry.scheme}:{entry.id}:{_perms(entry.perms)}" for entry in acl))
-
-
-def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
-    """Convert an ACL to a JSON value."""
-    return [{"scheme": entry.scheme, "id": entry.id, "perms": _perms(entry.perms)} for entry in acl]
-
-
-def _perms(perms: int) -> str:
-    return "".join(letter for letter, bit in zip("cdrwa", (4, 8, 1, 2, 16), strict=True) if perms & bit)
 
 
 def origin_text(origin: Origin | None) -> str:

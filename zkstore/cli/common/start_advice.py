@@ -1,8 +1,22 @@
-"""What `restore` and `import` say about starting servers on a new data directory."""
+"""What `restore` and `import` say about a new data directory, and about starting servers on it."""
 
 from __future__ import annotations
 
 from shlex import join
+from typing import Any
+
+from zkstore.cli.common.terminal import counted
+from zkstore.offline.backup.new_directory import NewDirectory
+
+
+def tree_fields(new: NewDirectory) -> dict[str, Any]:
+    """Describe the directory's tree for JSON."""
+    return {"znodes": new.znodes, "sessions": new.sessions, "zxid": f"{new.zxid:#x}", "digest": f"{new.digest:016x}"}
+
+
+def tree_text(value: dict[str, Any]) -> str:
+    """Format the result of `tree_fields`."""
+    return f"{counted(value['znodes'], 'znode')}, {counted(value['sessions'], 'session')}, as of zxid {value['zxid']}"
 
 
 def start_advice(done: str, *flags: str) -> str:

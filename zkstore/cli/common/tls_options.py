@@ -43,9 +43,8 @@ def from_arguments(options: argparse.Namespace) -> TlsOptions:
         else client_properties.read(options.properties)
     )
     is_on = given.secure
-    if is_on is None and (given.key_store or given.trust_store):
-        is_on = True
-    if options.tls or options.ca or options.cert or options.key:
+    names_store = given.key_store or given.trust_store
+    if options.tls or options.ca or options.cert or options.key or (is_on is None and names_store):
         is_on = True
     if options.ca:
         given = given._replace(trust_store=NamedFile(options.ca, "--ca"))

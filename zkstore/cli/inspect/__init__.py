@@ -3,7 +3,3 @@
 This package parses the arguments and formats the output; `zkstore.offline.inspection` reads the files. Start with
 `program`, which dispatches to the modules of the commands.
 """
-
-from zkstore.cli.inspect.program import main
-
-__all__ = ["main"]

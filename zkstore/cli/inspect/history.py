@@ -7,18 +7,9 @@ import difflib
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from zkstore.cli.common.screen import (
-    Screen,
-    acl_text,
-    acl_value,
-    data_value,
-    origin_text,
-    origin_value,
-    path_text,
-    preview,
-    table,
-    time_text,
-)
+from zkstore.cli.common.acl_format import acl_text, acl_value
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.program import print_next_page_hint
@@ -42,10 +33,10 @@ _DIFF_LINES_MAX: Final = 12
 _DIFF_BYTES_MAX: Final = 20_000
 
 
-def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
+def add_arguments(parser: Parser, name: str) -> None:
     parser.add_argument("znode", metavar="ZNODE", help="the znode's path; it may have been deleted")
     if name == "history":
-        parser.add_argument("--children", action="store_true", help="also show children that were created or deleted")
+        parser.add_flag("--children", text="also show children that were created or deleted")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
@@ -63,10 +54,8 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Namespace, screen: Screen) -> int:
     after = _cursor(options.after)
     limit, count, position, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
-    is_any = False
     origins = source.origins(up_to_zxid=znode_versions.history_start(source, up_to_zxid))
     for version in znode_versions.versions(source, path, up_to_zxid, has_children=options.children, origins=origins):
-        is_any = True
         position = (version.zxid, position[1] + 1 if version.zxid == position[0] else 0)
         if after is not None and position <= after:
             continue
@@ -79,7 +68,7 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
             screen.value({**_value(version), "origin": origin_value(origin)})
         else:
             _print(version, origin, screen)
-    if not is_any:
+    if position[0] < 0:
         raise _never_existed_error(source, path, up_to_zxid)
     for note in source.info.forgotten if not screen.is_json else ():
         if ForgetTarget(note.path.encode(), note.with_subtree).covers(path):
@@ -105,8 +94,7 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
         word = f"children ({version.what.value.split()[1]} {path_text(version.child)})" if version.child else aspect
         who = _author_text(version, origins.at(version.session_id, version.zxid))
         rows.append((word, zxids.text(version.zxid), _time(version.time_ms), who))
-    for line in table(rows):
-        screen.line(line)
+    screen.table(rows)
     servers = _servers(source, up_to_zxid)
     for life in lives.values():
         screen.line(screen.colour(_life_text(life, servers), "dim"))
@@ -157,9 +145,7 @@ def _print(version: ZnodeVersion, origin: Origin | None, screen: Screen) -> None
     if version.parts:
         words.append(f"part {version.part} of {version.parts} of a multi")
     screen.line("  ".join(words))
-    for line in _detail(version):
-        colour = {"+": ("green",), "-": ("red",)}.get(line[:1], ("dim",))
-        screen.line("    " + screen.colour(line, *colour))
+    screen.difference(_detail(version))
 
 
 def _detail(version: ZnodeVersion) -> Iterator[str]:

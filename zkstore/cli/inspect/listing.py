@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterator
 
-from zkstore.cli.common import parsing
+from zkstore.cli.common.parsing import Parser, non_negative
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, view_of
@@ -18,16 +18,14 @@ from zkstore.offline.inspection.view import View
 _ROWS_PER_BATCH: int = 500
 
 
-def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
+def add_arguments(parser: Parser, name: str) -> None:
     """Declare the arguments of `ls` or of `tree`."""
     parser.add_argument("znode", nargs="?", default="/", metavar="ZNODE", help=PATH_HELP)
     if name == "tree":
-        parser.add_argument(
-            "--depth", type=parsing.non_negative, metavar="N", help="how many levels to show (default: all)"
-        )
-        parser.add_argument("--data", action="store_true", help="show the beginning of each znode's data")
+        parser.add_argument("--depth", type=non_negative, metavar="N", help="how many levels to show (default: all)")
+        parser.add_flag("--data", text="show the beginning of each znode's data")
         return
-    parser.add_argument("-l", "--long", action="store_true", help="show sizes, times and the beginning of the data")
+    parser.add_flag("-l", "--long", text="show sizes, times and the beginning of the data")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
@@ -71,8 +69,6 @@ def _style(children: int, owner: int) -> tuple[str, ...]:
 
 
 def _print(rows: list[tuple[str, ...]], screen: Screen, *, is_long: bool) -> None:
-    if not rows:
-        return
     for line in table(rows, (1, 2)) if is_long else [row[3] for row in rows]:
         screen.line(line)
 

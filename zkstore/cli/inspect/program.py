@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import argparse
-import os
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from importlib import import_module
 from pathlib import Path
 from typing import Final
@@ -123,7 +122,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         return conclude("inspect", show)
     except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Otherwise the flush at exit fails again.
+        terminal.drop_output()
         return 0
     except KeyboardInterrupt:
         return 130
@@ -134,49 +133,33 @@ def print_next_page_hint(options: argparse.Namespace, cursor: str, screen: Scree
     if screen.is_json:
         screen.value({"after": cursor})
         return
-    words = _with_absolute_times(_without_paging(sys.argv[1:]), options.asked_ms)
+    words = _for_next_page(iter(sys.argv[1:]), options.asked_ms)
     # Without the equals sign, argparse would take such a cursor for an option.
     after = [f"--after={cursor}"] if cursor.startswith("-") else ["--after", cursor]
     text = shlex.join(["zkstore", *words, "--limit", str(options.limit or 1000), *after])
     screen.line(screen.colour(f"more: {text}", "dim"))
 
 
-def _without_paging(words: Sequence[str]) -> list[str]:
-    kept: list[str] = []
-    is_value = False
-    for word in words:
-        if is_value:
-            is_value = False
-        elif word in ("--limit", "--after"):
-            is_value = True
-        elif not word.startswith(("--limit=", "--after=")):
-            kept.append(word)
-    return kept
-
-
-def _with_absolute_times(words: Sequence[str], asked_ms: int) -> list[str]:
-    """Replace relative times with absolute ones, so that the next page shows the same tree whenever it is requested."""
-    kept: list[str] = []
+def _for_next_page(words: Iterator[str], asked_ms: int) -> Iterator[str]:
+    """Drop the paging options. Make times absolute, so that the next page shows the same tree at any later time."""
     for word in words:
         name, equals, value = word.partition("=")
-        if kept and kept[-1] in _TIME_OPTIONS:
-            kept.append(time_parsing.to_absolute(word, asked_ms))
-        elif equals and name in _TIME_OPTIONS:
-            kept.append(f"{name}={time_parsing.to_absolute(value, asked_ms)}")
-        else:
-            kept.append(word)
-    return kept
+        if name in _TIME_OPTIONS:
+            moment = time_parsing.to_absolute(value if equals else next(words, ""), asked_ms)
+            yield from [f"{name}={moment}"] if equals else [name, moment]
+        elif name not in ("--limit", "--after"):
+            yield word
+        elif not equals:
+            next(words, None)
 
 
 def _positions(arguments: Sequence[str]) -> tuple[int | None, int | None]:
     """Return the indexes of the path and of the command in `arguments`, with None for a missing one."""
     positions: list[int] = []
-    is_value = False
-    for number, word in enumerate(arguments):
-        if is_value:
-            is_value = False
-        elif word in _VALUE_OPTIONS:
-            is_value = True
+    words = enumerate(arguments)
+    for number, word in words:
+        if word in _VALUE_OPTIONS:
+            next(words, None)
         elif not word.startswith("-"):
             positions.append(number)
     return (positions[0] if positions else None), (positions[1] if len(positions) > 1 else None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 
+from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview
 from zkstore.cli.inspect.arguments import cursor_of, path_of, read_progress, record_of, view_of
 from zkstore.cli.inspect.program import print_next_page_hint
@@ -12,7 +13,7 @@ from zkstore.offline.inspection import searching
 from zkstore.offline.inspection.source import Source
 
 
-def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
+def add_arguments(parser: Parser, name: str) -> None:
     if name == "find":
         parser.add_argument(
             "pattern",
@@ -20,13 +21,13 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
             help="a pattern with * ? [...] as in a shell. With a slash it matches the whole path, else the name."
             " Plain text matches anywhere in the path",
         )
-        parser.add_argument("--regex", action="store_true", help="the pattern is a regular expression")
+        parser.add_flag("--regex", text="the pattern is a regular expression")
     else:
         parser.add_argument("pattern", metavar="PATTERN", help="a regular expression, matched within the data")
-        parser.add_argument("-F", "--fixed", action="store_true", help="the pattern is plain text")
+        parser.add_flag("-F", "--fixed", text="the pattern is plain text")
     parser.add_argument("znode", nargs="?", default="/", metavar="ZNODE", help="the subtree to search (default: /)")
-    parser.add_argument("-i", "--ignore-case", action="store_true", help="ignore upper and lower case")
-    parser.add_argument("-c", "--count", action="store_true", help="print only the number of matches")
+    parser.add_flag("-i", "--ignore-case", text="ignore upper and lower case")
+    parser.add_flag("-c", "--count", text="print only the number of matches")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:

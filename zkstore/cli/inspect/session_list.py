@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 from struct import Struct
 
+from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, table, time_text
 from zkstore.cli.inspect.arguments import read_progress, view_of
 from zkstore.cli.inspect.history import life_value
@@ -25,11 +26,9 @@ _OWNER = Struct(">44xq")
 _SHOWN = 3
 
 
-def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument(
-        "--paths", action="store_true", help="list all ephemeral znodes of each session, not just a few"
-    )
-    parser.add_argument("--ended", action="store_true", help="list the sessions that closed or expired instead")
+def add_arguments(parser: Parser, name: str) -> None:
+    parser.add_flag("--paths", text="list all ephemeral znodes of each session, not just a few")
+    parser.add_flag("--ended", text="list the sessions that closed or expired instead")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:

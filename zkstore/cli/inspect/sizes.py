@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from zkstore.cli.common import parsing
-from zkstore.cli.common.screen import Screen, bar, path_text, size_text, table
+from zkstore.cli.common.parsing import Parser, non_negative
+from zkstore.cli.common.screen import Screen, bar, path_text, size_text
 from zkstore.cli.inspect.arguments import PATH_HELP, path_of, read_progress, record_of, view_of
 from zkstore.offline.inspection import tree_usage
 from zkstore.offline.inspection.folding import FoldedTotals
@@ -17,19 +17,17 @@ _BAR_WIDTH: Final = 20
 _TOP: Final = 20
 
 
-def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
+def add_arguments(parser: Parser, name: str) -> None:
     parser.add_argument("znode", nargs="?", default="/", metavar="ZNODE", help=PATH_HELP)
     if name == "du":
         parser.add_argument(
             "--depth",
-            type=parsing.non_negative,
+            type=non_negative,
             metavar="N",
             help="how many levels to show (default: 1; all with --fold)",
         )
-        parser.add_argument(
-            "--fold", action="store_true", help="add up look-alike paths, such as /jobs/job-*; each znode counts once"
-        )
-        parser.add_argument("--by-path", action="store_true", help="sort by path, not by size")
+        parser.add_flag("--fold", text="add up look-alike paths, such as /jobs/job-*; each znode counts once")
+        parser.add_flag("--by-path", text="sort by path, not by size")
     else:
         parser.add_argument(
             "--by",
@@ -58,8 +56,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     progress = read_progress(view, screen, below)
     if name == "top":
         count = _TOP if options.limit is None else options.limit or 1 << 62
-        ranked = tree_usage.top(view, below, options.by, min(count, 1 << 20), progress)
-        _print_top(ranked, options.by, screen)
+        _print_top(tree_usage.top(view, below, options.by, min(count, 1 << 20), progress), options.by, screen)
         return 0
     if options.fold:
         folded = FoldedTotals(below)
@@ -85,8 +82,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         rows.append((bytes_text, f"{usage.znodes:,}", part_text, blocks, path_text(usage.path)))
     if rows:
         heading = ("BYTES", "ZNODES", "PART", " " * _BAR_WIDTH, "PATH")
-        for line in table([heading, *rows], (0, 1, 2)):
-            screen.line(line)
+        screen.table([heading, *rows], (0, 1, 2))
     if limit is not None and len(usages) > limit and not screen.is_json:
         screen.line(screen.colour(f"and {len(usages) - limit:,} more; --limit 0 shows all", "dim"))
     return 0
@@ -102,5 +98,4 @@ def _print_top(ranked: list[tuple[bytes, int]], rank: Rank, screen: Screen) -> N
         text = size_text(number) if rank in (Rank.SIZE, Rank.DATA) else f"{number:,}"
         rows.append((text, screen.colour(bar(number / most if most else 0, _BAR_WIDTH), "green"), path_text(path)))
     if rows:
-        for line in table([(rank.upper(), " " * _BAR_WIDTH, "PATH"), *rows], (0,)):
-            screen.line(line)
+        screen.table([(rank.upper(), " " * _BAR_WIDTH, "PATH"), *rows], (0,))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Any, Final
 
+from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, path_text, size_text, table, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import view_of
@@ -24,8 +25,8 @@ _REPLAY_TXNS_MAX: Final = 20_000
 """The most txns that a summary replays after the checkpoint, unless --full is given. More would take too long."""
 
 
-def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
-    parser.add_argument("--full", action="store_true", help="count exactly, even if that means reading everything")
+def add_arguments(parser: Parser, name: str) -> None:
+    parser.add_flag("--full", text="count exactly, even if that means reading everything")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:

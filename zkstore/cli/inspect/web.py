@@ -14,6 +14,7 @@ from typing import Final
 import trio
 
 from zkstore.cli.common import terminal
+from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
 from zkstore.net.http.routes import Routes
@@ -27,9 +28,9 @@ from zkstore.web import factory
 _HOST: Final = "127.0.0.1"
 
 
-def add_arguments(parser: argparse.ArgumentParser, _: str) -> None:
+def add_arguments(parser: Parser, _: str) -> None:
     parser.add_argument("--port", type=int, default=0, metavar="N", help="the web UI's port (default: a free one)")
-    parser.add_argument("--no-browser", action="store_true", help="only print the address; do not open a browser")
+    parser.add_flag("--no-browser", text="only print the address; do not open a browser")
 
 
 def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:

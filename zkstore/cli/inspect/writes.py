@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from zkstore.cli.common.screen import Screen, bar, size_text, table, time_text
+from zkstore.cli.common.screen import Screen, bar, size_text, time_text
 from zkstore.cli.inspect import txn_log
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.model.escaping import escape_line
@@ -61,7 +61,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         text = "the server itself" if key == 0 and by not in PERIODS_MS else escape_line(text)
         rows.append((f"{count:,}", size_text(size_bytes), f"{count / whole:.1%}", blocks, text))
     if not screen.is_json:
-        screen.line("\n".join(table(rows, (0, 1, 2))))
+        screen.table(rows, (0, 1, 2))
         if limit is not None and len(keys) > limit:
             screen.line(screen.colour(f"and {len(keys) - limit:,} more; --limit 0 shows all", "dim"))
     return 0

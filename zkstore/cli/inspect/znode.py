@@ -4,23 +4,22 @@ from __future__ import annotations
 
 import argparse
 
-from zkstore.cli.common.screen import Screen, data_value, hex_lines, path_text, table, time_text
+from zkstore.cli.common.acl_format import acl_value, perm_letters
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.screen import Screen, data_value, hex_lines, path_text, time_text
 from zkstore.cli.inspect.arguments import path_of, record_of, view_of
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
 from zkstore.offline.inspection.source import Source
 
-_PERMS = (("c", 4), ("d", 8), ("r", 1), ("w", 2), ("a", 16))
 
-
-def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
+def add_arguments(parser: Parser, name: str) -> None:
     parser.add_argument("znode", metavar="ZNODE", help="the znode's path")
     if name == "get":
-        parser.add_argument("--raw", action="store_true", help="write only the data, byte for byte")
+        parser.add_flag("--raw", text="write only the data, byte for byte")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
@@ -70,8 +69,7 @@ def _stat(path: bytes, record: bytes, screen: Screen) -> None:
         ("dataLength", str(stat.data_length)),
         ("numChildren", str(stat.num_children)),
     ]
-    for line in table(rows):
-        screen.line(line)
+    screen.table(rows)
 
 
 def kind_of(record: bytes, stat: Stat) -> str:
@@ -86,15 +84,8 @@ def kind_of(record: bytes, stat: Stat) -> str:
 
 
 def _acl(path: bytes, record: bytes, screen: Screen) -> None:
-    extras = records_.extras_of(record)
-    acl = OPEN_ACL if extras is None else extras.acl
+    acl = records_.acl_of(record)
     if screen.is_json:
-        entries = [{"scheme": entry.scheme, "id": entry.id, "perms": _perms(entry)} for entry in acl]
-        screen.value({"path": path_text(path), "acl": entries})
+        screen.value({"path": path_text(path), "acl": acl_value(acl)})
         return
-    for line in table([(escape_line(entry.scheme), escape_line(entry.id), _perms(entry)) for entry in acl]):
-        screen.line(line)
-
-
-def _perms(entry: Acl) -> str:
-    return "".join(letter for letter, bit in _PERMS if entry.perms & bit)
+    screen.table([(escape_line(entry.scheme), escape_line(entry.id), perm_letters(entry.perms)) for entry in acl])

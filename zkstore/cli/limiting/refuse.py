@@ -25,7 +25,7 @@ def main(arguments: list[str]) -> int:
     )
     parser.add_argument("target", metavar="ADDRESS", help="an IP address, or ADDRESS/BITS")
     common.add_duration(parser, "1h")
-    parser.add_argument("--yes", action="store_true", help="do not ask at a terminal before refusing a huge network")
+    parser.add_flag("--yes", text="do not ask at a terminal before refusing a huge network")
     options = parser.parse(arguments)
     if not options.yes and not _is_meant(options.target):
         parser.exit(1, f"{parser.prog}: nobody was refused\n")

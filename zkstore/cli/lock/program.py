@@ -238,7 +238,7 @@ def _parser() -> Parser:
     )
     sharing.add_argument("--shared", action="store_true", help="a read lock: run beside others that give --shared")
     parser.add_argument("--name", help="what others see of this holder (default: the command, the host and the pid)")
-    parser.add_argument("--cleanup", action="store_true", help="let the server delete a new PATH once nobody uses it")
+    parser.add_flag("--cleanup", text="let the server delete a new PATH once nobody uses it")
     add_server_arguments(parser)
     parser.add_argument(
         "-waitforconnection",

@@ -9,7 +9,3 @@ This package parses input and formats output; `zkstore.client` talks to the serv
   `recipes`.
 - `help_pages` has the help texts, and `prompt` the interactive prompt.
 """
-
-from zkstore.cli.shell.program import main
-
-__all__ = ["main"]

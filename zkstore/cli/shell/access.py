@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from zkstore.cli.common.acl_format import acl_value
 from zkstore.cli.common.terminal import on_a_line
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult
@@ -21,7 +22,7 @@ async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
     shown = formatting.acl_lines(acl)
     if "-s" in line.flags:
         shown += "\n" + formatting.stat_block(stat)
-    return CommandResult(shown, {"acl": formatting.acl_value(acl), "stat": formatting.stat_value(stat)})
+    return CommandResult(shown, {"acl": acl_value(acl), "stat": formatting.stat_value(stat)})
 
 
 async def _set_acl(shell: Shell, line: CommandLine) -> CommandResult:

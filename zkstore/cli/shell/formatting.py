@@ -8,29 +8,11 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
+from zkstore import errors
+from zkstore.cli.common.acl_format import perm_letters
 from zkstore.cli.common.terminal import on_a_line
 from zkstore.client.session.state import SessionState
 from zkstore.client.watch_table import WatchEvent
-from zkstore.errors import (
-    AuthRequiredError,
-    BadArgumentsError,
-    BadVersionError,
-    ConnectionLossError,
-    InvalidAclError,
-    NewConfigNoQuorumError,
-    NoAuthError,
-    NoChildrenForEphemeralsError,
-    NodeExistsError,
-    NoNodeError,
-    NotEmptyError,
-    NotReadOnlyError,
-    QuotaExceededError,
-    ReconfigInProgressError,
-    RequestError,
-    SessionLostError,
-    TicketError,
-    ZkStoreError,
-)
 from zkstore.model.acl import Acl
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
@@ -39,23 +21,25 @@ from zkstore.model.watches import EventType
 DrawnTree = Mapping[str, "DrawnTree"]
 """A znode's children by name."""
 
-_ERRORS: Final[dict[type[ZkStoreError], str]] = {
-    NoNodeError: "Node does not exist: {}",
-    NodeExistsError: "Node already exists: {}",
-    NotEmptyError: "Node not empty: {}",
-    NoChildrenForEphemeralsError: "Ephemerals cannot have children: {}",
-    BadVersionError: "version No is not valid : {}",
-    NoAuthError: "Insufficient permission : {}",
-    AuthRequiredError: (
+_ERRORS: Final[dict[type[errors.ZkStoreError], str]] = {
+    errors.NoNodeError: "Node does not exist: {}",
+    errors.NodeExistsError: "Node already exists: {}",
+    errors.NotEmptyError: "Node not empty: {}",
+    errors.NoChildrenForEphemeralsError: "Ephemerals cannot have children: {}",
+    errors.BadVersionError: "version No is not valid : {}",
+    errors.NoAuthError: "Insufficient permission : {}",
+    errors.AuthRequiredError: (
         "KeeperErrorCode = Session closed because client failed to authenticate for {}: clients have to log in there. "
         "Log in with --auth-file or ZKSTORE_AUTH"
     ),
-    InvalidAclError: "Acl is not valid : {}",
-    BadArgumentsError: "Arguments are not valid : {}",
-    NotReadOnlyError: "Not a read-only call: {}",
-    QuotaExceededError: "Quota has exceeded : {}",
-    ReconfigInProgressError: "Another reconfiguration is in progress -- concurrent reconfigs not supported (yet)",
-    NewConfigNoQuorumError: (
+    errors.InvalidAclError: "Acl is not valid : {}",
+    errors.BadArgumentsError: "Arguments are not valid : {}",
+    errors.NotReadOnlyError: "Not a read-only call: {}",
+    errors.QuotaExceededError: "Quota has exceeded : {}",
+    errors.ReconfigInProgressError: (
+        "Another reconfiguration is in progress -- concurrent reconfigs not supported (yet)"
+    ),
+    errors.NewConfigNoQuorumError: (
         "No quorum of new config is connected and up-to-date with the leader of last committed config - try invoking "
         "reconfiguration after new servers are connected and synced"
     ),
@@ -80,8 +64,6 @@ _STATES: Final = {
     SessionState.CLOSED: "Closed",
 }
 
-_PERM_LETTERS: Final = (("c", 4), ("d", 8), ("r", 1), ("w", 2), ("a", 16))
-
 
 # --- results and errors ---------------------------------------------------------------------------------
 
@@ -102,15 +84,15 @@ class CommandResult(NamedTuple):
     failure: str = ""
 
 
-def error_line(error: ZkStoreError) -> str:
+def error_line(error: errors.ZkStoreError) -> str:
     """Format an error as one line for stderr."""
-    if type(error) in _ERRORS and isinstance(error, RequestError):
+    if type(error) in _ERRORS and isinstance(error, errors.RequestError):
         return _ERRORS[type(error)].format(on_a_line(error.path or "null", sys.stderr))
-    if isinstance(error, RequestError) and not isinstance(error, TicketError):
+    if isinstance(error, errors.RequestError) and not isinstance(error, errors.TicketError):
         return f"KeeperErrorCode = {on_a_line(str(error), sys.stderr)}"
-    if isinstance(error, ConnectionLossError):
+    if isinstance(error, errors.ConnectionLossError):
         return f"KeeperErrorCode = ConnectionLoss: {error}"
-    if isinstance(error, SessionLostError):
+    if isinstance(error, errors.SessionLostError):
         return f"KeeperErrorCode = Session expired: {error}"
     return str(error)
 
@@ -167,21 +149,11 @@ def stat_value(stat: Stat) -> dict[str, int]:
     }
 
 
-def perm_letters(perms: int) -> str:
-    """Format permissions as letters, in zkCli.sh's order."""
-    return "".join(letter for letter, bit in _PERM_LETTERS if perms & bit)
-
-
 def acl_lines(acl: tuple[Acl, ...]) -> str:
     """Format an ACL with two lines per entry."""
     return "\n".join(
         f"'{on_a_line(entry.scheme)},'{on_a_line(entry.id)}\n: {perm_letters(entry.perms)}" for entry in acl
     )
-
-
-def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
-    """Convert an ACL to a list of JSON objects."""
-    return [{"scheme": entry.scheme, "id": entry.id, "perms": perm_letters(entry.perms)} for entry in acl]
 
 
 def data_text(data: bytes | None) -> str:

@@ -101,7 +101,7 @@ def parse_minute(word: str) -> int:
 
 def _parser() -> Parser:
     parser = Parser("top", "Show which clients and paths cause load, and which requests are slow.", epilog=_EPILOG)
-    parser.add_argument("--once", action="store_true", help="print once and exit; the default without a terminal")
+    parser.add_flag("--once", text="print once and exit; the default without a terminal")
     parser.add_json()
     parser.add_argument(
         "--minute", metavar="WHEN", type=parse_minute, help="show a minute of the last hour: 14:05, or 10m for ten ago"
