@@ -51,8 +51,7 @@ async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None
     async def ask(address: Address) -> None:
         try:
             with trio.move_on_after(_CALL_TIMEOUT_S):
-                reply = await rpc.call(*address, {"verb": rpc.STATUS}, tls)
-                by_address[address] = NewServer(address, reply)
+                by_address[address] = NewServer(address, await rpc.call(*address, {"verb": rpc.STATUS}, tls))
         except ProtocolError as error:
             hint = " (if this port speaks TLS, add --tls)" if tls is None else ""
             by_address[address] = NewServer(address, {}, f"{error}{hint}")
