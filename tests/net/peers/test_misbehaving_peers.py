@@ -118,7 +118,7 @@ async def test_a_silent_link_is_closed(
         (LINK, [struct.pack(">I", 9 << 24 | 1) + b"x"], "a frame begins with the byte 0x09"),
         (GOSSIP, frames_of(message_codec.encode(vote(3))), "a vote in the name of server 3"),
         (GOSSIP, frames_of(message_codec.encode(commit(1))), "a Commit on a gossip connection"),
-        (GOSSIP, frames_of(bytes(8_193)), "a message of more than 8192 bytes"),
+        (GOSSIP, frames_of(bytes(262_145)), "a message of more than 262144 bytes"),
         (GOSSIP, frames_of(message_codec.encode(vote(2))) * 1_001, "it has sent more than 1000 votes in a second"),
     ],
 )

@@ -18,9 +18,11 @@ from tools.sim.exploration.observer import DiskView
 from zkstore import limits
 from zkstore.consensus import effects as fx
 from zkstore.consensus.core import Core
+from zkstore.consensus.fork_notices import ForkNotices
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
+from zkstore.consensus.roles import Roles
 from zkstore.consensus.settings import SLOW_DISK_MS, PeerSettings
 from zkstore.model.zxid import epoch_of, make
 from zkstore.protocol.messages import (
@@ -154,6 +156,8 @@ class ModelServer:
         self.configs = tuple(pending)
         self.peer = Peer(settings, config, state, self.disk, 0)
         self.peer._core = _ModelCore(settings, config, state, self.disk, 0)
+        self.peer._roles = Roles(self._core)
+        self.peer._fork_notices = ForkNotices(self._core, self.peer._roles)
         self._core.is_disk_slow = False
         self.peer.abilities = dict.fromkeys(self._others(), DEFAULT_SUPPORT)
         self.history = self.disk.points
