@@ -91,6 +91,8 @@ def test_a_later_epoch_without_a_committed_txn_has_diverged(other: Lineage) -> N
     ("one", "other"),
     [
         (EMPTY, FORCED),
+        (EMPTY._replace(config_version=make(1, 0), has_leader=True), MEMBER),
+        (MEMBER._replace(config_version=make(2, 0), has_leader=True), FORCED),
         (EMPTY, RESTORED),
         (RESTORED, RESTORED),
         (RESTORED, FROM_BACKUP),

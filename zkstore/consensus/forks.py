@@ -78,7 +78,9 @@ def forced_start(log: Lineage, other: Lineage) -> EpochStart | None:
         if start.sets_members and start not in other.starts:
             zxid = lineage.first_zxid(start)
             is_lacking = lineage.has_commits_of(other, log._replace(committed_zxid=zxid)) is False
-            if start.epoch > epoch_of(other.config_version) or (is_lacking and zxid <= log.committed_zxid):
+            # A server that catches up can know the members before its log reaches the txn that has set them.
+            has_skipped = is_lacking and zxid <= min(log.committed_zxid, other.last_zxid)
+            if start.epoch > epoch_of(other.config_version) or has_skipped:
                 return start
     return None
 
