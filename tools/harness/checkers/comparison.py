@@ -65,6 +65,7 @@ class Comparison:
         self.applied: dict[tuple[int, int], tuple[int, int]] = {}
         self.expected_replies: dict[Call, tuple[int, bytes]] = {}
         self.begun: set[int] = set()
+        self.closed_by_leader: set[tuple[int, int]] = set()  # (session id, zxid)
         self.ended: set[int] = set()
         self._due: dict[int, list[_Reader]] = {}
         self._watching: dict[_Reader, None] = {}
@@ -188,6 +189,8 @@ class Comparison:
             verdict.seen["local sessions that were closed"] += 1
             return
         verdict.counts["survival"] += 1
+        if applied is None and call.opcode == Opcode.CLOSE_SESSION and (key[0], call.zxid) in self.closed_by_leader:
+            return  # A large session ends in steps. A new leader takes the last ones without knowing the xid.
         if applied is None or applied[0] != call.zxid:
             verdict.violate("survival", call.zxid, f"{call!r}: the history has it at {applied and hex(applied[0])}")
             return

@@ -157,6 +157,8 @@ class Replay:
         """Return the request that caused a txn, or None if a server generated the txn."""
         verdict = self._verdict
         if txn.cxid == 0:
+            if isinstance(txn, CloseSessionTxn):
+                self._comparison.closed_by_leader.add((txn.session_id, zxid))
             return None
         verdict.counts["at most once"] += 1
         code = txn.code if isinstance(txn, ErrorTxn) else 0
