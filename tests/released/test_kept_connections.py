@@ -48,7 +48,7 @@ def test_connections_outlive_elections_once_the_last_member_is_upgraded(
             client.handshake()
             lead(second)
             assert client.reply() is None
-            assert second.logged("connections closed")
+            wait_until(lambda: second.logged("connections closed"))
 
         with RawClient(second.port) as client:
             client.handshake()
@@ -57,4 +57,4 @@ def test_connections_outlive_elections_once_the_last_member_is_upgraded(
             wait_until(lambda: "an election closes" not in status(first))
             lead(first)
             assert client.call(create(1, b"/kept")).code == 0
-            assert second.logged("until there is a leader (they stay connected)")
+            wait_until(lambda: second.logged("until there is a leader (they stay connected)"))
