@@ -284,7 +284,8 @@ def test_a_killed_server_keeps_its_last_commit_from_a_majority_that_was_set_back
         for machine in old:
             shutil.copytree(machine.data, tmp_path / f"old-{machine.number}")
             machine.start()
-        wait_until(lambda: newest.log.count("; clients are served") > 1)
+        # Each stop can hand the leadership over, so only an epoch of a restarted server shows that the quorum is back.
+        newest.says(old[0].says(r"leads epoch \d+; clients are served")[0])
         client.create("/later")
         zxid = client.exists("/later").czxid
         wait_until(lambda: backup_markers.read_committed(newest.data) == zxid)
