@@ -118,7 +118,7 @@ async def test_a_silent_link_is_closed(
         (LINK, [struct.pack(">I", 9 << 24 | 1) + b"x"], "a frame begins with the byte 0x09"),
         (GOSSIP, frames_of(message_codec.encode(vote(3))), "a vote in the name of server 3"),
         (GOSSIP, frames_of(message_codec.encode(commit(1))), "a Commit on a gossip connection"),
-        (GOSSIP, frames_of(bytes(262_145)), "a message of more than 262144 bytes"),
+        (GOSSIP, frames_of(bytes(9_001)), "a message of more than 9000 bytes"),
         (GOSSIP, frames_of(message_codec.encode(vote(2))) * 1_001, "it has sent more than 1000 votes in a second"),
     ],
 )
@@ -131,6 +131,9 @@ async def test_a_peer_that_breaks_the_protocol_is_disconnected_with_one_line(
     complaint: str,
 ) -> None:
     monkeypatch.setattr(limits, "PEER_MESSAGE_BYTES_MAX", 1_000_000)  # the real bound takes seconds to send
+    monkeypatch.setattr(limits, "PEER_LEASE_BYTES_MAX", 9_000)
+    await three.kill(2)  # It could dial again, and its new connection would replace the one under test.
+    caplog.clear()
     peer = await RawPeer(three, 1).hello(2, 1, purpose)
     rest = b"".join(said)
     while rest and not peer.is_hung_up_on(0):
