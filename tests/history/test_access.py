@@ -115,3 +115,10 @@ def test_deleted_znodes_stay_hidden_when_acls_are_not_checked() -> None:
     assert anybody.visibility(1, closed, None) is Visibility.ABSENT
     assert anybody.visibility(1, closed, znode(2, OPEN_ACL)) is Visibility.ABSENT
     assert not anybody.is_super
+
+
+def test_a_resuming_mirror_has_each_ancestor_checked_once() -> None:
+    deep, asked = b"/d" * 100, []
+    paths = [deep + b"/%d" % number for number in range(50)]
+    assert HistoryAccess(()).may_resume(paths, b"/d", asked.append)
+    assert len(asked) == 150

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.deferred_counts import LONG_BYTES
+from zkstore.model.deferred_writes import LONG_BYTES
 from zkstore.model.paths import CONFIG
-from zkstore.model.record import CONTAINER_OWNER, data_of, extras_of, is_stored_only, make, ttl_owner
+from zkstore.model.record import CONTAINER_OWNER, data_of, extras_of, is_stored_only, make, stat_of, ttl_owner
 from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree
 from zkstore.model.txns import (
@@ -37,6 +37,7 @@ from zkstore.model.txns import (
 
 SESSION = 0x0100000000000001
 READ_ONLY = (Acl(1, "world", "anyone"),)
+LONG_ACL = (Acl(31, "digest", "u" * LONG_BYTES + ":x"),)
 PARENT_DATA = b"data of the parent"
 LONG = bytes(LONG_BYTES)
 
@@ -186,16 +187,21 @@ def test_a_segment_seals_and_its_zxids_are_consecutive(tree: Tree) -> None:
     assert Tree.load(tree.records.items(), {}, tree.zxid, whole).digest == whole
 
 
-@given(st.lists(st.tuples(st.sampled_from([b"/a", b"/b", b"/a/x", b"/a/y", b"/a/x/z"]), st.booleans(), st.booleans())))
-def test_a_segment_is_what_its_txns_make_one_by_one(steps: list[tuple[bytes, bool, bool]]) -> None:
+PATHS = st.sampled_from([b"/a", b"/b", b"/a/x", b"/a/y", b"/a/x/z"])
+
+
+@given(st.lists(st.tuples(PATHS, st.sampled_from([None, READ_ONLY, LONG_ACL]), st.sampled_from([0, 1, 1, 2]))))
+def test_a_segment_is_what_its_txns_make_one_by_one(steps: list[tuple[bytes, tuple[Acl, ...] | None, int]]) -> None:
     one_by_one, at_once = Tree.new(), Tree.new()
     txns: list[Txn] = []
-    for path, is_plain, stays in steps:
-        txn: Txn = create(path, LONG if stays else None, None if is_plain else READ_ONLY)
+    for path, acl, stays in steps:
+        txn: Txn = create(path, LONG if stays else None, acl)
         if path in one_by_one.records:
             txn = DeleteTxn(DELETE, SESSION, 1, 1_000, path)
-            if stays or one_by_one.children.get(path):
-                data, version = LONG if is_plain else b"new", one_by_one.stat(path).version + 1
+            if stays == 2:
+                txn = SetAclTxn(SET_ACL, SESSION, 1, 1_000, path, acl or OPEN_ACL, 1)
+            elif stays or one_by_one.children.get(path):
+                data, version = LONG if acl is None else b"new", one_by_one.stat(path).version + 1
                 txn = SetDataTxn(SET_DATA, SESSION, 1, 1_000, path, data, version)
         elif (path.rpartition(b"/")[0] or b"/") not in one_by_one.records:
             txn = ErrorTxn(ERROR, SESSION, 1, 1_000, -101)
@@ -205,8 +211,8 @@ def test_a_segment_is_what_its_txns_make_one_by_one(steps: list[tuple[bytes, boo
     apply.apply_segment(at_once, 1, txns)
     for each in (one_by_one, at_once):
         each.touched = {}
-    assert not at_once.deferred_counts.owed
-    names = set(Tree.__slots__) - {"deferred_counts", "quota_trie"}
+    assert not at_once.deferred_writes.owed
+    names = set(Tree.__slots__) - {"deferred_writes", "quota_trie"}
     assert all(getattr(at_once, name) == getattr(one_by_one, name) for name in names)
 
 
@@ -214,7 +220,7 @@ def test_a_long_parents_data_is_not_copied_for_each_child(tree: Tree) -> None:
     owned = tuple(b"/p/%d" % number for number in range(9))
     apply.apply_segment(tree, 6, [SetDataTxn(SET_DATA, 0, 0, 1_000, b"/p", LONG, 1)])
     before, stat = tree.records[b"/p"], tree.stat(b"/p")
-    tree.deferred_counts.begin()
+    tree.deferred_writes.begin()
     for zxid, path in enumerate(owned, 7):
         apply.create(tree, zxid, create(path, owner=SESSION))
     apply.close_session(tree, 16, CloseSessionTxn(CLOSE_SESSION, SESSION, 0, 0, owned[1:] + owned[:1]))
@@ -223,7 +229,29 @@ def test_a_long_parents_data_is_not_copied_for_each_child(tree: Tree) -> None:
     assert tree.stat(b"/p") == stat._replace(cversion=18, pzxid=16)
 
 
-@pytest.mark.parametrize("acl", [None, READ_ONLY])
+def test_a_set_of_another_parent_does_not_copy_a_long_parent(tree: Tree) -> None:
+    apply.apply_segment(tree, 6, [create(b"/long", LONG)])
+    before = tree.records[b"/long"]
+    tree.deferred_writes.begin()
+    for path in (b"/long/a", b"/p/a", b"/p/b"):
+        apply.create(tree, 7, create(path))
+    record = apply.set_data(tree, 7, SetDataTxn(SET_DATA, 0, 0, 1_000, b"/p", b"", 1))
+    assert stat_of(record).pzxid == 7
+    assert tree.records[b"/long"] is before
+
+
+def test_a_long_acl_is_not_copied_for_each_set(tree: Tree) -> None:
+    apply.apply_segment(tree, 6, [create(b"/n", b"", LONG_ACL)])
+    tree.deferred_writes.begin()
+    for version in range(1, 4):
+        assert len(apply.set_data(tree, 7, SetDataTxn(SET_DATA, 0, 0, 1_000, b"/n", b"x", version))) < 100
+        assert tree.acl(b"/n") == LONG_ACL
+    tree.seal()
+    assert tree.records[b"/n"] == make(b"x", tree.stat(b"/n"), LONG_ACL)
+    assert tree.stat(b"/n").version == 3
+
+
+@pytest.mark.parametrize("acl", [None, READ_ONLY, LONG_ACL])
 def test_the_digest_is_right_whatever_comes_between_the_children_of_a_long_parent(tree: Tree, acl: object) -> None:
     """The digest of a parent whose counts are deferred is cached. Any other change must invalidate it."""
     between: tuple[Txn, ...] = (

@@ -7,10 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.model.tree_builder import TreeBuilder
-from zkstore.model import quotas
+from zkstore.model import apply, quotas, subtree_totals
 from zkstore.model.quotas import Quota
 from zkstore.model.record import data_of
 from zkstore.model.tree import Tree
+from zkstore.model.txns import CREATE, DELETE, MULTI, SET_DATA, CreateTxn, DeleteTxn, MultiTxn, SetDataTxn
 
 
 @pytest.mark.parametrize(
@@ -116,3 +117,56 @@ def test_usage_is_what_a_count_of_the_subtree_gives_and_survives_a_load(
     loaded = Tree.load(tree.records.items(), tree.sessions, tree.zxid, tree.digest)
     assert loaded.quotas == tree.quotas
     assert loaded.data_bytes == tree.data_bytes
+
+
+_TOPS = (b"/q", b"/q/a", b"/q/a/c", b"/zookeeper")
+_QUOTAS = [quotas.QUOTA_ROOT + top + name for top in _TOPS for name in (quotas.LIMITS_NAME, *[quotas.STATS_NAME] * 2)]
+
+
+def with_places_for_quotas(others: int) -> TreeBuilder:
+    builder = TreeBuilder()
+    for path in (b"/q", b"/q/a", *(quotas.QUOTA_ROOT + top for top in _TOPS), *(b"/%d" % n for n in range(others))):
+        builder.create(path, b"x")
+    return builder
+
+
+@given(
+    steps=st.lists(st.tuples(_NAMES | st.sampled_from(_QUOTAS), st.booleans(), st.binary(max_size=5)), min_size=5),
+    others=st.sampled_from([0, 200]),
+)
+def test_quotas_in_one_multi_count_what_they_would_count_one_by_one(steps, others: int) -> None:
+    one_by_one, at_once = (with_places_for_quotas(others).tree for _ in range(2))
+    zxid, changes = at_once.zxid + 1, []
+    for path, stays, data in steps:
+        if (path.rpartition(b"/")[0] or b"/") not in one_by_one.records:
+            continue
+        if path not in one_by_one.records:
+            changes.append(CreateTxn(CREATE, 1, 1, 1000, path, data, None, 0))
+        elif stays or path in one_by_one.children:
+            changes.append(SetDataTxn(SET_DATA, 1, 1, 1000, path, data, 1))
+        else:
+            changes.append(DeleteTxn(DELETE, 1, 1, 1000, path))
+        apply.change(one_by_one, zxid, changes[-1])
+    apply.apply_segment(at_once, zxid, [MultiTxn(MULTI, 1, 1, 1000, tuple(changes))])
+    assert (at_once.records, at_once.data_bytes, at_once.totals) == (one_by_one.records, one_by_one.data_bytes, None)
+
+
+@pytest.mark.python_alone
+def test_a_multi_looks_at_each_znode_once_however_many_of_its_quotas_cover_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    builder, looked_at = with_places_for_quotas(400), []
+    for path in (b"/q/a/c", b"/q/a/c/1", b"/q/a/c/2"):
+        builder.create(path, b"x")
+    monkeypatch.setattr(subtree_totals, "int32_at", lambda record, _: looked_at.append(record) or 1)
+    stats = [quotas.QUOTA_ROOT + top + quotas.STATS_NAME for top in _TOPS[:3]]
+    creates = [CreateTxn(CREATE, 1, 1, 1000, path, b"", None, 0) for path in stats]
+    changes = (*creates, *(DeleteTxn(DELETE, 1, 1, 1000, path) for path in stats), *creates)
+    apply.apply_segment(builder.tree, builder.tree.zxid + 1, [MultiTxn(MULTI, 1, 1, 1000, changes)])
+    assert [builder.usage(top) for top in _TOPS[:3]] == [b"count=%d,bytes=%d" % (n, n) for n in (5, 4, 3)]
+    assert len(looked_at) == 5
+
+
+def test_a_long_text_in_a_stats_znode_is_not_parsed_for_each_write() -> None:
+    builder = TreeBuilder()
+    builder.set_quota(b"/q", b"count=9")
+    builder.set(quotas.QUOTA_ROOT + b"/q" + quotas.STATS_NAME, b"count=1," * 100 + b"count=2")
+    assert quotas.usage(builder.tree, b"/q") == Quota(znodes=1)

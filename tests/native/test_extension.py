@@ -111,7 +111,7 @@ def test_each_slot_keeps_a_value_of_its_type_and_refuses_others(name: str) -> No
 def test_compiled_objects_can_be_copied_and_pickled() -> None:
     tree = scenario.run("usual", 0).servers[0].tree
     copy = deepcopy(tree)
-    names = set(Tree.__slots__) - {"deferred_counts", "quota_trie"}
+    names = set(Tree.__slots__) - {"deferred_writes", "quota_trie"}
     assert all(getattr(copy, name) == getattr(tree, name) for name in names)
     assert all(copy.quota_trie.at_or_above(path) == tree.quota_trie.at_or_above(path) for path in tree.records)
     assert copy.records is not tree.records

@@ -7,7 +7,7 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore import limits
-from zkstore.model.deferred_counts import LONG_BYTES
+from zkstore.model.deferred_writes import LONG_BYTES
 from zkstore.model.stat import STAT_BYTES
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import XID_PING, Opcode

@@ -11,6 +11,7 @@ from typing import Final
 
 from tools.harness.load_requests import request, text
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
+from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME
 from zkstore.protocol.mirror import MIRROR, MirrorRequest, Verb
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import AddWatchMode, CreateMode, Opcode
@@ -32,6 +33,7 @@ _DEPTH: Final = 200
 _COUNT: Final = 500
 _BYTES: Final = 50_000
 _FEW: Final = 50
+_STATS: Final = QUOTA_ROOT + _TOP + STATS_NAME
 
 Case = Callable[[int], Iterable[bytes]]
 
@@ -46,6 +48,10 @@ def _multi(ops: Iterable[Op], opcode: int = Opcode.MULTI) -> bytes:
 
 def _create(path: bytes, data: bytes = b"", flags: int = 0, acl: tuple[Acl, ...] = OPEN_ACL) -> Op:
     return Op(Opcode.CREATE, CreateRequest(path, data, acl, flags))
+
+
+def _numbered(parent: bytes) -> Op:
+    return _create(parent + b"/", flags=CreateMode.PERSISTENT_SEQUENTIAL)
 
 
 def _set(path: bytes, data: bytes = b"x") -> Op:
@@ -69,15 +75,19 @@ def _watch_below(path: bytes) -> bytes:
 
 
 def _acl(count: int) -> tuple[Acl, ...]:
-    return (*(Acl(ALL, "digest", f"user{number}:x") for number in range(count)), *OPEN_ACL)
+    return (*(Acl(ALL, "digest", f"{number:01000}:x") for number in range(count)), *OPEN_ACL)
+
+
+def _set_acl(path: bytes, size: int) -> bytes:
+    return request(1, Opcode.SET_ACL, SetAclRequest(path, _acl(_FEW * size), -1).encode())
 
 
 def surroundings() -> list[bytes]:
     """Return the requests of another client, which come before every case."""
-    quota = b"/zookeeper/quota" + _TOP
-    limits = _create(quota + b"/zookeeper_limits", b"countHardLimit=9999999,byteHardLimit=999999999")
+    quota = QUOTA_ROOT + _TOP
+    limits = _create(quota + LIMITS_NAME, b"countHardLimit=9999999,byteHardLimit=999999999")
     return [
-        _multi([_create(_TOP), _create(quota), limits, _create(quota + b"/zookeeper_stats")]),
+        _multi([_create(_TOP), _create(quota), limits, _create(_STATS)]),
         _watch_below(_TOP),
         request(1, MIRROR, MirrorRequest(Verb.OPEN, 1, path=_TOP).encode()),
     ]
@@ -101,8 +111,17 @@ def _deep_and_unreadable(size: int) -> Iterator[bytes]:
 
 
 def _quotas(paths: list[bytes]) -> bytes:
-    names = (b"", b"/zookeeper_limits", b"/zookeeper_stats")
-    return _multi(_create(b"/zookeeper/quota" + path + name) for path in paths[::2] for name in names)
+    names = (b"", LIMITS_NAME, STATS_NAME)
+    return _multi(_create(QUOTA_ROOT + path + name) for path in paths[::2] for name in names)
+
+
+def _nested_quotas(size: int) -> list[bytes]:
+    tops = [_TOP + b"/d" * depth for depth in range(1, 5 * size + 1)]
+    return [
+        _multi(_create(prefix + top) for top in tops for prefix in (b"", QUOTA_ROOT)),
+        _multi([_numbered(tops[-1])] * _COUNT * size),
+        _multi(_create(QUOTA_ROOT + top + STATS_NAME) for top in tops),
+    ]
 
 
 def _wide(last: Callable[[list[bytes]], bytes], flags: int = 0) -> Case:
@@ -135,18 +154,30 @@ CASES: Final[dict[str, Case]] = {
     "depth: addWatch": lambda size: [_watch_below(_long_path(size) + b"/a"), _watch_below(_long_path(size) + b"/b")],
     "length: name": lambda size: [_frame(_create(_TOP + b"/" + b"n" * _BYTES * size))],
     "length: value": lambda size: [_frame(_set(_TOP, bytes(_BYTES * size)))],
-    "length: ACL": lambda size: [request(1, Opcode.SET_ACL, SetAclRequest(_TOP, _acl(_FEW * size), -1).encode())],
+    "length: ACL": lambda size: [_set_acl(_TOP, size)],
     "length and count: children of a long value": lambda size: [
         _frame(_set(_TOP, bytes(_BYTES * size))),
         _multi(map(_create, _children(size))),
     ],
     "length and count: sets below a long quota": lambda size: [
-        _frame(_set(b"/zookeeper/quota%s/zookeeper_limits" % _TOP, b"count=9," * _COUNT * size)),
+        _frame(_set(QUOTA_ROOT + _TOP + LIMITS_NAME, b"count=9," * _COUNT * size)),
         _multi([_set(_TOP)] * _FEW * size),
     ],
     "length and count: sets with a long ACL": lambda size: [
-        request(1, Opcode.SET_ACL, SetAclRequest(_TOP, _acl(_FEW * size), -1).encode()),
+        _set_acl(_TOP, size),
         _multi([_set(_TOP)] * _COUNT * size),
+    ],
+    "length and count: sets below a long usage": lambda size: [
+        _frame(_set(_STATS, b"count=9," * _COUNT * size)),
+        _multi([_set(_TOP)] * _FEW * size),
+    ],
+    "length and count: usage with a long ACL": lambda size: [
+        _set_acl(_STATS, size),
+        _multi(map(_create, _children(size))),
+    ],
+    "length and count: sets between children": lambda size: [
+        _multi([_set(_TOP, bytes(_BYTES * size)), _create(b"/u")]),
+        _multi([_numbered(_TOP), _numbered(b"/u"), _numbered(b"/u"), _set(b"/u")] * _FEW * size),
     ],
     "count: creates": lambda size: [_multi(map(_create, _children(size)))],
     "count: sequential creates": lambda size: [
@@ -154,6 +185,10 @@ CASES: Final[dict[str, Case]] = {
     ],
     "count: sets": _wide(lambda paths: _multi(map(_set, paths))),
     "count: quotas": _wide(_quotas),
+    "count: one quota again and again": _wide(
+        lambda paths: _multi([_delete(_STATS), _create(_STATS)] * (len(paths) // 2))
+    ),
+    "count: nested quotas": _nested_quotas,
     "count: checks": _wide(lambda paths: _multi(Op(Opcode.CHECK, CheckVersionRequest(each, 0)) for each in paths)),
     "count: deletes": _wide(lambda paths: _multi(map(_delete, paths))),
     "count: a multi that fails": _wide(lambda paths: _multi(map(_delete, [*paths, paths[0]]))),

@@ -17,7 +17,7 @@ The parameters `past` and `current` are a znode's records (`model.record`) then 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -111,13 +111,17 @@ class HistoryAccess(NamedTuple):
         sides = (record for record in (before, after) if record is not None)
         return self.is_super or all(self.may_see_version(czxid_of(side), current, acl_of(side)) for side in sides)
 
-    def may_resume(self, path: bytes, top: bytes, current_of: RecordOf) -> bool:
-        """Return whether a mirror of `top` may receive a missed value that the past ACLs allowed it to read."""
-        while (current := current_of(path)) is None or self.has_permission(acls.READ, acl_of(current)):
-            if path in (top, ROOT):
-                return True
-            path = parent_of(path)
-        return False
+    def may_resume(self, paths: Iterable[bytes], top: bytes, current_of: RecordOf) -> bool:
+        """Return whether a mirror of `top` may receive missed values that the past ACLs allowed it to read."""
+        checked: set[bytes] = set()
+        for path in paths:
+            while path not in checked:
+                checked.add(path)
+                if (current := current_of(path)) is not None and not self.has_permission(acls.READ, acl_of(current)):
+                    return False
+                if path not in (top, ROOT):
+                    path = parent_of(path)
+        return True
 
     # --- digests ------------------------------------------------------------------------------------
 

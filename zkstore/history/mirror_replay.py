@@ -24,7 +24,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.forgetting import placeholder
 from zkstore.model.path_trie import PathTrie
-from zkstore.model.paths import CONFIG, is_at_or_below
+from zkstore.model.paths import CONFIG, is_at_or_below, parent_of
 from zkstore.model.record import acl_of, stat_of
 from zkstore.model.txns import MULTI, SET_ACL, CreateTxn
 from zkstore.protocol import mirror
@@ -57,7 +57,8 @@ def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: His
     if last is None or last.last_zxid > gap.end_zxid:
         raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
     may_read = cache(partial(access.has_permission, acls.READ))
-    builder = EntryBuilder(gap.top, partial(past_acls.acl_before, gap, today, may_read), may_read)
+    acl_before = partial(past_acls.acl_before, gap, today, may_read)
+    builder = EntryBuilder(gap.top, acl_before, may_read, parent=cache(parent_of))
     entries = builder.entries(steps)
     if builder.opened:
         raise StorageError("a new ACL has opened znodes to the client")
@@ -67,7 +68,7 @@ def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: His
     checked = values if gap.is_trusted else entries
     if not (gap.is_trusted or access.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
         raise StorageError("znodes are gone since, and with history enabled only this server's own tickets show those")
-    if not all(access.may_resume(path, gap.top, today) for path in {entry[2] for entry in checked}):
+    if not access.may_resume((entry[2] for entry in checked), gap.top, today):
         raise StorageError("znodes were closed to the client since")
     return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
 

@@ -36,7 +36,7 @@ from zkstore.model.txns import (
     Txn,
 )
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import has_at, with_data
+from zkstore.native.primitives import has_at
 
 
 @compiled
@@ -47,10 +47,10 @@ def create(tree: Tree, zxid: i64, txn: CreateTxn) -> bytes:
     parent = parent_of(path)
     record = records_.new(data, zxid, txn.time_ms, txn.acl, txn.owner)
     tree.add(path, parent, record)
-    tree.deferred_counts.add(tree.records, tree.touched, parent, 1, zxid)
+    tree.deferred_writes.add(tree.records, tree.touched, parent, 1, zxid)
     if txn.kind == CREATE_OVERFLOWING:
         _flip_counter_sign(tree, zxid, parent)
-    if tree.quotas or has_at(path, QUOTA_ROOT, 0):
+    if _tracks_usage(tree) or has_at(path, QUOTA_ROOT, 0):
         quotas.created(tree, path, len(data) if data else 0)
         return tree.records[path]  # A quota stats znode has just had its data computed.
     return record
@@ -60,33 +60,32 @@ def create(tree: Tree, zxid: i64, txn: CreateTxn) -> bytes:
 def delete(tree: Tree, zxid: i64, path: bytes) -> None:
     """Delete a znode and update its parent's Stat."""
     parent = parent_of(path)
-    data_bytes: i64 = records_.image_end(tree.records[path]) - IMAGE_OVERHEAD if tree.quotas else 0
+    data_bytes: i64 = records_.image_end(tree.records[path]) - IMAGE_OVERHEAD if _tracks_usage(tree) else 0
     tree.remove(path, parent)
-    tree.deferred_counts.add(tree.records, tree.touched, parent, -1, zxid)
-    if tree.quotas:
+    tree.deferred_writes.add(tree.records, tree.touched, parent, -1, zxid)
+    if _tracks_usage(tree):
         quotas.deleted(tree, path, data_bytes)
 
 
 @compiled
 def set_data(tree: Tree, zxid: i64, txn: SetDataTxn) -> bytes:
-    """Set a znode's data and version, and return the new record."""
-    path: bytes = txn.path
-    if tree.deferred_counts.owed and path in tree.deferred_counts.owed:
-        tree.flush_counts()
-    before: bytes = tree.records[path]
-    after = with_data(before, records_.image_end(before), txn.data, zxid, txn.time_ms, txn.version)
-    tree.touched.setdefault(path, before)
-    tree.records[path] = after
-    tree.data_bytes += len(after) - len(before)
-    if tree.quotas:
-        quotas.resized(tree, path, len(after) - len(before))
+    """Set a znode's data and version, and return the new record, as `Tree.put_data` does."""
+    before_bytes: i64 = tree.data_bytes
+    after = tree.put_data(txn.path, txn.data, zxid, txn.time_ms, txn.version)
+    if _tracks_usage(tree):
+        quotas.resized(tree, txn.path, tree.data_bytes - before_bytes)
     return after
+
+
+@compiled
+def _tracks_usage(tree: Tree) -> bool:
+    return len(tree.quotas) > 0 or tree.totals is not None
 
 
 def set_acl(tree: Tree, txn: SetAclTxn) -> bytes:
     """Set a znode's ACL and aversion, and return the new record. mzxid and mtime do not change."""
     _, _, _, _, path, acl, aversion = txn
-    tree.flush_counts()
+    tree.flush_writes()
     before = tree.records[path]
     stat = records_.stat_of(before)._replace(aversion=aversion)
     owner, entries = tree.stored_owner(path), tuple(Acl(*entry) for entry in acl)
@@ -127,8 +126,10 @@ def reconfig(tree: Tree, zxid: int, txn: ReconfigTxn) -> bytes:
 def apply(tree: Tree, zxid: i64, txn: Txn) -> None:
     """Apply any txn, and advance the tree to `zxid`."""
     if type(txn) is MultiTxn:
+        quotas.begin_multi(tree, txn.changes)
         for part in txn.changes:
             change(tree, zxid, part)
+        tree.totals = None
     elif type(txn) is CreateSessionTxn:
         tree.open_session(txn.session_id, SessionRecord(txn.timeout_ms, txn.password))
     elif type(txn) is CloseSessionTxn:
@@ -144,7 +145,7 @@ def apply(tree: Tree, zxid: i64, txn: Txn) -> None:
 def apply_segment(tree: Tree, first_zxid: i64, txns: Sequence[Txn]) -> None:
     """Apply a whole segment and seal the tree. Zxids are not consecutive across epochs."""
     assert first_zxid > tree.zxid, f"segment at {first_zxid:#x} does not follow {tree.zxid:#x}"
-    tree.deferred_counts.begin()
+    tree.deferred_writes.begin()
     for index, txn in enumerate(txns):
         apply(tree, first_zxid + index, txn)
     tree.seal()
@@ -152,6 +153,7 @@ def apply_segment(tree: Tree, first_zxid: i64, txns: Sequence[Txn]) -> None:
 
 def _flip_counter_sign(tree: Tree, zxid: int, path: bytes) -> None:
     """Record that a znode's sequence counter has changed sign."""
+    tree.flush_writes()
     before = tree.records[path]
     after = records_.make(
         records_.data_of(before),

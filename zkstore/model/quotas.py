@@ -14,17 +14,16 @@ import re
 from typing import Final, NamedTuple
 
 from zkstore.model import record as records_
-from zkstore.model.large_table import parts_of
-from zkstore.model.paths import ROOT
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME, governed_by
 from zkstore.model.stat import MTIME_FROM_END, MZXID_FROM_END, VERSION_FROM_END
+from zkstore.model.subtree_totals import SubtreeTotals
 from zkstore.model.tree import Tree
-from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int32_at, int64_at, with_data
+from zkstore.model.txns import Change, CreateTxn
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import has_at, int32_at, int64_at
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,19}")
-_LIMITS_BYTES_MAX: Final = 256  # Every write below a quota parses its limits. All four take about 120 bytes.
-_SCANNED_PER_WALKED: Final = 16  # A walk that is given up at this share of the tree adds little to the scan.
+_PARSED_BYTES_MAX: Final = 256  # Every write below a quota parses both znodes. All four limits take about 120 bytes.
 
 
 class Quota(NamedTuple):
@@ -68,37 +67,55 @@ def governing(tree: Tree, path: bytes) -> bytes | None:
 @compiled
 def limits(tree: Tree, path: bytes) -> Quota:
     """Return the limits of a path that has an active quota."""
-    record = tree.records.get(QUOTA_ROOT + path + LIMITS_NAME)
-    return parse(None if record is None else record[4 : 4 + min(_LIMITS_BYTES_MAX, int32_at(record, 0))])
+    return _parse_head(tree, QUOTA_ROOT + path + LIMITS_NAME) or Quota()
 
 
 @compiled
 def usage(tree: Tree, path: bytes) -> Quota | None:
     """Return the usage in a path's stats znode, or None if there is no such znode and usage is not tracked."""
-    stats_path = QUOTA_ROOT + path + STATS_NAME
-    return parse(_data(tree, stats_path)) if stats_path in tree.records else None
+    return _parse_head(tree, QUOTA_ROOT + path + STATS_NAME)
+
+
+@compiled
+def _parse_head(tree: Tree, path: bytes) -> Quota | None:
+    record = tree.records.get(path)
+    return None if record is None else parse(record[4 : 4 + min(_PARSED_BYTES_MAX, int32_at(record, 0))])
 
 
 # --- while applying -----------------------------------------------------------------------------
 
 
 @compiled
+def begin_multi(tree: Tree, changes: tuple[Change, ...]) -> None:
+    """Set `tree.totals` if a multi creates several stats znodes, because each could count the same znodes again."""
+    tops: list[bytes] = []
+    change: Change
+    for change in changes:
+        if type(change) is CreateTxn and has_at(change.path, QUOTA_ROOT, 0) and change.path.endswith(STATS_NAME):
+            tops.append(governed_by(change.path) or b"")
+    if len(tops) > 1:
+        tree.totals = SubtreeTotals(tree.records, tree.children, filter(None, tops))
+
+
+@compiled
 def created(tree: Tree, path: bytes, data_bytes: int) -> None:
     """Update the quotas after a znode was created."""
+    _add_to_totals(tree, path, 1, data_bytes)
     governed = governed_by(path) if path.startswith(QUOTA_ROOT) else None
     if governed is not None:
         if path.endswith(LIMITS_NAME):
             tree.quotas[governed] = None
             tree.quota_trie.add(governed)
         else:
-            count, bytes_ = _count(tree, governed)
-            _put_usage(tree, governed, count, bytes_)
+            totals = tree.totals or SubtreeTotals(tree.records, tree.children, (governed,))
+            _put_usage(tree, path, usage_text(*totals.by_top[governed]))
     _adjust(tree, path, 1, data_bytes)
 
 
 @compiled
 def deleted(tree: Tree, path: bytes, data_bytes: int) -> None:
     """Update the quotas after a znode was deleted."""
+    _add_to_totals(tree, path, -1, -data_bytes)
     governed = governed_by(path) if path.endswith(LIMITS_NAME) else None
     if governed is not None and governed in tree.quotas:
         del tree.quotas[governed]
@@ -110,70 +127,34 @@ def deleted(tree: Tree, path: bytes, data_bytes: int) -> None:
 def resized(tree: Tree, path: bytes, difference_bytes: int) -> None:
     """Update the quotas after a znode's data changed in size."""
     if difference_bytes:
+        _add_to_totals(tree, path, 0, difference_bytes)
         _adjust(tree, path, 0, difference_bytes)
+
+
+@compiled
+def _add_to_totals(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
+    if tree.totals is not None:
+        tree.totals.add(path, count, bytes_)
 
 
 @compiled
 def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
     governed = governing(tree, path)
     if governed is not None:
-        used = usage(tree, governed)
-        if used is not None:
-            _put_usage(tree, governed, used.znodes + count, used.data_bytes + bytes_)
+        stats_path = QUOTA_ROOT + governed + STATS_NAME
+        record = tree.records.get(stats_path)
+        if record is not None:
+            used = parse(records_.data_of(record))  # All of it, as in every release. It is replaced at once.
+            _put_usage(tree, stats_path, usage_text(used.znodes + count, used.data_bytes + bytes_))
 
 
 @compiled
-def _count(tree: Tree, path: bytes) -> tuple[int, int]:
-    """Return the number of znodes at and below `path`, and the total size of their data.
-
-    This is part of applying one txn, so it cannot be done in slices. A large subtree is therefore found by a scan.
-    """
-    found = [path] if path in tree.records else []
-    bytes_: i64 = 0
-    walked_max: i64 = len(tree.records) // _SCANNED_PER_WALKED
-    for each in found:
-        bytes_ += max(0, int32_at(tree.records[each], 0))
-        children = tree.children.get(each)
-        if children:
-            if len(found) + len(children) > walked_max:
-                return _count_by_scan(tree, path)
-            found += children
-    return len(found), bytes_
-
-
-@compiled
-def _count_by_scan(tree: Tree, top: bytes) -> tuple[int, int]:
-    """Like `_count` for an existing znode, but read all records in the order in which they lie in their table."""
-    prefix: bytes = top + ROOT
-    count: i64 = 1
-    bytes_: i64 = max(0, int32_at(tree.records[top], 0))
-    records: dict[bytes, bytes]
-    path: bytes
-    for records in parts_of(tree.records):
-        for path, record in records.items():
-            if path.startswith(prefix):
-                count += 1
-                bytes_ += max(0, int32_at(record, 0))
-    return count, bytes_
-
-
-@compiled
-def _put_usage(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
-    stats_path = QUOTA_ROOT + path + STATS_NAME
-    record = tree.records.get(stats_path)
-    if record is None:
-        return
+def _put_usage(tree: Tree, stats_path: bytes, text: bytes) -> None:
+    record: bytes = tree.records[stats_path]
     end = records_.image_end(record)
     mzxid, mtime_ms = int64_at(record, end - MZXID_FROM_END), int64_at(record, end - MTIME_FROM_END)
-    after = with_data(record, end, usage_text(count, bytes_), mzxid, mtime_ms, int32_at(record, end - VERSION_FROM_END))
-    tree.put(stats_path, after)
-    tree.data_bytes += len(after) - len(record)
-
-
-@compiled
-def _data(tree: Tree, path: bytes) -> bytes | None:
-    record = tree.records.get(path)
-    return None if record is None else records_.data_of(record)
+    tree.put_data(stats_path, text, mzxid, mtime_ms, int32_at(record, end - VERSION_FROM_END))
+    _add_to_totals(tree, stats_path, 0, len(text) + records_.IMAGE_OVERHEAD - end)
 
 
 use_compiled(__name__)

@@ -24,7 +24,7 @@ from zkstore.model import quota_paths
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
-from zkstore.model.deferred_counts import DeferredCounts
+from zkstore.model.deferred_writes import LONG_BYTES, DeferredWrites
 from zkstore.model.large_table import LargeTable, PathList, Table, fitted, is_sparse
 from zkstore.model.path_trie import PathTrie
 from zkstore.model.paths import CONFIG, ROOT, is_reserved, parent_of
@@ -32,8 +32,9 @@ from zkstore.model.record import IMAGE_OVERHEAD, Extras
 from zkstore.model.sessions import SessionRecord as SessionRecord
 from zkstore.model.sessions import session_digest as session_digest
 from zkstore.model.stat import OWNER_FROM_END, Stat
+from zkstore.model.subtree_totals import SubtreeTotals
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int64_at, value_of
+from zkstore.native.primitives import int64_at, value_of, with_data
 
 ACLS_HELD_MAX: Final = 16
 
@@ -77,12 +78,13 @@ class Tree:
         overflowed: The znodes whose sequence counter has passed 2147483647 and is negative.
         overflowed_zxid: The last txn since loading that changed the sign of a sequence counter.
         quotas, quota_trie: The paths with an active quota, in order and as a trie.
+        totals: While a multi creates several quotas, the totals of their subtrees.
         sessions: The sessions by id.
         zxid: The zxid of the last applied txn.
         digest: The 64-bit digest of all znodes and sessions at the last `seal`.
         data_bytes: The total length of all paths and data, which is ZooKeeper's approximate_data_size.
         touched: The previous record of each path changed since the last `seal`, or None if the znode is new.
-        deferred_counts: The deferred Stat updates of large parents. `flush_counts` and `seal` write them.
+        deferred_writes: What long records still lack within a segment. `flush_writes` and `seal` write it.
         on_seal: What `seal` calls with the previous records of the changed znodes (`frozen_tree`).
     """
 
@@ -94,7 +96,7 @@ class Tree:
         "acls_held",
         "children",
         "data_bytes",
-        "deferred_counts",
+        "deferred_writes",
         "digest",
         "ephemerals",
         "on_seal",
@@ -107,6 +109,7 @@ class Tree:
         "reserved_acls_held",
         "sessions",
         "special",
+        "totals",
         "touched",
         "zxid",
     )
@@ -123,12 +126,13 @@ class Tree:
         self.overflowed_zxid = 0
         self.quotas: dict[bytes, None] = {}
         self.quota_trie: PathTrie = PathTrie()
+        self.totals: SubtreeTotals | None = None
         self.sessions: dict[int, SessionRecord] = {}
         self.zxid: i64 = 0
         self.digest = 0
         self.data_bytes: i64 = 0
         self.touched: dict[bytes, bytes | None] = {}
-        self.deferred_counts: DeferredCounts = DeferredCounts()
+        self.deferred_writes: DeferredWrites = DeferredWrites()
         self.on_seal: list[Callable[[Mapping[bytes, bytes | None]], None]] = []
         self._dirty: Table[bytes | None] = {}  # the records that the next checkpoint must write
         # Some of the newest dirty paths, which no checkpoint has. Locks and queue items are gone before the next one.
@@ -300,6 +304,18 @@ class Tree:
         self.records[path] = record
 
     @compiled
+    def put_data(self, path: bytes, data: bytes | None, zxid: i64, time_ms: i64, version: i64) -> bytes:
+        """Set a znode's data, mzxid, mtime and version. Return its new record, whose extras may be cut off."""
+        before: bytes = self.records[path]
+        self.touched.setdefault(path, before)
+        if len(before) > LONG_BYTES or self.deferred_writes.owed:
+            before = self.deferred_writes.before_set(before, path)
+        after = with_data(before, records_.image_end(before), data, zxid, time_ms, version)
+        self.records[path] = after
+        self.data_bytes += len(after) - len(before)
+        return after
+
+    @compiled
     def add(self, path: bytes, parent: bytes, record: bytes) -> None:
         """Add a new znode."""
         self.touched.setdefault(path, None)
@@ -314,8 +330,8 @@ class Tree:
         """Remove a childless znode."""
         record: bytes = self.records[path]
         del self.records[path]
-        if self.deferred_counts.owed:
-            self.deferred_counts.owed.pop(path, None)
+        if self.deferred_writes.owed:
+            self.deferred_writes.owed.pop(path, None)
         self.touched.setdefault(path, record)
         _remove_from(self.children, parent, path)
         if self._deep:
@@ -344,15 +360,15 @@ class Tree:
             self.digest = self.digest - session_digest(session_id, session) & DIGEST_MASK
 
     @compiled
-    def flush_counts(self) -> None:
-        """Write the deferred Stat updates, so that all records are current in the middle of a segment."""
-        if self.deferred_counts.owed:
-            self.deferred_counts.flush(self.records, self.touched)
+    def flush_writes(self) -> None:
+        """Write the deferred updates, so that all records are current in the middle of a segment."""
+        if self.deferred_writes.owed:
+            self.deferred_writes.flush(self.records, self.touched)
 
     @compiled
     def seal(self) -> None:
         """Finish a segment: update the digest, and mark the changed znodes for the next checkpoint."""
-        counted, difference = self.deferred_counts.end(self.records, self.touched)
+        counted, difference = self.deferred_writes.end(self.records, self.touched)
         change: i64 = difference
         for path, before in self.touched.items():
             after = self.records.get(path)

@@ -12,7 +12,7 @@ from typing import Final, cast, final
 
 from zkstore.common.slicing import let_threads_run
 from zkstore.errors import InvariantError, SessionMovedError
-from zkstore.model import apply
+from zkstore.model import apply, quotas
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, parent_of
 from zkstore.model.record import image_end, is_stored_only, stat_bytes_of, ttl_ms_of
@@ -149,8 +149,7 @@ class Committer:
         mirrors, syncs = replica.mirrors, replica.syncs.waiting
         publishes_each: bool = bool(mirrors.streams) and mirrors.publish_segment(segment, proposals)
         is_observed: bool = publishes_each or replica.apply_hook is not None
-        if not is_observed:
-            self._tree.deferred_counts.begin()
+        self._tree.deferred_writes.begin()
         self._note_latency(proposals)
         zxid: i64 = segment.first_zxid
         proposal: Proposal
@@ -217,6 +216,7 @@ class Committer:
         if hook is not None:
             hook.before(proposal.txn)
         self.commit(proposal, zxid)
+        self._tree.flush_writes()
         if hook is not None:
             hook.after(zxid, proposal.txn)
         mirrors.after_txn(opened)
@@ -230,7 +230,9 @@ class Committer:
         if type(txn) is SetDataTxn or type(txn) is CreateTxn or type(txn) is DeleteTxn or type(txn) is SetAclTxn:
             body = self._change(txn, zxid, proposal.opcode if is_awaited else _NO_REPLY)
         elif type(txn) is MultiTxn:
+            quotas.begin_multi(self._tree, txn.changes)
             body = self._multi(proposal.operations if is_awaited else (), proposal.outcomes, txn, zxid)
+            self._tree.totals = None
         elif type(txn) is ReconfigTxn:
             body = self._reconfig(txn, zxid)
         else:

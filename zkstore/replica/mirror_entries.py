@@ -105,8 +105,8 @@ _shared_acl: Final = lru_cache(64)(_acl_of)
 class EntryBuilder:
     """Turns steps into entries for one client. `acl_before` returns a znode's ACL before the first step.
 
-    `all_acls` has every ACL that a znode outside /zookeeper may have then, if those are known. `parent` can be
-    `Tree.parent_of`, with which the check of a znode's ancestors is linear in its depth.
+    `all_acls` has every ACL that a znode outside /zookeeper may have then, if those are known. If `parent` returns
+    the same objects each time, as `Tree.parent_of` does, the check of a znode's ancestors is linear in its depth.
 
     Attributes:
         opened: the znodes that a new ACL has made readable for the client. Their rows must be sent next.

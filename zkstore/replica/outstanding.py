@@ -117,7 +117,7 @@ class Outstanding:
         change: ChangeRecord | None = self._changes.get(path)
         if change is not None:
             return change if change.exists else None
-        self._tree.flush_counts()
+        self._tree.flush_writes()
         record: bytes | None = self._tree.records.get(path)
         if record is None:
             return None
@@ -134,7 +134,7 @@ class Outstanding:
 
     def stat(self, path: bytes, znode: ChangeRecord) -> Stat:
         """Return the Stat that a znode will have, given what `get` has returned for it."""
-        self._tree.flush_counts()
+        self._tree.flush_writes()
         stat = Stat(znode.czxid, 0, znode.ctime_ms, 0, 0, 0, 0, 0, 0, 0, 0) if znode.czxid else self._tree.stat(path)
         if znode.mzxid:
             stat = stat._replace(mzxid=znode.mzxid, mtime_ms=znode.mtime_ms, data_length=znode.data_length)

@@ -7,7 +7,7 @@ import random
 from tests.replica.client import Client
 from tests.replica.world import World
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
-from zkstore.model.deferred_counts import LONG_BYTES
+from zkstore.model.deferred_writes import LONG_BYTES
 
 UNREADABLE = (Acl(ALL & ~READ, "world", "anyone"),)
 

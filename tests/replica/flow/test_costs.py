@@ -49,6 +49,8 @@ def prepared() -> tuple[World, Client]:
         pytest.param(FRAMES.set_acl(b"/missing", LONG_ACL), 10, id="setACL"),
         pytest.param(FRAMES.set_data(DEEP), 120, id="deep path"),
         pytest.param(FRAMES.set_data(b"/", bytes(100_000)), 30, id="large value"),
+        pytest.param(FRAMES.create(b"/zookeeper/quota/a/zookeeper_stats"), 20, id="new quota"),
+        pytest.param(FRAMES.multi(Ops.create(b"/zookeeper/quota/a/zookeeper_stats")), 20, id="new quota in a multi"),
     ],
 )
 def test_few_costly_requests_wait_for_one_commit_and_all_get_their_replies(frame: bytes, in_flight_max: int) -> None:

@@ -127,7 +127,7 @@ def reply_to_write(
     if latency_ms + proposal.queued_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_write(connection, proposal, replica.now_ms)
     connection.reply(proposal.xid, zxid, code, body)
-    # Call this only if needed: it settles the tree, which would defeat `model.deferred_counts`.
+    # Call this only if needed: it settles the tree, which would defeat `model.deferred_writes`.
     if connection.waiting and type(connection.waiting[0]) is not Proposal:
         serve_deferred(replica, connection)
 
@@ -216,7 +216,7 @@ def _continue_in_slices(
 def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
     """Serve the reads at the head of the queue, now that the writes before them are complete."""
     waiting = connection.waiting
-    replica.tree.flush_counts()
+    replica.tree.flush_writes()
     may_wait: bool = not connection.in_flight_count
     while waiting and type(deferred := waiting[0]) is Deferred:
         before: i64 = connection.out_bytes

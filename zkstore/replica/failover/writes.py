@@ -102,7 +102,7 @@ class HeldWrites:
         The tree is now as the leader has seen it. The result counts only if it is the same txn.
         """
         replica, body = self._replica, Reader(write.request)
-        replica.tree.flush_counts()
+        replica.tree.flush_writes()
         prepare = preparer_for(replica, Outstanding(replica.tree), guards_config=True, may_overflow=lambda: True)
         context = RequestContext(txn.session_id, txn.cxid, txn.time_ms, zxid, write.identities, connection.is_local)
         try:

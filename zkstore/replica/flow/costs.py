@@ -12,11 +12,12 @@ from zkstore import limits
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model.acl import OPEN_ACL, build_index
 from zkstore.model.paths import parent_of
+from zkstore.model.quota_paths import QUOTA_ROOT, STATS_NAME
 from zkstore.model.record import image_end
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.native.primitives import int32_at
+from zkstore.native.primitives import has_at, int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import WRITES, Opcode, int_set
@@ -95,6 +96,8 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
     """
     data, end = body.data, body.end
     at: i64 = body.offset
+    if (opcode == _MULTI or has_at(data, QUOTA_ROOT, at + 4)) and data.find(STATS_NAME, at, end) >= 0:
+        return SLICE_NS  # A new quota counts its subtree.
     if opcode == _MULTI:
         opcode = _number_at(data, at, end)
         at += _OPERATION_HEAD_BYTES

@@ -1,9 +1,11 @@
-"""Defers the Stat updates of parents to the end of a segment.
+"""Defers the rewriting of long records to the end of a segment.
 
-A record is a single bytes object, so creating or deleting a child copies and checksums the parent's data. That is
-expensive for a parent of a megabyte, and closing one session may delete thousands of its children. So while a segment
-is applied, the changes to a large parent are accumulated here. They are written to its record when the segment ends, or
-before the record is read. So are those of any parent whose children change one after another, as in most multis.
+A record is a single bytes object, so any change copies all of it. That is expensive for a megabyte of data or ACL, and
+one txn may change the same znode thousands of times. So while a segment is applied, two things wait here until it ends,
+or until the record is read:
+
+- The Stat updates of a large parent, and of any parent whose children change one after another, as in most multis.
+- The long extras of a znode whose data is set. Its record keeps only their first byte, which shows that it has some.
 """
 
 from __future__ import annotations
@@ -24,25 +26,39 @@ LONG_BYTES: Final = 4096
 @compiled
 @final
 class Owed:
-    """The number of changes to one parent's children, the change in their number, and the last zxid."""
+    """What one record lacks.
 
-    __slots__ = ("changes", "difference", "zxid")
+    Attributes:
+        changes, difference, zxid: how often its children have changed, the change in their number, and the last zxid.
+        tail: the bytes that were cut off its end.
+    """
+
+    __slots__ = ("changes", "difference", "tail", "zxid")
 
     @compiled
     def __init__(self) -> None:
         self.changes: i64 = 0
         self.difference: i64 = 0
         self.zxid: i64 = 0
+        self.tail: bytes = b""
+
+    @compiled
+    def counted(self, record: bytes) -> bytes:
+        """Return the record with a current Stat, and owe no counts any more."""
+        if self.changes:
+            record = with_children(record, image_end(record), self.changes, self.difference, self.zxid)
+            self.changes = self.difference = 0
+        return record
 
 
 @compiled
 @final
-class DeferredCounts:
-    """The child changes that have not been written to their parents' records yet.
+class DeferredWrites:
+    """The updates that have not been written to their records yet.
 
     Attributes:
         is_active: Whether updates are being deferred, which is from `begin` to the end of the segment.
-        owed: The deferred updates, by the parent's path.
+        owed: The deferred updates, by path.
     """
 
     __slots__ = ("_heads", "_last_parent", "is_active", "owed")
@@ -78,13 +94,24 @@ class DeferredCounts:
         owed.zxid = zxid
 
     @compiled
+    def before_set(self, record: bytes, path: bytes) -> bytes:
+        """Return a record with a current Stat and without long extras. The caller stores it with its new data."""
+        owed: Owed | None = self.owed.get(path)
+        kept: i64 = image_end(record) + 1
+        if self.is_active and len(record) - kept > LONG_BYTES:
+            if owed is None:
+                owed = self.owed[path] = Owed()
+            record, owed.tail = record[:kept], record[kept:]
+        return record if owed is None else owed.counted(record)
+
+    @compiled
     def flush(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> None:
         """Write the deferred updates to the records."""
         owed: Owed
         for path, owed in self.owed.items():
             before: bytes = records[path]
             touched.setdefault(path, before)
-            records[path] = with_children(before, image_end(before), owed.changes, owed.difference, owed.zxid)
+            records[path] = owed.counted(before) + owed.tail
         self.owed = {}
 
     @compiled
@@ -102,10 +129,9 @@ class DeferredCounts:
         counted = {path: records[path] for path in self.owed if path not in touched}
         difference = 0
         for path, before in counted.items():
-            end = image_end(before)
             owed: Owed = self.owed.pop(path)
-            at = end - CVERSION_FROM_END
-            after = records[path] = with_children(before, end, owed.changes, owed.difference, owed.zxid)
+            at = image_end(before) - CVERSION_FROM_END
+            after = records[path] = owed.counted(before)
             head = self._heads.get(path)
             if head is None:
                 head = self._heads[path] = crc32(memoryview(before)[:at], crc32(path))

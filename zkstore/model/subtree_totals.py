@@ -1,0 +1,80 @@
+"""Counts the znodes of a subtree and the size of their data, for a new quota.
+
+Znodes store no totals, and every server must reach the same count at the same txn, so this cannot be done in slices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from zkstore.model.large_table import PathList, Table, parts_of
+from zkstore.model.path_trie import PathTrie
+from zkstore.model.paths import ROOT
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.native.primitives import int32_at
+
+_SCANNED_PER_WALKED: Final = 16  # A walk that is given up at this share of the tree adds little to the scan.
+
+
+class SubtreeTotals:
+    """The totals of some subtrees. Nested ones are counted once, and `add` keeps them current.
+
+    Attributes:
+        by_top: the number of znodes at and below each path, and the size of their data.
+    """
+
+    def __init__(self, records: Table[bytes], children: Table[PathList], tops: Iterable[bytes]) -> None:
+        self.by_top: dict[bytes, tuple[int, int]] = {}
+        for top in sorted(dict.fromkeys(tops), key=len, reverse=True):
+            self.by_top[top] = count(records, children, top, self.by_top)
+        self._tops = PathTrie(self.by_top)
+
+    def add(self, path: bytes, znodes: int, bytes_: int) -> None:
+        """Record that a znode was created, deleted or resized."""
+        for top in self._tops.at_or_above(path):
+            before = self.by_top[top]
+            self.by_top[top] = before[0] + znodes, before[1] + bytes_
+
+
+@compiled
+def count(
+    records: Table[bytes], children: Table[PathList], top: bytes, known: dict[bytes, tuple[int, int]]
+) -> tuple[int, int]:
+    """Return the totals of one subtree, given those of some that lie within it. A large one is found by a scan."""
+    found = [top] if top in records else []
+    znodes: i64 = 0
+    bytes_: i64 = 0
+    walked_max: i64 = len(records) // _SCANNED_PER_WALKED
+    for path in found:
+        if path in known:
+            znodes += known[path][0]
+            bytes_ += known[path][1]
+            continue
+        znodes += 1
+        bytes_ += max(0, int32_at(records[path], 0))
+        below = children.get(path)
+        if below:
+            if len(found) + len(below) > walked_max:
+                return _count_by_scan(records, top)
+            found += below
+    return znodes, bytes_
+
+
+@compiled
+def _count_by_scan(records: Table[bytes], top: bytes) -> tuple[int, int]:
+    """Like `count` for an existing znode, but read all records in the order in which they lie in their table."""
+    prefix: bytes = top + ROOT
+    znodes: i64 = 1
+    bytes_: i64 = max(0, int32_at(records[top], 0))
+    part: dict[bytes, bytes]
+    path: bytes
+    for part in parts_of(records):
+        for path, record in part.items():
+            if path.startswith(prefix):
+                znodes += 1
+                bytes_ += max(0, int32_at(record, 0))
+    return znodes, bytes_
+
+
+use_compiled(__name__)
