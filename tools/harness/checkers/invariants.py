@@ -7,7 +7,7 @@ configurations can use it too.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
 
 from tools.harness.checkers.verdict import RECIPE_RULES, RULES
@@ -98,6 +98,7 @@ class InvariantChecker:
         counts: how often each invariant was checked.
         committed: the end of each committed segment, in the order in which they were first applied.
         config: the membership after the last committed reconfig.
+        on_reconfig: what is called when that has changed.
     """
 
     def __init__(self, config: Membership) -> None:
@@ -105,6 +106,7 @@ class InvariantChecker:
         self.counts: dict[str, int] = dict.fromkeys(INVARIANTS, 0)
         self.committed: list[LogPosition] = [BEGINNING]
         self.config = config
+        self.on_reconfig: Callable[[], None] = lambda: None
         self.disks: dict[int, DiskState] = {}
         self.leaders: dict[int, int] = {}
         self._index: dict[int, int] = {0: 0}
@@ -351,6 +353,7 @@ class InvariantChecker:
                 self._check("I18", config.has_quorum(holders), server_id, point[0], text)
         if new_config is not None:
             self.config = new_config
+            self.on_reconfig()
         self._index[point[0]] = len(self.committed)
         self.committed.append(point)
 

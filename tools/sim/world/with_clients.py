@@ -158,6 +158,7 @@ class ServingWorld(World):
         has_older = case.older or any(isinstance(one, Replace | Roll) and not one.is_later for one in case.faults)
         keeps_connections = len(case.servers) > 1 and not (has_older or case.disconnecting)
         self._health = Health(self, self.client_network) if case.clients and keeps_connections else None
+        self.observer.on_reconfig = self._look
 
     def _look(self, hit: int = 0) -> None:
         if self._health is not None:
