@@ -35,10 +35,13 @@ def test_a_pause_extends_only_the_promises_from_before_it() -> None:
     assert [expiry.last_active(each)[0] for each in (7, 8)] == [8_000, 9_000]
 
 
-def test_a_new_session_prolongs_no_other_during_a_presumption() -> None:
+def test_a_new_session_prolongs_no_other_during_a_presumption_and_a_pause_prolongs_both() -> None:
     tree = Mock(sessions=dict.fromkeys((7, 8), SessionRecord(4_000, b"")))
     replica = Mock(now_ms=0, time_ms=0, settings=Mock(tick_ms=2_000), tree=tree)
     expiry = Expiry(replica)
     replica.now_ms = 500
     expiry.on_created(8, 4_000)
     assert [expiry.last_active(each)[0] for each in (7, 8)] == [0, 500]
+    replica.now_ms = 9_000
+    expiry.postpone(8_000)
+    assert [expiry.last_active(each)[0] for each in (7, 8)] == [7_000, 7_500]

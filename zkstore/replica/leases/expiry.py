@@ -97,6 +97,7 @@ class Expiry:
             return
         # The pause is noticed at a tick. Reports may have been read before that, and those need no extension.
         self._active = {each: (min(at_ms + by_ms, now_ms), for_ms) for each, (at_ms, for_ms) in self._active.items()}
+        self._created_ms = {each: min(at_ms + by_ms, now_ms) for each, at_ms in self._created_ms.items()}
         if self._presumed_ms is not None:
             self._presumed_ms = min(self._presumed_ms + by_ms, now_ms)
 
