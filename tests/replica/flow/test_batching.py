@@ -120,12 +120,13 @@ def test_a_late_disk_of_the_leader_is_not_awaited(leader: FakeMember) -> None:
     assert leader.sealed == [1, 1, 1]
 
 
-@pytest.mark.parametrize("heavy", ["a job", "a full window", "long writes"])
+@pytest.mark.parametrize("heavy", ["a job", "a full window", "a held pipeline", "long writes"])
 def test_beside_heavy_work_a_batch_waits_neither_for_the_disk_nor_for_clients(leader: FakeMember, heavy: str) -> None:
     window = leader.replica.window
     if heavy == "a job":
         leader.replica.turns.start(iter([None]))
     window.work_ns = (window.work_ns_max + 1) * (heavy == "a full window")
+    window.holds_pipeline = heavy == "a held pipeline"
     window.size_bytes = (1 << 20) * (heavy == "long writes")
     leader.ask(8)
     leader.ask(2, 2 * MS)

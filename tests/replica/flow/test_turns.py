@@ -333,6 +333,7 @@ def test_a_client_that_pipelines_gets_a_share_of_the_window_while_a_light_one_wr
         while world.replica.turns.is_busy:
             turn(world, has_disk=False)
         count = bulk.connection.in_flight_count
+        assert world.replica.window.holds_writers() == (count < 600)
         assert len(finish(world, bulk, light)[0]) == 600
         return count
 

@@ -110,7 +110,7 @@ class Batching:
         self._expected_count = max(self._expected_count, count)
         disk_ms: i64 = max(1, min(LATE_DISK_MS, self._member.peer.disk_latency_ms))
         heavy_bytes: i64 = disk_ms * _HEAVY_BYTES_PER_MS
-        is_heavy: bool = self._window.size_bytes > heavy_bytes or self._window.is_full() or self._turns.is_busy
+        is_heavy: bool = self._window.size_bytes > heavy_bytes or self._window.holds_writers() or self._turns.is_busy
         if count > open_count:
             # With a longer queue, the disk goes on to its next sync without a pause.
             awaits_own_disk: bool = self._member.peer.disk_queue_length == 1 and not is_heavy

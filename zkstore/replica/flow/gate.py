@@ -119,7 +119,9 @@ class Gate:
         if connection not in self.held:
             self.held[connection] = HeldConnection()
         connection.hold = reason
-        if reason in _QUEUED:
+        if reason is Hold.PIPELINE:
+            self._window.holds_pipeline = True
+        elif reason in _QUEUED:
             self.held[connection].queued_ms = self._replica.now_ms
             self._turns.enqueue(connection, next_ns, reason is Hold.WINDOW)
 

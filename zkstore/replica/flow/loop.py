@@ -56,7 +56,7 @@ class TurnLoop:
         """Take the steps that follow the input."""
         replica = self._replica
         is_busy = self._turns.is_busy  # Work that only a commit admits can wait until new input has been read.
-        if reports and replica.window.is_full():
+        if reports and replica.window.holds_writers():
             self._propose()  # The disk can then sync new writes during a long commit.
         for report in reports:
             report()

@@ -24,7 +24,7 @@ from zkstore.replica.waiting import ConnectionState
 
 _BASE_MS_PER_WINDOW: Final[i64] = 16
 _LATENCY_MS_PER_WINDOW: Final[i64] = 36  # With less, the queue in a long window could justify that window.
-_PIPELINED_MIN: Final[i64] = 16  # So many writes may always share a sync, however large they are.
+_PIPELINED_MIN: Final[i64] = 64  # Fewer writes would waste a slow sync. Large ones are bounded by the whole window.
 _SHARED_COMMITS: Final[i64] = 100  # For so many commits after a light write, another one is expected.
 _GROWTH_MAX: Final[i64] = 20
 _ENDED: Final = ConnectionState.ENDED
@@ -39,6 +39,7 @@ class WriteWindow:
         count, work_ns: the writes of this server's connections, and their work.
         size_bytes: the memory of all proposals, including learners' at a leader.
         overtaken_ns: the work that light clients have added ahead of those who wait for room.
+        holds_pipeline: whether a connection has been held since the last commit, because it has enough in flight.
         was_empty: whether the next commit had no queue before it. A leader also sets it for txns of no local client.
     """
 
@@ -49,6 +50,7 @@ class WriteWindow:
         "bytes_max",
         "count",
         "count_max",
+        "holds_pipeline",
         "overtaken_ns",
         "size_bytes",
         "was_empty",
@@ -68,12 +70,18 @@ class WriteWindow:
         self._usual_ns: i64 = settings.window_ns
         self._base_ms: i64 = 0
         self._shared_commits: i64 = 0
+        self.holds_pipeline: bool = False
         self.was_empty: bool = False
 
     @compiled
     def is_full(self) -> bool:
         """Return whether any of the three limits is reached."""
         return self.work_ns > self.work_ns_max or self.count >= self.count_max or self.size_bytes > self.bytes_max
+
+    @compiled
+    def holds_writers(self) -> bool:
+        """Return whether writes wait for a commit to make room. The open batch gains nothing by waiting for those."""
+        return self.holds_pipeline or self.is_full()
 
     @compiled
     def note_write(self, writer: ClientConnection | None) -> None:
@@ -122,7 +130,7 @@ class WriteWindow:
         """Adjust the limit on work. It rises by an eighth at most, so that one slow sync changes little."""
         latency_ms = min(latency_ms, _GROWTH_MAX * _LATENCY_MS_PER_WINDOW)  # No product below may overflow.
         self._base_ms = latency_ms if self.was_empty else min(self._base_ms, latency_ms)
-        self.was_empty = False
+        self.was_empty = self.holds_pipeline = False
         self._shared_commits = max(0, self._shared_commits - 1)
         usual_ns = self._usual_ns
         wanted_ns: i64 = max(
