@@ -286,6 +286,8 @@ class MemberHost:
         )
         self.member.context = context
         self.member.life = life
+        self._sent_early: list[Effect] = []
+        self.member.send_now = self._sent_early.append
         self.peer: Peer = self.member.peer
         # The node executes the effects after each event.
         self._batching = Batching(self.member, lambda: None, lambda: context.client_network.now_us * 1000)
@@ -435,6 +437,9 @@ class MemberHost:
         if self._schedule.is_asleep:
             self._schedule.after_event()
         effects, member.effects = member.effects, []
+        if self._sent_early:
+            effects[:0] = self._sent_early
+            self._sent_early.clear()
         return effects
 
     def _measure(self) -> None:
