@@ -32,6 +32,20 @@ def test_an_index_in_use_survives_a_stream_of_other_long_acls() -> None:
     assert cache.of(others[0]) is not first, "the cache is bounded"
 
 
+def test_a_client_with_many_identities_is_compared_with_each_acl_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    many, other = (tuple(Identity("digest", f"{name}{n}:x") for n in range(50)) for name in "ab")
+    mine, theirs = (Acl(READ, "digest", "a49:x"),), (Acl(READ | WRITE, "digest", "b0:x"),)
+    granted, asked = acls._Index.granted, []
+    monkeypatch.setattr(acls._Index, "granted", lambda *arguments: asked.append(None) or granted(*arguments))
+    monkeypatch.setattr(acls._indexes, "_bytes", 0)
+    for _ in range(10):
+        verdicts = [acls.allows(acl, perm, many) for acl in (mine, theirs) for perm in (READ, WRITE)]
+        assert verdicts == [True, False, False, False]
+    assert len(asked) == 2
+    assert (acls.allows(mine, READ, other), acls.allows(theirs, WRITE, other)) == (False, True)
+    assert acls.allows(mine, WRITE, (*other, acls.SUPER))
+
+
 def test_the_open_acl_allows_everything_to_anybody() -> None:
     for perm in (READ, WRITE, CREATE, DELETE, ADMIN):
         assert acls.allows(OPEN_ACL, perm, [])

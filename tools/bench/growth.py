@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from tools.harness.load_requests import request, text
-from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl
+from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl, digest_id
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME
 from zkstore.protocol.mirror import MIRROR, MirrorRequest, Verb
 from zkstore.protocol.multi import MultiRequest, Op
-from zkstore.protocol.opcodes import AddWatchMode, CreateMode, Opcode
+from zkstore.protocol.opcodes import XID_AUTH, AddWatchMode, CreateMode, Opcode
 from zkstore.protocol.records import (
     AddWatchRequest,
+    AuthPacket,
     CheckVersionRequest,
     CreateRequest,
     DeleteRequest,
@@ -124,6 +125,13 @@ def _nested_quotas(size: int) -> list[bytes]:
     ]
 
 
+def _many_identities(size: int) -> Iterator[bytes]:
+    for number in range(_FEW // 2 * size):
+        yield request(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", credential := b"user%d:x" % number).encode())
+    yield request(1, Opcode.SET_ACL, SetAclRequest(_TOP, (Acl(ALL, "digest", digest_id(credential)),), -1).encode())
+    yield _multi([Op(Opcode.CHECK, CheckVersionRequest(_TOP, -1))] * _COUNT * size)
+
+
 def _wide(last: Callable[[list[bytes]], bytes], flags: int = 0) -> Case:
     def case(size: int) -> list[bytes]:
         paths = _children(size)
@@ -179,6 +187,7 @@ CASES: Final[dict[str, Case]] = {
         _multi([_set(_TOP, bytes(_BYTES * size)), _create(b"/u")]),
         _multi([_numbered(_TOP), _numbered(b"/u"), _numbered(b"/u"), _set(b"/u")] * _FEW * size),
     ],
+    "count: identities and checks": _many_identities,
     "count: creates": lambda size: [_multi(map(_create, _children(size)))],
     "count: sequential creates": lambda size: [
         _multi([_create(_TOP + b"/", flags=CreateMode.EPHEMERAL_SEQUENTIAL)] * _COUNT * size)

@@ -67,7 +67,8 @@ MEMORY_PER_BYTE: Final = 8
 
 _ENTRY_BYTES: Final = 12  # an entry's fixed wire size: the permissions and two lengths
 _IP_TEXTS_CACHED: Final = 4096  # distinct ACL ids and client addresses; a miss is cheap
-_SCANNED_ENTRIES_MAX: Final = 8  # A longer ACL is checked through an index.
+_SCANNED_MAX: Final = 8  # With more entries or more identities, an ACL is checked through an index.
+_INDEX_BYTES: Final = 200  # What an index counts as, beside its ACL.
 _INDEXED_BYTES_MAX: Final = 1 << 20  # The wire size of the ACLs in one generation of cached indexes.
 _SASL_SUPER: Final = "super"  # This SASL user matches every sasl entry, but no entry of another scheme.
 
@@ -94,8 +95,8 @@ def allows(acl: tuple[Acl, ...], perm: i64, identities: Collection[Identity], an
     """
     if acl is OPEN_ACL or not acl:
         return True
-    if len(acl) > _SCANNED_ENTRIES_MAX:
-        return bool(_indexes.of(acl).granted(identities, any_sasl_user) & perm) or has_super(identities)
+    if len(acl) > _SCANNED_MAX or len(identities) > _SCANNED_MAX:
+        return bool(_indexes.granted(acl, tuple(identities), any_sasl_user) & perm)
     for entry in acl:
         if entry.perms & perm and _concerns(entry, identities, any_sasl_user):
             return True
@@ -105,7 +106,7 @@ def allows(acl: tuple[Acl, ...], perm: i64, identities: Collection[Identity], an
 @compiled
 def build_index(acl: tuple[Acl, ...]) -> None:
     """Do the slow part of a later `allows` now."""
-    if len(acl) > _SCANNED_ENTRIES_MAX:
+    if len(acl) > _SCANNED_MAX:
         _indexes.of(acl)
 
 
@@ -140,7 +141,7 @@ def _concerns(entry: Acl, identities: Collection[Identity], any_sasl_user: str |
 
 
 class _Index:
-    """The permissions of a long ACL by identity and by network, so that a check need not visit its entries."""
+    """The permissions of an ACL by identity and by network, so that a check need not visit its entries."""
 
     __slots__ = ("_by_identity", "_by_network", "_for_anyone", "acl")
 
@@ -182,15 +183,27 @@ class _IndexCache:
         self._by_id: dict[int, _Index] = {}
         self._older: dict[int, _Index] = {}
         self._bytes = 0
+        # What each ACL grants to the last client that has asked. A multi asks once for each operation.
+        self._last: tuple[tuple[Identity, ...], str | None, dict[_Index, int]] = (), None, {}
+
+    def granted(self, acl: tuple[Acl, ...], identities: tuple[Identity, ...], any_sasl_user: str | None) -> int:
+        """Return all permissions that an ACL gives to a client. Any thread may call this."""
+        index, last = self.of(acl), self._last
+        if last[0] is not identities or last[1] != any_sasl_user:
+            last = self._last = identities, any_sasl_user, {}
+        known = last[2]
+        if index not in known:
+            known[index] = -1 if has_super(identities) else index.granted(identities, any_sasl_user)
+        return known[index]
 
     def of(self, acl: tuple[Acl, ...]) -> _Index:
         """Return an ACL's index. Any thread may call this."""
         index = self._by_id.get(id(acl))
         if index is None:
             if self._bytes > _INDEXED_BYTES_MAX:
-                self._by_id, self._older, self._bytes = {}, self._by_id, 0
+                self._by_id, self._older, self._bytes, self._last = {}, self._by_id, 0, ((), None, {})
             index = self._by_id[id(acl)] = self._older.get(id(acl)) or _Index(acl)
-            self._bytes += expanded_bytes(acl)
+            self._bytes += _INDEX_BYTES + expanded_bytes(acl)
         return index
 
 

@@ -124,3 +124,15 @@ def test_a_malformed_request_has_a_modest_cost(opcode: int, parts: list[bytes]) 
     replica, connection, body = world.replica, world.client().connection, b"".join(parts)
     assert 0 <= costs.operation_ns(replica, connection, opcode, Reader(body)) < limits.TURN_NS
     assert 0 < costs.request_ns(replica, connection, opcode, Reader(body)) < limits.TURN_NS
+
+
+def test_a_set_acl_costs_as_much_as_copying_its_znode() -> None:
+    world = World(is_stepped=True, turn_ns=limits.TURN_NS)
+    client = world.client()
+    turn(world, (client, FRAMES.set_data(b"/", bytes(900_000))))
+    finish(world, client)
+    turn(world, (client, FRAMES.set_acl(b"/", OPEN_ACL) * 150), has_disk=False)
+    while world.replica.turns.is_busy:
+        turn(world, has_disk=False)
+    assert 1 < len(client.connection.waiting) <= 50
+    assert len(finish(world, client)[0]) == 150

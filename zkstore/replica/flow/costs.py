@@ -43,6 +43,7 @@ _PART_NS: Final[i64] = 2_000  # One operation of a multi.
 _READ_NS: Final[i64] = 1_200
 _LOOK_UP_NS: Final[i64] = 150  # Looking at one ancestor, ephemeral, entry of an ACL or identity.
 _WRITTEN_BYTE_NS: Final[i64] = 3  # This includes the disk's time, because later writes wait for that too.
+_COPIED_BYTES_PER_NS: Final[i64] = 4  # A setACL builds its znode's record anew.
 
 _OPERATION_HEAD_BYTES: Final = 9
 _SHALLOW_PATH_BYTES: Final[i64] = 128
@@ -106,10 +107,12 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
         return 0
     cost_ns: i64 = connection.events_ns
     watches: Watches[ClientConnection] = replica.watches
-    if length > _SHALLOW_PATH_BYTES or _has_acls(replica.tree) or watches.has_many():
+    if length > _SHALLOW_PATH_BYTES or opcode == _SET_ACL or _has_acls(replica.tree) or watches.has_many():
         path: bytes = data[at + 4 : at + 4 + length]
         cost_ns = max(cost_ns, ITEM_NS * watches.count_listed(path))
         cost_ns += _check_ns(replica, connection, path if opcode in _CHECKING_OWN_ACL else parent_of(path))
+        if opcode == _SET_ACL:
+            cost_ns += len(replica.tree.records.get(path, b"")) // _COPIED_BYTES_PER_NS
         if length > _SHALLOW_PATH_BYTES:
             cost_ns += _LOOK_UP_NS * path.count(b"/")
     if opcode in _WITH_ACL:
