@@ -92,7 +92,7 @@ def parser(servers: int) -> argparse.ArgumentParser:
         " with --quick, only that table's rows on one server",
     )
     arguments.add_argument(
-        "--seconds", type=float, help="duration of each load (default 5, quick 2, summary 1.5, page 1)"
+        "--seconds", type=float, help="duration of each load (default 5, quick 2, summary and page 1.5)"
     )
     arguments.add_argument(
         "--warm-up",
@@ -103,7 +103,7 @@ def parser(servers: int) -> argparse.ArgumentParser:
     arguments.add_argument(
         "--rounds",
         type=int,
-        help="how often each server is measured (default 3, quick 1; one more with --release; page 2)",
+        help="how often each server is measured (default 3, quick 1; one more with --release; page 8)",
     )
     arguments.add_argument(
         "--release",
@@ -130,10 +130,11 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
     quick, several = options.quick, options.servers > 1
     has_release = options.release is not None
     has_apache = not (options.no_apache or has_release or options.instructions)
-    rounds = 2 if options.page else (1 if quick else 3) + has_release  # With an even number, each goes first as often.
+    # With an even number, each server goes first as often.
+    rounds = 8 if options.page else (1 if quick else 3) + has_release
     return MeasurePlan(
         only=options.only,
-        seconds=options.seconds or (1.0 if options.page else 1.5 if options.summary else 2.0 if quick else 5.0),
+        seconds=options.seconds or (1.5 if options.page or options.summary else 2.0 if quick else 5.0),
         rounds=options.rounds or rounds,
         first_run_s=0.3 if options.page else 2.0,
         warm_up_s=(2.0 if quick else WARM_UP_S) if options.warm_up is None else options.warm_up,

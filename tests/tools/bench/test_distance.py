@@ -50,6 +50,17 @@ def test_a_run_replaces_the_results_of_the_manuals_page_and_nothing_else(tmp_pat
     assert "| `kill -9` | 0.2 s | 0.5 s | 0 % | 100 % |" in words
 
 
+def test_the_page_names_each_ratio_that_has_not_repeated() -> None:
+    def row(name: str, *ours: int) -> LoadRow:
+        return LoadRow(name, NOT_SLOWER, list(map(result, ours)), [result(100)] * len(ours))
+
+    steady, drifting, lone = row("a", 200, 210, 215, 220), row("b", 200, 200, 230, 230), row("c", 200)
+    assert manual_page.repeat_text({1: [steady], 3: [steady]}).endswith("within 10 % on every load.")
+    assert manual_page.repeat_text({1: [steady], 3: [drifting, lone]}).endswith(
+        "except with three servers on `b`, `c`."
+    )
+
+
 def test_a_page_without_a_place_for_results_is_refused_before_the_run(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         read_options([f"--page={CHECKOUT}/README.md"])

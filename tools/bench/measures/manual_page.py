@@ -19,6 +19,8 @@ from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers.ensemble_under_test import SERVERS
 
 LOADS = [each for each in workloads.LOADS if not each.is_tls]  # TLS needs other servers, and their own warm-up.
+_DISTANCE_ROUNDS_MAX = 4  # Delays make those rows steadier.
+_NOISE = 1.1
 _LOSSES_MAX = 3
 _RESULTS = re.compile(r"(?<=^## Results\n\n).*?(?=\n\n## )", re.MULTILINE | re.DOTALL)
 
@@ -39,11 +41,12 @@ def measure(plan: MeasurePlan, work: Path) -> dict[int, Rows]:
     """Return the rows by the number of servers."""
     results: dict[int, Rows] = {}
     changes = failover.measure(replace(plan, losses=min(plan.losses, _LOSSES_MAX)), work)
+    distant = replace(plan, rounds=min(plan.rounds, _DISTANCE_ROUNDS_MAX))
     for servers in summary.SIZES:
         with distance.started(plan, work, servers) as (subjects, delays):
             loads = measure_loads(plan, subjects, [each.entry(servers) for each in LOADS])
             progress(f"with {summary.SIZES[servers]}:\n{report.load_table(loads)}")
-            results[servers] = [*loads, *distance.measure_on(plan, subjects, delays, distance.names(servers))]
+            results[servers] = [*loads, *distance.measure_on(distant, subjects, delays, distance.names(servers))]
     return {**results, SERVERS: [*results[SERVERS], *changes]}
 
 
@@ -58,6 +61,7 @@ def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
         [
             textwrap.fill(f"{conditions}.", summary.LINE_WIDTH),
             summary.text(near, theirs, labels),
+            textwrap.fill(repeat_text(near), summary.LINE_WIDTH),
             "With [slow disks and distance](#slow-disks-and-distance):",
             report.latency_table([row for row in values if row.limit is not None], theirs),
             report.table(["cycles/s", "zkstore", theirs, "ratio"], rates),
@@ -65,3 +69,20 @@ def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
             failover.table(values, theirs),
         ]
     )
+
+
+def repeat_text(results: Mapping[int, Rows]) -> str:
+    """Say which ratios have not repeated."""
+    parts = []
+    for servers, rows in results.items():
+        if rough := [f"`{row.name}`" for row in rows if isinstance(row, LoadRow) and not _repeats(row)]:
+            parts.append(f"with {summary.SIZES[servers]} on {', '.join(rough)}")
+    sentence = "The first and the second half of the rounds give the same ratio within 10 %"
+    return f"{sentence}, except {', and '.join(parts)}." if parts else f"{sentence} on every load."
+
+
+def _repeats(row: LoadRow) -> bool:
+    middle = len(row.ours) // 2
+    halves = (slice(middle), slice(middle, None))
+    low, high = sorted(replace(row, ours=row.ours[half], theirs=row.theirs[half]).ratio() or 0.0 for half in halves)
+    return 0 < high <= _NOISE * low
