@@ -191,7 +191,8 @@ PATHS = st.sampled_from([b"/a", b"/b", b"/a/x", b"/a/y", b"/a/x/z"])
 
 
 @given(st.lists(st.tuples(PATHS, st.sampled_from([None, READ_ONLY, LONG_ACL]), st.sampled_from([0, 1, 1, 2]))))
-def test_a_segment_is_what_its_txns_make_one_by_one(steps: list[tuple[bytes, tuple[Acl, ...] | None, int]]) -> None:
+@pytest.mark.parametrize("is_multi", [False, True])
+def test_a_segment_is_what_its_txns_make_one_by_one(is_multi: bool, steps) -> None:
     one_by_one, at_once = Tree.new(), Tree.new()
     txns: list[Txn] = []
     for path, acl, stays in steps:
@@ -206,8 +207,10 @@ def test_a_segment_is_what_its_txns_make_one_by_one(steps: list[tuple[bytes, tup
         elif (path.rpartition(b"/")[0] or b"/") not in one_by_one.records:
             txn = ErrorTxn(ERROR, SESSION, 1, 1_000, -101)
         txns.append(txn)
-        apply.apply(one_by_one, len(txns), txn)
+        apply.apply(one_by_one, 1 if is_multi else len(txns), txn)
     one_by_one.seal()
+    if is_multi and txns:
+        txns = [MultiTxn(MULTI, SESSION, 1, 1_000, tuple(txn for txn in txns if type(txn) is not ErrorTxn))]
     apply.apply_segment(at_once, 1, txns)
     for each in (one_by_one, at_once):
         each.touched = {}
@@ -240,13 +243,15 @@ def test_a_set_of_another_parent_does_not_copy_a_long_parent(tree: Tree) -> None
     assert tree.records[b"/long"] is before
 
 
-def test_a_long_acl_is_not_copied_for_each_set(tree: Tree) -> None:
+def test_a_long_acl_is_not_copied_for_each_set_and_other_threads_see_whole_records(tree: Tree) -> None:
     apply.apply_segment(tree, 6, [create(b"/n", b"", LONG_ACL)])
+    before = tree.records[b"/n"]
     tree.deferred_writes.begin()
+    apply.begin_changes(tree, ())
     for version in range(1, 4):
         assert len(apply.set_data(tree, 7, SetDataTxn(SET_DATA, 0, 0, 1_000, b"/n", b"x", version))) < 100
-        assert tree.acl(b"/n") == LONG_ACL
-    tree.seal()
+        assert tree.records[b"/n"] is before
+    apply.end_changes(tree)
     assert tree.records[b"/n"] == make(b"x", tree.stat(b"/n"), LONG_ACL)
     assert tree.stat(b"/n").version == 3
 

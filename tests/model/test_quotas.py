@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from tests.model.tree_builder import TreeBuilder
 from zkstore.model import apply, quotas, subtree_totals
+from zkstore.model.acl import Acl
+from zkstore.model.deferred_writes import LONG_BYTES
 from zkstore.model.quotas import Quota
 from zkstore.model.record import data_of
 from zkstore.model.tree import Tree
@@ -119,6 +121,7 @@ def test_usage_is_what_a_count_of_the_subtree_gives_and_survives_a_load(
     assert loaded.data_bytes == tree.data_bytes
 
 
+_LONG_ACL = (Acl(31, "digest", "u" * LONG_BYTES + ":x"),)
 _TOPS = (b"/q", b"/q/a", b"/q/a/c", b"/zookeeper")
 _QUOTAS = [quotas.QUOTA_ROOT + top + name for top in _TOPS for name in (quotas.LIMITS_NAME, *[quotas.STATS_NAME] * 2)]
 
@@ -141,7 +144,7 @@ def test_quotas_in_one_multi_count_what_they_would_count_one_by_one(steps, other
         if (path.rpartition(b"/")[0] or b"/") not in one_by_one.records:
             continue
         if path not in one_by_one.records:
-            changes.append(CreateTxn(CREATE, 1, 1, 1000, path, data, None, 0))
+            changes.append(CreateTxn(CREATE, 1, 1, 1000, path, data, _LONG_ACL if stays else None, 0))
         elif stays or path in one_by_one.children:
             changes.append(SetDataTxn(SET_DATA, 1, 1, 1000, path, data, 1))
         else:

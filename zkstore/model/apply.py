@@ -52,7 +52,7 @@ def create(tree: Tree, zxid: i64, txn: CreateTxn) -> bytes:
         _flip_counter_sign(tree, zxid, parent)
     if _tracks_usage(tree) or has_at(path, QUOTA_ROOT, 0):
         quotas.created(tree, path, len(data) if data else 0)
-        return tree.records[path]  # A quota stats znode has just had its data computed.
+        return tree.image(path)  # A quota stats znode has just had its data computed.
     return record
 
 
@@ -60,7 +60,7 @@ def create(tree: Tree, zxid: i64, txn: CreateTxn) -> bytes:
 def delete(tree: Tree, zxid: i64, path: bytes) -> None:
     """Delete a znode and update its parent's Stat."""
     parent = parent_of(path)
-    data_bytes: i64 = records_.image_end(tree.records[path]) - IMAGE_OVERHEAD if _tracks_usage(tree) else 0
+    data_bytes: i64 = records_.image_end(tree.image(path)) - IMAGE_OVERHEAD if _tracks_usage(tree) else 0
     tree.remove(path, parent)
     tree.deferred_writes.add(tree.records, tree.touched, parent, -1, zxid)
     if _tracks_usage(tree):
@@ -69,7 +69,7 @@ def delete(tree: Tree, zxid: i64, path: bytes) -> None:
 
 @compiled
 def set_data(tree: Tree, zxid: i64, txn: SetDataTxn) -> bytes:
-    """Set a znode's data and version, and return the new record, as `Tree.put_data` does."""
+    """Set a znode's data and version, and return the new record, perhaps without its extras."""
     before_bytes: i64 = tree.data_bytes
     after = tree.put_data(txn.path, txn.data, zxid, txn.time_ms, txn.version)
     if _tracks_usage(tree):
@@ -108,10 +108,27 @@ def change(tree: Tree, zxid: i64, txn: Change) -> bytes | None:
     return set_acl(tree, cast("SetAclTxn", txn))
 
 
+@compiled
+def begin_changes(tree: Tree, changes: tuple[Change, ...]) -> None:
+    """Begin a txn that has many changes, so that these share their costly steps. Those of a multi must be given."""
+    tree.deferred_writes.defers_images = tree.deferred_writes.is_active
+    quotas.begin_multi(tree, changes)
+
+
+@compiled
+def end_changes(tree: Tree) -> None:
+    """End such a txn."""
+    tree.totals, tree.deferred_writes.defers_images = None, False
+    if tree.deferred_writes.has_images:
+        tree.flush_writes()
+
+
 def close_session(tree: Tree, zxid: int, txn: CloseSessionTxn) -> None:
     """Remove a session and delete its ephemeral znodes."""
+    begin_changes(tree, ())
     for path in txn.paths:
         delete(tree, zxid, path)
+    end_changes(tree)
     tree.close_session(txn.session_id)
     assert txn.session_id not in tree.ephemerals, f"session {hex_text(txn.session_id)} left ephemerals behind"
 
@@ -126,10 +143,10 @@ def reconfig(tree: Tree, zxid: int, txn: ReconfigTxn) -> bytes:
 def apply(tree: Tree, zxid: i64, txn: Txn) -> None:
     """Apply any txn, and advance the tree to `zxid`."""
     if type(txn) is MultiTxn:
-        quotas.begin_multi(tree, txn.changes)
+        begin_changes(tree, txn.changes)
         for part in txn.changes:
             change(tree, zxid, part)
-        tree.totals = None
+        end_changes(tree)
     elif type(txn) is CreateSessionTxn:
         tree.open_session(txn.session_id, SessionRecord(txn.timeout_ms, txn.password))
     elif type(txn) is CloseSessionTxn:

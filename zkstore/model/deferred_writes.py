@@ -1,11 +1,13 @@
-"""Defers the rewriting of long records to the end of a segment.
+"""Defers the rewriting of long records.
 
 A record is a single bytes object, so any change copies all of it. That is expensive for a megabyte of data or ACL, and
-one txn may change the same znode thousands of times. So while a segment is applied, two things wait here until it ends,
-or until the record is read:
+one txn may change the same znode thousands of times. So while a segment is applied, two things wait here:
 
-- The Stat updates of a large parent, and of any parent whose children change one after another, as in most multis.
-- The long extras of a znode whose data is set. Its record keeps only their first byte, which shows that it has some.
+- The Stat updates of a large parent, and of any parent whose children change one after another, as in most multis. They
+  are written when the segment ends, or before the record is read.
+- The new data and Stat of a znode with long extras, until the end of a txn that has many changes.
+
+Meanwhile the tree has the earlier record, which is whole. Other threads may read it at any time.
 """
 
 from __future__ import annotations
@@ -30,17 +32,17 @@ class Owed:
 
     Attributes:
         changes, difference, zxid: how often its children have changed, the change in their number, and the last zxid.
-        tail: the bytes that were cut off its end.
+        image: its new data and Stat, or b"".
     """
 
-    __slots__ = ("changes", "difference", "tail", "zxid")
+    __slots__ = ("changes", "difference", "image", "zxid")
 
     @compiled
     def __init__(self) -> None:
         self.changes: i64 = 0
         self.difference: i64 = 0
         self.zxid: i64 = 0
-        self.tail: bytes = b""
+        self.image: bytes = b""
 
     @compiled
     def counted(self, record: bytes) -> bytes:
@@ -58,13 +60,17 @@ class DeferredWrites:
 
     Attributes:
         is_active: Whether updates are being deferred, which is from `begin` to the end of the segment.
+        defers_images: Whether new data is deferred too.
+        has_images: Whether any is waiting.
         owed: The deferred updates, by path.
     """
 
-    __slots__ = ("_heads", "_last_parent", "is_active", "owed")
+    __slots__ = ("_heads", "_last_parent", "defers_images", "has_images", "is_active", "owed")
 
     def __init__(self) -> None:
         self.is_active: bool = False
+        self.defers_images: bool = False
+        self.has_images: bool = False
         self.owed: dict[bytes, Owed] = {}
         self._last_parent: bytes = b""
         # For parents of which only the counts have changed: the cached CRC of the path and the record's prefix.
@@ -95,14 +101,21 @@ class DeferredWrites:
 
     @compiled
     def before_set(self, record: bytes, path: bytes) -> bytes:
-        """Return a record with a current Stat and without long extras. The caller stores it with its new data."""
+        """Return a znode's current record. If its new data is to be deferred, return only the image."""
         owed: Owed | None = self.owed.get(path)
-        kept: i64 = image_end(record) + 1
-        if self.is_active and len(record) - kept > LONG_BYTES:
+        end = image_end(record)
+        if self.defers_images and len(record) - end > LONG_BYTES:
             if owed is None:
                 owed = self.owed[path] = Owed()
-            record, owed.tail = record[:kept], record[kept:]
+            record = owed.image = owed.image or record[:end]
+            self.has_images = True
         return record if owed is None else owed.counted(record)
+
+    @compiled
+    def deferring(self, path: bytes) -> Owed | None:
+        """Return what holds a znode's image, if that is deferred."""
+        owed: Owed | None = self.owed.get(path) if self.has_images else None
+        return owed if owed is not None and owed.image else None
 
     @compiled
     def flush(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> None:
@@ -111,8 +124,8 @@ class DeferredWrites:
         for path, owed in self.owed.items():
             before: bytes = records[path]
             touched.setdefault(path, before)
-            records[path] = owed.counted(before) + owed.tail
-        self.owed = {}
+            records[path] = owed.counted(owed.image + before[image_end(before) :] if owed.image else before)
+        self.owed, self.has_images = {}, False
 
     @compiled
     def end(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> tuple[dict[bytes, bytes], int]:

@@ -107,9 +107,13 @@ def created(tree: Tree, path: bytes, data_bytes: int) -> None:
             tree.quotas[governed] = None
             tree.quota_trie.add(governed)
         else:
-            totals = tree.totals or SubtreeTotals(tree.records, tree.children, (governed,))
-            _put_usage(tree, path, usage_text(*totals.by_top[governed]))
+            _put_usage(tree, path, usage_text(*(tree.totals or _count(tree, governed)).by_top[governed]))
     _adjust(tree, path, 1, data_bytes)
+
+
+def _count(tree: Tree, top: bytes) -> SubtreeTotals:
+    tree.flush_writes()
+    return SubtreeTotals(tree.records, tree.children, (top,))
 
 
 @compiled
@@ -142,15 +146,15 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
     governed = governing(tree, path)
     if governed is not None:
         stats_path = QUOTA_ROOT + governed + STATS_NAME
-        record = tree.records.get(stats_path)
-        if record is not None:
-            used = parse(records_.data_of(record))  # All of it, as in every release. It is replaced at once.
+        if stats_path in tree.records:
+            # Every server must parse the same bytes, whatever its release. A long text is replaced at once.
+            used = parse(records_.data_of(tree.image(stats_path)))
             _put_usage(tree, stats_path, usage_text(used.znodes + count, used.data_bytes + bytes_))
 
 
 @compiled
 def _put_usage(tree: Tree, stats_path: bytes, text: bytes) -> None:
-    record: bytes = tree.records[stats_path]
+    record: bytes = tree.image(stats_path)
     end = records_.image_end(record)
     mzxid, mtime_ms = int64_at(record, end - MZXID_FROM_END), int64_at(record, end - MTIME_FROM_END)
     tree.put_data(stats_path, text, mzxid, mtime_ms, int32_at(record, end - VERSION_FROM_END))

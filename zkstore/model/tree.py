@@ -24,7 +24,7 @@ from zkstore.model import quota_paths
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
-from zkstore.model.deferred_writes import LONG_BYTES, DeferredWrites
+from zkstore.model.deferred_writes import LONG_BYTES, DeferredWrites, Owed
 from zkstore.model.large_table import LargeTable, PathList, Table, fitted, is_sparse
 from zkstore.model.path_trie import PathTrie
 from zkstore.model.paths import CONFIG, ROOT, is_reserved, parent_of
@@ -304,14 +304,24 @@ class Tree:
         self.records[path] = record
 
     @compiled
+    def image(self, path: bytes) -> bytes:
+        """Return an existing znode's record with its current data, even within a txn. The extras may be missing."""
+        owed: Owed | None = self.deferred_writes.deferring(path)
+        return self.records[path] if owed is None else owed.image
+
+    @compiled
     def put_data(self, path: bytes, data: bytes | None, zxid: i64, time_ms: i64, version: i64) -> bytes:
-        """Set a znode's data, mzxid, mtime and version. Return its new record, whose extras may be cut off."""
+        """Set a znode's data, mzxid, mtime and version. Return what `image` would return now."""
         before: bytes = self.records[path]
         self.touched.setdefault(path, before)
         if len(before) > LONG_BYTES or self.deferred_writes.owed:
             before = self.deferred_writes.before_set(before, path)
         after = with_data(before, records_.image_end(before), data, zxid, time_ms, version)
-        self.records[path] = after
+        owed: Owed | None = self.deferred_writes.deferring(path)
+        if owed is None:
+            self.records[path] = after
+        else:
+            owed.image = after
         self.data_bytes += len(after) - len(before)
         return after
 
@@ -329,6 +339,7 @@ class Tree:
     def remove(self, path: bytes, parent: bytes) -> None:
         """Remove a childless znode."""
         record: bytes = self.records[path]
+        self.data_bytes -= len(path) + records_.image_end(self.image(path)) - IMAGE_OVERHEAD
         del self.records[path]
         if self.deferred_writes.owed:
             self.deferred_writes.owed.pop(path, None)
@@ -337,7 +348,6 @@ class Tree:
         if self._deep:
             self._deep.pop(path, None)
         end = records_.image_end(record)
-        self.data_bytes -= len(path) + end - IMAGE_OVERHEAD
         owner = int64_at(record, end - OWNER_FROM_END)
         if owner:
             _remove_from(self.ephemerals, owner, path)

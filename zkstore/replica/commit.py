@@ -12,7 +12,7 @@ from typing import Final, cast, final
 
 from zkstore.common.slicing import let_threads_run
 from zkstore.errors import InvariantError, SessionMovedError
-from zkstore.model import apply, quotas
+from zkstore.model import apply
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, parent_of
 from zkstore.model.record import image_end, is_stored_only, stat_bytes_of, ttl_ms_of
@@ -230,9 +230,9 @@ class Committer:
         if type(txn) is SetDataTxn or type(txn) is CreateTxn or type(txn) is DeleteTxn or type(txn) is SetAclTxn:
             body = self._change(txn, zxid, proposal.opcode if is_awaited else _NO_REPLY)
         elif type(txn) is MultiTxn:
-            quotas.begin_multi(self._tree, txn.changes)
+            apply.begin_changes(self._tree, txn.changes)
             body = self._multi(proposal.operations if is_awaited else (), proposal.outcomes, txn, zxid)
-            self._tree.totals = None
+            apply.end_changes(self._tree)
         elif type(txn) is ReconfigTxn:
             body = self._reconfig(txn, zxid)
         else:
@@ -435,9 +435,11 @@ class Committer:
 
     @compiled
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: i64) -> None:
+        apply.begin_changes(self._tree, ())
         for path in txn.paths:
             self._count_change()
             self._delete(path, zxid)
+        apply.end_changes(self._tree)
         self._tree.close_session(txn.session_id)
         self._replica.role.on_session_closed(txn.session_id)
         if proposal.connection is not None:
