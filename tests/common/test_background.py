@@ -31,3 +31,16 @@ def test_a_gauge_gives_its_last_figure_while_the_disk_stands_still(monkeypatch: 
     may_measure.set()
     wait_until(lambda: gauge.read() == 3)
     assert next(numbers) == 4, "only one measurement waited for the disk"
+
+
+def test_a_gauge_gives_its_last_figure_while_the_system_refuses_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    gauge = DiskGauge(count(1).__next__, 0)
+    monkeypatch.setattr(background, "_GAUGE_WAIT_S", DEADLINE_S)
+    assert gauge.read() == 1
+    with monkeypatch.context() as refusing:
+        refusing.setattr(threading.Thread, "start", refuse)
+        assert gauge.read() == 1
+    assert gauge.read() == 2

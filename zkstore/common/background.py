@@ -58,7 +58,10 @@ class DiskGauge(Generic[T]):
     def read(self) -> T:
         """Return the figure. Only the first slow measurement is waited for, and only briefly."""
         if self._call is None:
-            self._call = BackgroundCall(self._measure)
+            try:
+                self._call = BackgroundCall(self._measure)
+            except RuntimeError:  # The system refuses another thread. No figure is worth stopping the server.
+                return self._value
             self._call.wait(0.0 if self._is_slow else _GAUGE_WAIT_S)
         if self._call.wait():
             call, self._call = self._call, None

@@ -111,3 +111,17 @@ def test_an_unknown_flag_is_a_usage_error(capsys: pytest.CaptureFixture[str]) ->
     with pytest.raises(SystemExit) as leaving:
         program.main(["--no-such-flag", "1"])
     assert leaving.value.code == 2
+
+
+def test_a_refused_thread_stops_the_server_with_advice_and_another_error_is_not_hidden(monkeypatch, caplog) -> None:
+    errors = [RuntimeError("can't start new thread")]
+
+    def fail(*_) -> None:
+        raise ExceptionGroup("outer", [ExceptionGroup("inner", errors)])
+
+    monkeypatch.setattr(program.trio, "run", fail)
+    assert program.run(None) == 1
+    assert "the limit on threads is reached" in caplog.text
+    errors.append(RuntimeError("a bug"))
+    with pytest.raises(ExceptionGroup, match="outer"):
+        program.run(None)

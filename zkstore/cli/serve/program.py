@@ -131,10 +131,22 @@ def run(config: Config) -> int:
             " memory (the container's limit, ulimit -v), or lower --memory-bytes-max so that it refuses writes"
             " sooner"
         )
+    except* RuntimeError as errors:
+        if errors.split(_is_refused_thread)[1] is not None:
+            raise
+        code = 1
+        logger.critical(
+            "no memory is left for another thread, or the limit on threads is reached: the server stops at once, and"
+            " all acknowledged writes are on disk. Raise that limit (ulimit -v or -u, TasksMax, the container's pids)"
+        )
     except* KeyboardInterrupt:
         logger.info("interrupted while it started")
         code = _INTERRUPTED
     return code
+
+
+def _is_refused_thread(error: BaseException) -> bool:
+    return str(error) == "can't start new thread"  # Python has no class for it.
 
 
 def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, str]) -> int:
