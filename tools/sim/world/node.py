@@ -283,8 +283,9 @@ class Node:
         except CODE_ERRORS as error:
             self._report_exception(error)
             return
-        if self.wanted is not None and host.peer.local_members is None:
-            self.wanted = None
+        peer = host.peer
+        if self.wanted is not None and peer.local_members is None and peer.logged_zxid >= peer.config.version:
+            self.wanted = None  # A real server's record of this waits in the disk's queue, behind the reconfig.
         for other, forked in host.peer.forked_peers.items():
             self.observer.found_fork(self.server_id, other, forked.fork.kind.name)
         for effect in effects:
