@@ -141,6 +141,7 @@ class Node:
         self.is_paused = False
         self.is_lost = False
         self.is_damaged = False
+        self._has_unseen_failure = False
         self.site = ""
         self.lines: Membership | None = None
         self.wanted: Membership | None = None
@@ -194,6 +195,7 @@ class Node:
         self.has_power = not is_power
         self.is_paused = False
         self._inbox.clear()
+        self._has_unseen_failure = False
         self._dials.clear()
         self.world.network.end_life(self.server_id, self.life, is_power=is_power)
         self.world.on_crash(self)
@@ -377,7 +379,12 @@ class Node:
     def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         self._trace(_DISK, f"not on disk: {show(effect)}: {text}" if self.world.trace.is_on else "")
         if self.host is not None:
-            self.post(self.life, self.host.disk_failed, effect, is_full, text)
+            self._has_unseen_failure = True
+            self.post(self.life, self._see_failure, self.host, effect, is_full, text)
+
+    def _see_failure(self, host: SimulatedHost, effect: DiskEffect, is_full: bool, text: str) -> None:
+        self._has_unseen_failure = False
+        host.disk_failed(effect, is_full, text)
 
     def set_trap(self, trap: CrashAt) -> None:
         """Arrange a crash at the disk effect that `trap` names."""
@@ -411,6 +418,8 @@ class Node:
             other = world.nodes.get(effect.to)
             if not world.site or other is None or can_reach(self, other) or can_reach(other, self):
                 world.network.send_gossip(self.server_id, effect.to, self._encode(effect.message))
+        elif self._has_unseen_failure and isinstance(effect, DiskEffect | SetEnsembleVersion):
+            pass  # A real disk's writer, too, drops all tasks until the server has seen the failure.
         elif isinstance(effect, SetEnsembleVersion):
             self.disk.ask(effect)
         elif isinstance(effect, DiskEffect):
