@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Protocol, TypeAlias
 
+from zkstore.model.zxid import epoch_of
 from zkstore.protocol.segment import Segment
 
 LogPosition: TypeAlias = tuple[int, int]
@@ -36,3 +37,32 @@ class SegmentChain(Protocol):
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         """Return the segments after `after_zxid` in order, up to `bytes_max`, but at least one if any exists."""
+
+
+class RecoveredLog(Protocol):
+    """The log as a starting server finds it."""
+
+    def last(self) -> Segment | None:
+        """Return the newest segment, or None if the log is empty."""
+
+    def crc_at(self, zxid: int) -> int | None:
+        """Return the CRC at `zxid`, or None if `zxid` is neither the end of a segment nor the log's start."""
+
+
+def commit_point(log: RecoveredLog, clean_zxid: int, marked_zxid: int) -> int:
+    """Return the zxid up to which a starting member applies its log.
+
+    `clean_zxid` and `marked_zxid` are from the files `clean` and `committed`, and 0 without them.
+
+    The digest in a segment is of a tree that was committed when the segment was proposed. The file `committed` may be
+    ahead of the log. Within an epoch, all logs are prefixes of the leader's, but the end of an earlier epoch may have
+    been dropped.
+    """
+    newest = log.last()
+    if newest is None:
+        return clean_zxid
+    known_zxid = max(newest.digest_zxid, clean_zxid)
+    if marked_zxid <= known_zxid:
+        return known_zxid
+    fits = epoch_of(marked_zxid) == epoch_of(newest.last_zxid) or log.crc_at(marked_zxid) is not None
+    return marked_zxid if fits else known_zxid

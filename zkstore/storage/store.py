@@ -23,10 +23,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.common import failpoints
+from zkstore.consensus.log_reader import commit_point
 from zkstore.errors import DamageError, DiskFullError, MisplacedError, StorageError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model.tree import SessionRecord, Tree
-from zkstore.model.zxid import epoch_of
 from zkstore.protocol import segment, versions
 from zkstore.protocol.segment import Segment
 from zkstore.storage import (
@@ -184,9 +184,8 @@ class Store:
     def recover(self, *, committed_only: bool = False, loaded: tuple[Tree, ImageMark] | None = None) -> Recovered:
         """Recover the tree with every txn that was appended. Call this once, before anything else.
 
-        An ensemble member passes `committed_only`, to apply only the txns that are known to be committed. The digest in
-        a segment is of a tree that was committed when the segment was proposed. The segments after that zxid (`tail`)
-        may still be committed or truncated.
+        An ensemble member passes `committed_only`, to apply only the txns that are known to be committed; see
+        `commit_point`. The segments after that zxid (`tail`) may still be committed or truncated.
 
         `loaded` is the checkpoint's content, if it is already in memory; its tree is modified in place. Raises
         DamageError if the data is corrupt and cannot be repaired locally.
@@ -210,17 +209,17 @@ class Store:
         self._clean_up_incoming()
         self.checkpoint.roll_back()
         marker, unreadable = recovery.try_read_shutdown_marker(self.directory)
-        newest = self.log.last()
-        committed_zxid = max(0 if newest is None else newest.digest_zxid, 0 if marker is None else marker.zxid)
+        up_to_zxid = None
         if committed_only:
-            committed_zxid = self._with_marked_commits(committed_zxid)
+            marked_zxid = backup_markers.read_committed(self.directory.root) or 0
+            up_to_zxid = commit_point(self.log, 0 if marker is None else marker.zxid, marked_zxid)
         recovered = recovery.recover(
             self.log,
             self.checkpoint,
             self.snapshots,
             self.directory.damaged,
             is_suspect=self._is_suspect,
-            up_to_zxid=committed_zxid if committed_only else None,
+            up_to_zxid=up_to_zxid,
             loaded=loaded,
         )
         self._is_suspect = False
@@ -242,17 +241,6 @@ class Store:
         self._checkpoint_zxid = 0 if mark is None else mark.zxid
         self._has_checkpoint_overflowed = mark is not None and self.checkpoint.has_overflowed()
         return recovered
-
-    def _with_marked_commits(self, committed_zxid: int) -> int:
-        """Return the commit point that the server had reached before a crash, if it is later and fits this log.
-
-        Within an epoch, all logs are prefixes of the leader's. The end of an earlier epoch may have been dropped.
-        """
-        marked_zxid = backup_markers.read_committed(self.directory.root) or 0
-        if marked_zxid <= committed_zxid:
-            return committed_zxid
-        fits = epoch_of(marked_zxid) == epoch_of(self.log.end.zxid) or self.log.crc_at(marked_zxid) is not None
-        return marked_zxid if fits else committed_zxid
 
     def append(self, segments: Sequence[Segment]) -> None:
         """Append segments to the log. They are durable when this returns. See `Log.append`."""
