@@ -28,9 +28,10 @@ from zkstore.model.txns import (
 )
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage import envelope, recovery, row_chunks, snapshots
+from zkstore.storage import envelope, row_chunks, snapshots
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.log import Log
+from zkstore.storage.replay import replay
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
@@ -189,10 +190,10 @@ def tree_at(store: Store, zxid: int) -> Tree:
     for snapshot in reversed(store.snapshots.all()):
         if store.log.start.zxid <= snapshot.zxid <= zxid:
             tree, mark = snapshots.load(snapshot)
-            recovery.replay(tree, SegmentEnd(mark.zxid, mark.crc), store.log, up_to_zxid=zxid)
+            replay(tree, SegmentEnd(mark.zxid, mark.crc), store.log, up_to_zxid=zxid)
             return tree
     if store.log.start.zxid > 0:
         raise StorageError(f"history does not reach back to {zxid:#x}", where=store.directory.root)
     tree = Tree.new()
-    recovery.replay(tree, SegmentEnd(0, 0), store.log, up_to_zxid=zxid)
+    replay(tree, SegmentEnd(0, 0), store.log, up_to_zxid=zxid)
     return tree

@@ -16,14 +16,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
-from struct import error as StructError
-from typing import Final
 
 from zkstore.common import failpoints
 from zkstore.errors import DamageError, MisplacedError, StorageError
-from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
-from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import checked_json, image_check, lmdb_probe, snapshots
 from zkstore.storage import snapshots as snapshots_
@@ -32,17 +28,10 @@ from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, to_storage_error
 from zkstore.storage.log import Log
+from zkstore.storage.replay import replay
 from zkstore.storage.segment_chain import ADVICE, MEMBER_ADVICE, SegmentEnd
 from zkstore.storage.snapshots import Snapshot, Snapshots
-from zkstore.storage.tree_image import ImageMark, gc_paused
-
-BAD_TXN_ERRORS: Final = (LookupError, ValueError, TypeError, AttributeError, OverflowError, AssertionError, StructError)
-"""What applying a malformed or misplaced txn raises. Compiled code and Python may raise different ones."""
-
-DIGESTS_KEPT: Final = 64
-"""How many recent digests are kept to compare with those in later segments. A segment's digest lags by the segments
-that were in flight when it was proposed, which is only a handful.
-"""
+from zkstore.storage.tree_image import ImageMark
 
 
 @dataclass(slots=True)
@@ -148,61 +137,11 @@ def _check_log_covers_snapshots(log: Log, snapshots: Snapshots) -> None:
         )
 
 
-def replay(tree: Tree, start: SegmentEnd, log: Log, *, up_to_zxid: int | None = None) -> RecoveryReport:
-    """Apply the log's segments after `start`, the tree's position, up to the end of the log or to `up_to_zxid`.
-
-    Raises a DamageError that names the first untrusted zxid. The tree is unusable after that.
-    """
-    report = RecoveryReport("log")
-    if log.end.zxid < start.zxid or (log.end.zxid == start.zxid and log.end.crc != start.crc):
-        raise _damage(
-            f"the log ends at {log.end.zxid:#x} and not at or after the tree's {start.zxid:#x}", log, start.zxid
-        )
-    with gc_paused():
-        _replay_segments(tree, start, log, up_to_zxid, report)
-    return report
-
-
-def _replay_segments(tree: Tree, start: SegmentEnd, log: Log, up_to_zxid: int | None, report: RecoveryReport) -> None:
-    digests = {start.zxid: tree.digest}
-    for segment in log.read(start.zxid):
-        if up_to_zxid is not None and segment.last_zxid > up_to_zxid:
-            break
-        if report.segments == 0 and (segment.prev_zxid, segment.prev_crc) != start:
-            raise _damage(
-                f"the segment from {segment.first_zxid:#x} continues {segment.prev_zxid:#x},"
-                f" crc {segment.prev_crc:08x}; the tree is of {start.zxid:#x}, crc {start.crc:08x}",
-                log,
-                segment.first_zxid,
-            )
-        if digests.get(segment.digest_zxid, segment.digest) != segment.digest:
-            raise _damage(
-                f"the tree's digest at {segment.digest_zxid:#x} is {digests[segment.digest_zxid]:016x},"
-                f" the log says {segment.digest:016x}",
-                log,
-                segment.digest_zxid,
-            )
-        report.txns += _apply(tree, segment, log)
-        report.segments += 1
-        digests[tree.zxid] = tree.digest
-        if len(digests) > DIGESTS_KEPT:
-            del digests[next(iter(digests))]
-
-
 def _replayed(tree: Tree, start: SegmentEnd, log: Log, report: RecoveryReport, up_to_zxid: int | None) -> Recovered:
     failpoints.hit("recovery.replay")
     replayed = replay(tree, start, log, up_to_zxid=up_to_zxid)
     report.segments, report.txns = replayed.segments, replayed.txns
     return Recovered(tree, log.last(), report)
-
-
-def _apply(tree: Tree, segment: Segment, log: Log) -> int:
-    try:
-        txns = segments_.txns(segment)
-        apply_segment(tree, segment.first_zxid, txns)
-    except BAD_TXN_ERRORS as error:
-        raise _damage(f"a txn of this segment does not fit the tree ({error!r})", log, segment.first_zxid) from error
-    return len(txns)
 
 
 def _recover_without_checkpoint(

@@ -14,7 +14,7 @@ from typing import Final
 
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
-from zkstore.model import apply, quota_paths
+from zkstore.model import quota_paths
 from zkstore.model.paths import CONFIG, ROOT, parent_of
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.txns import (
@@ -29,7 +29,7 @@ from zkstore.model.txns import (
 )
 from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
 from zkstore.protocol import segment as segments_
-from zkstore.storage.recovery import BAD_TXN_ERRORS, DIGESTS_KEPT
+from zkstore.storage.replay import Replay
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.tree_image import TreeCounts
 
@@ -100,43 +100,19 @@ class Overlay:
         tree = partial_tree(before, self.sessions)
         tree.digest, tree.zxid = image.mark.digest, image.mark.zxid
         counts = _counts(tree)
+        replay = Replay(tree, SegmentEnd(image.mark.zxid, image.mark.crc), name=image.name, digests=self.digests)
         try:
-            self._replay(tree, image, log, zxid)
+            for segment in log.segments(image.mark.zxid, zxid):
+                replay.apply(segment, zxid)
+                GUARD.get()()
         except DamageError as error:
             self.damage, self.is_done = error, True
             _roll_back_partial_segment(tree)
+        (self.zxid, self.crc), self.txns = replay.position, replay.txns
         self.digest, self.sessions = tree.digest, tree.sessions
         self.change = TreeCounts(*(after - number for after, number in zip(_counts(tree), counts, strict=True)))
         self.records.update((path, record) for path, record in tree.records.items() if before.get(path) != record)
         self.records.update((path, None) for path in before if path not in tree.records)
-
-    def _replay(self, tree: Tree, image: TreeImage, log: SegmentLog, zxid: int) -> None:
-        """Replay the log onto the tree, and track the progress in `zxid` and `txns`. Raises DamageError."""
-        mark = image.mark
-        digests = self.digests
-        expected = SegmentEnd(mark.zxid, mark.crc)
-        for segment in log.segments(mark.zxid, zxid):
-            if (segment.prev_zxid, segment.prev_crc) != expected:
-                raise _damage(f"the log does not continue the {image.name}", segment.first_zxid)
-            if digests.get(segment.digest_zxid, segment.digest) != segment.digest:
-                raise _damage(
-                    f"the tree's digest at {segment.digest_zxid:#x} is {digests[segment.digest_zxid]:016x},"
-                    f" the log says {segment.digest:016x}",
-                    segment.digest_zxid,
-                )
-            txns = segments_.txns(segment)[: zxid - segment.first_zxid + 1]
-            try:
-                apply.apply_segment(tree, segment.first_zxid, txns)
-            except BAD_TXN_ERRORS as error:
-                raise _damage(f"a txn does not fit the tree ({error!r})", segment.first_zxid) from error
-            GUARD.get()()
-            self.zxid = tree.zxid
-            self.txns += len(txns)
-            self.crc = segment.crc
-            expected = SegmentEnd(segment.last_zxid, segment.crc)
-            digests[tree.zxid] = tree.digest
-            if len(digests) > DIGESTS_KEPT:
-                del digests[next(iter(digests))]
 
 
 class _Touched:
@@ -212,9 +188,3 @@ def _roll_back_partial_segment(tree: Tree) -> None:
 
 def _counts(tree: Tree) -> TreeCounts:
     return TreeCounts(len(tree.records), tree.data_bytes, sum(map(len, tree.ephemerals.values())))
-
-
-def _damage(message: str, zxid: int) -> DamageError:
-    error = DamageError(message)
-    error.zxid = zxid
-    return error

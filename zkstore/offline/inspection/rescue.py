@@ -28,7 +28,8 @@ from zkstore.protocol import segment as segments_
 from zkstore.storage import tree_image
 from zkstore.storage.lmdb_file.page_file import NO_PAGE, PageFile
 from zkstore.storage.lmdb_file.tables import tables
-from zkstore.storage.recovery import BAD_TXN_ERRORS, DIGESTS_KEPT
+from zkstore.storage.replay import BAD_TXN_ERRORS, Replay
+from zkstore.storage.segment_chain import SegmentEnd
 
 _CRC_POLYNOMIAL: Final = 0xEDB88320
 _AFTER_ALL_PATHS: Final = b"0"
@@ -245,12 +246,12 @@ def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: 
 
     Return whether the tree has matched the newest stored digest. A later write may have replaced a damaged value.
     """
-    digests, crc, clean = {tree.zxid: tree.digest}, images(source)[0].crc, source.info.clean
+    replay, clean = Replay(tree, SegmentEnd(tree.zxid, images(source)[0].crc)), source.info.clean
     for segment in source.segments(tree.zxid):
-        if (segment.prev_zxid, segment.prev_crc) != (tree.zxid, crc):
+        if not replay.is_next(segment):
             break
-        if segment.digest_zxid in digests:
-            is_verified = digests[segment.digest_zxid] == segment.digest
+        if (matches := replay.digest_matches(segment)) is not None:
+            is_verified = matches
         for zxid, txn in enumerate(segments_.txns(segment), segment.first_zxid):
             try:
                 apply_segment(tree, zxid, [txn])
@@ -259,8 +260,6 @@ def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: 
                 tree.seal()
                 tree.zxid = zxid
                 is_verified = False
-                digests.clear()
-        digests[tree.zxid], crc = tree.digest, segment.crc
-        if len(digests) > DIGESTS_KEPT:
-            del digests[next(iter(digests))]
+                replay.digests.clear()
+        replay.note_applied(segment)
     return tree.digest == clean.digest if clean is not None and clean.zxid == tree.zxid else is_verified
