@@ -16,6 +16,7 @@ from zkstore.replica.standalone import standalone_member
 from zkstore.server.config.config import Config
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.host import Host
+from zkstore.server.host.machine import RealMachine, WriterThread
 from zkstore.server.host.peers import NoPeers
 from zkstore.server.view import ServerView
 from zkstore.storage.store import Store
@@ -38,8 +39,9 @@ class World:
         )
         member = standalone_member(self.replica)
         member.start()
-        checkpoints = Checkpoints(tree, self.store, checkpoint_txns=1000)
-        self.host = Host(member, self.store, checkpoints, NoPeers())
+        machine = RealMachine(self.store)
+        checkpoints = Checkpoints(tree, machine, checkpoint_txns=1000)
+        self.host = Host(member, machine, checkpoints, NoPeers(), WriterThread, machine.open_marker)
         listeners = listen("127.0.0.1", 0, None)
         self.port = ClientPort(
             self.replica,

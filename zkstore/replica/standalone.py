@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from zkstore.consensus import membership
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
@@ -51,6 +53,7 @@ def standalone_member(
     ensemble_id: bytes | None = None,
     version: int = versions.FIRST,
     leaves_ensemble: bool = False,
+    make: Callable[..., Member] = Member,
 ) -> Member:
     """Return the state machine of a standalone server. `replica` must have applied its whole log.
 
@@ -71,4 +74,4 @@ def standalone_member(
     promised_epoch = max(promised_epoch, epoch)
     enrolment = FRESH if ensemble_id is None else ENROLLED
     state = DurableState(promised_epoch, max(adopted_epoch, epoch), zxid, crc, zxid, ensemble_id, enrolment)
-    return Member(settings, members, state, StandaloneHistory(replica), replica, names_members=False)
+    return make(settings, members, state, StandaloneHistory(replica), replica, names_members=False)

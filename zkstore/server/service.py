@@ -53,6 +53,7 @@ from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.closing_sessions import finish_closing_sessions
 from zkstore.server.host.host import Host
 from zkstore.server.host.limit_worker import LimitWorker
+from zkstore.server.host.machine import RealMachine, WriterThread
 from zkstore.server.host.scrubber import Scrubber
 from zkstore.server.host.ticker import Ticker
 from zkstore.server.load.load_monitor import LoadMonitor
@@ -119,9 +120,18 @@ class Service:
         self.ports = open_ports(config)
         plain, secure = self.ports.plain, self.ports.secure
         self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
-        self.checkpoints = Checkpoints(recovered.tree, store, checkpoint_txns=config.checkpoint_txns)
+        machine = self._machine = RealMachine(store)
+        self.checkpoints = Checkpoints(recovered.tree, machine, checkpoint_txns=config.checkpoint_txns)
         self.cluster = self._make_cluster(config, auth)
-        self.host = Host(self.member, store, self.checkpoints, self.cluster.peers, self._check_memory)
+        self.host = Host(
+            self.member,
+            machine,
+            self.checkpoints,
+            self.cluster.peers,
+            WriterThread,
+            machine.open_marker,
+            self._check_memory,
+        )
         self.port = self._make_port(config, auth)
         self.cluster.attach(self.host, self.port)
         self._load_monitor = LoadMonitor(self.replica, config)
@@ -161,7 +171,7 @@ class Service:
             return Cluster(
                 config,
                 self.member,
-                self._store,
+                self._machine,
                 self.checkpoints,
                 certificates=auth.peer_certificates,
                 token=self.token,
@@ -281,14 +291,9 @@ class Service:
             elif not self.replica.ready:
                 break
         self.port.close()
-        if self.host.disk.deferred or self._store.log.end.zxid < self.replica.tree.zxid:
-            return  # The disk is too full for the last segments. The leader resends them after the restart.
-        tree = self.replica.tree
-        await self.checkpoints.write_final()
-        with contextlib.suppress(DiskFullError):  # The next start records it.
-            boot.record_version(self._store, self.member, is_ending=True)
-        failpoints.hit("service.before_note")
-        self.shutdown_marker = ShutdownMarker(tree.zxid, tree.digest, wall_ms())
+        if await self.host.finish():
+            failpoints.hit("service.before_note")
+            self.shutdown_marker = ShutdownMarker(self.replica.tree.zxid, self.replica.tree.digest, wall_ms())
 
     def _dispatch(self, event: Callable[[], None]) -> None:
         """Run a member event that happened outside the client port's loop."""

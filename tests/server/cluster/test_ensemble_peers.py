@@ -30,11 +30,13 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest
 from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import ensemble_peers
-from zkstore.server.cluster.ensemble_peers import EnsemblePeers, SnapshotSender
+from zkstore.server.cluster.ensemble_peers import EnsemblePeers
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.host import host
 from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.machine import RealMachine
+from zkstore.server.host.snapshot_sender import SnapshotSender
 from zkstore.server.service import Service, open_service
 from zkstore.storage import segment_chain
 from zkstore.storage.catch_up_log import CatchUpLog
@@ -280,7 +282,7 @@ async def test_the_data_of_a_standalone_server_can_start_an_ensemble(
 async def test_the_last_one_to_stop_waits_for_nobody_to_take_over(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ensemble_peers, "_RESIGN_S_MAX", math.inf)
+    monkeypatch.setattr("zkstore.server.host.ensemble._RESIGN_S_MAX", math.inf)
     patient = {n: replace(config, tick_ms=60_000) for n, config in configs.items()}
     async with running(patient) as services:
         leader = leader_of(services)
@@ -566,7 +568,8 @@ async def two() -> AsyncIterator[Ensemble]:
 
 async def sent(two: Ensemble, store: Store, history: History, *wanted: int, number: int = -1) -> int:
     """Send a snapshot, and return the zxid of the tree that the learner gets."""
-    trees = SnapshotSender(store, Checkpoints(history.tree, store, checkpoint_txns=1_000), two[1].port)
+    machine = RealMachine(store)
+    trees = SnapshotSender(machine, Checkpoints(history.tree, machine, checkpoint_txns=1_000), two[1].port)
     link = await two.link(2, 1, number)
     found: list[tuple[int, int] | None] = []
 
@@ -602,7 +605,8 @@ async def test_a_tree_older_than_the_learners_is_never_sent_though_the_disk_take
     two: Ensemble, store: Store, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     let_no_snapshot_be_copied(store, monkeypatch)
-    trees = SnapshotSender(store, Checkpoints(history.tree, store, checkpoint_txns=1_000), two[1].port)
+    machine = RealMachine(store)
+    trees = SnapshotSender(machine, Checkpoints(history.tree, machine, checkpoint_txns=1_000), two[1].port)
     link = await two.link(2, 1)
     with pytest.raises(StorageError, match="no snapshot could be made for a learner"):
         await trees.send(link, E1 + 6)

@@ -39,7 +39,6 @@ class FakeLinks:
         self.members: dict[int, Any] = {}
         self.listeners: list[Listener] = []
         self.clients: list[str] = []  # the client addresses that were requested
-        self.overruled: list[int] = []
         self.agreed: list[Membership] = []
 
     def set_members(self, members: dict[int, Any]) -> None:
@@ -77,7 +76,7 @@ def make(
     links = FakeLinks()
     told = EnsembleConfig(1, named, init_limit=10, sync_limit=5)
     peer_addresses = PeerAddresses(
-        cast(Peer, peer), cast(PeerLinks, links), told, links.move_clients, links.overruled.append, links.agreed.append
+        cast(Peer, peer), cast(PeerLinks, links), told, links.move_clients, links.agreed.append
     )
     peer_addresses.refresh()
     return peer_addresses, peer, links
@@ -194,12 +193,11 @@ def test_local_lines_that_apply_are_used_until_they_are_committed() -> None:
     lines = parse("server.1=h1:2888:3888;2181\nserver.2=new:2888:3888;2181")
     peer_addresses, peer, links = make(agreed, local_members=lines)
     assert links.members[2] == [("new", 2888), ("h2", 2888)]
-    assert links.overruled == links.agreed == []
+    assert links.agreed == []
     peer.config, peer.local_members = replace(lines, version=2 << 32), None
     peer_addresses.refresh()
     peer_addresses.refresh()
     assert links.members[2] == [("new", 2888)]
-    assert links.overruled == [OLD.members_crc]
     assert links.agreed == [peer.config]
 
 

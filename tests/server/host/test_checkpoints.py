@@ -18,7 +18,9 @@ from zkstore.errors import DamageError, DiskFullError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import MULTI, MultiTxn
 from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.machine import RealMachine
 from zkstore.server.runtime import memory
+from zkstore.storage import history_archive
 from zkstore.storage.store import HistoryGauge, Store
 
 pytestmark = pytest.mark.trio
@@ -67,7 +69,7 @@ async def test_a_quiet_server_gives_the_memory_of_a_large_checkpoint_back(
 ) -> None:
     given_back: list[None] = []
     monkeypatch.setattr(memory, "release_free_memory", lambda: given_back.append(None))
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=10)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=10)
     fill(count)
     assert await checkpoints.write()
     assert len(given_back) == times
@@ -76,7 +78,7 @@ async def test_a_quiet_server_gives_the_memory_of_a_large_checkpoint_back(
 async def test_a_checkpoint_is_written_once_enough_has_changed(
     mock_clock: trio.testing.MockClock, store: Store, history: History, fill: Fill, nursery: trio.Nursery
 ) -> None:
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=10)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=10)
     nursery.start_soon(checkpoints.run)
     await trio.testing.wait_all_tasks_blocked()
     fill(9)
@@ -95,7 +97,7 @@ async def test_a_checkpoint_is_written_once_enough_has_changed(
 async def test_a_txn_that_changes_many_znodes_counts_as_many(
     mock_clock: trio.testing.MockClock, store: Store, history: History, nursery: trio.Nursery
 ) -> None:
-    nursery.start_soon(Checkpoints(history.tree, store, checkpoint_txns=5).run)
+    nursery.start_soon(Checkpoints(history.tree, RealMachine(store), checkpoint_txns=5).run)
     await trio.testing.wait_all_tasks_blocked()
     for first, expected in ((0, 0), (5, 2)):
         store.append([history.add(create_all(range(first, first + 5)), epoch=0)])
@@ -108,7 +110,7 @@ async def test_a_checkpoint_is_written_too_once_the_log_has_grown_by_much(
     mock_clock: trio.testing.MockClock, store: Store, history: History, fill: Fill, nursery: trio.Nursery
 ) -> None:
     store.history_bytes_max = 80 << 20
-    nursery.start_soon(Checkpoints(history.tree, store, checkpoint_txns=1_000_000).run)
+    nursery.start_soon(Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1_000_000).run)
     await trio.testing.wait_all_tasks_blocked()
     name = b"/n%d" % len(history.tree.records)
     fill(1)
@@ -127,7 +129,7 @@ async def test_what_was_replayed_at_the_start_counts_too(
     mock_clock: trio.testing.MockClock, store: Store, history: History, fill: Fill, nursery: trio.Nursery
 ) -> None:
     fill(10)
-    nursery.start_soon(Checkpoints(history.tree, store, checkpoint_txns=10).run)
+    nursery.start_soon(Checkpoints(history.tree, RealMachine(store), checkpoint_txns=10).run)
     await trio.testing.wait_all_tasks_blocked()
     await pass_time(mock_clock, 1)
     assert checkpoint_zxid(store) == 10
@@ -139,7 +141,7 @@ async def test_a_checkpoint_is_the_tree_at_its_beginning_however_long_it_takes(
 ) -> None:
     fill(2000)
     at_begin = dict(history.tree.records)
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1)
     put, puts = store.put_checkpoint, []
 
     def put_and_change(znodes: list[tuple[bytes, bytes | None]]) -> None:
@@ -170,7 +172,7 @@ def newest_snapshot(store: Store) -> int:
 async def test_a_snapshot_is_copied_after_the_first_checkpoint_and_then_now_and_again(
     mock_clock: trio.testing.MockClock, store: Store, history: History, fill: Fill
 ) -> None:
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=60)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1, snapshot_every_s=60)
     newest = []
     for pause_s in (0, 30, 31):
         mock_clock.jump(pause_s)
@@ -184,7 +186,7 @@ async def test_a_log_that_grows_fast_does_not_wait_for_the_next_snapshot(
     mock_clock: trio.testing.MockClock, store: Store, history: History, fill: Fill
 ) -> None:
     store.history_bytes_max = 8
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1)
     newest = []
     for _ in range(2):
         fill(200)
@@ -203,7 +205,7 @@ async def test_without_space_there_is_no_checkpoint_and_a_later_one_has_it_all(
     step: str,
 ) -> None:
     fill(5)
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1)
 
     def fail(*_: object) -> None:
         raise DiskFullError("no space left")
@@ -235,7 +237,7 @@ async def test_a_failed_checkpoint_is_tried_again_after_a_while(
         raise DiskFullError("no space left")
 
     monkeypatch.setattr(store, "begin_checkpoint", fail)
-    nursery.start_soon(Checkpoints(history.tree, store, checkpoint_txns=1).run)
+    nursery.start_soon(Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1).run)
     await trio.testing.wait_all_tasks_blocked()
     fill(5)
     await pass_time(mock_clock, 1)
@@ -249,7 +251,7 @@ async def test_a_failed_checkpoint_is_tried_again_after_a_while(
 
 async def test_a_checkpoint_that_is_cancelled_leaves_the_one_before(store: Store, history: History, fill: Fill) -> None:
     fill(5)
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1)
     assert await checkpoints.write()
     fill(1000)
     with trio.CancelScope() as scope:
@@ -287,7 +289,7 @@ async def test_a_history_failure_does_not_affect_the_checkpoint(
         raise error
 
     monkeypatch.setattr(store, step, fail)
-    assert await Checkpoints(history.tree, store, checkpoint_txns=1).write()
+    assert await Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1).write()
     assert checkpoint_zxid(store) == 5
     assert message in caplog.text
 
@@ -298,7 +300,7 @@ async def test_history_gives_way_on_a_disk_without_space_for_a_snapshot(
     def fail() -> None:
         raise DiskFullError("no space left")
 
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=0)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1, snapshot_every_s=0)
     fill(5)
     assert await checkpoints.write()
     monkeypatch.setattr(store, "take_snapshot", fail)
@@ -311,7 +313,7 @@ async def test_history_gives_way_on_a_disk_without_space_for_a_snapshot(
 async def test_no_checkpoint_starts_while_another_tree_is_about_to_arrive(
     store: Store, history: History, fill: Fill
 ) -> None:
-    checkpoints = Checkpoints(Tree.new(), store, checkpoint_txns=1)
+    checkpoints = Checkpoints(Tree.new(), RealMachine(store), checkpoint_txns=1)
     fill(3)
     checkpoints.pause()
     assert not await checkpoints.write()
@@ -322,7 +324,7 @@ async def test_no_checkpoint_starts_while_another_tree_is_about_to_arrive(
 
 
 async def test_a_snapshot_that_is_needed_now_is_made_now(store: Store, history: History, fill: Fill) -> None:
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1)
     for _ in range(2):
         fill(3)
         assert await checkpoints.write()
@@ -336,7 +338,7 @@ async def test_a_snapshot_that_is_needed_now_is_made_now(store: Store, history: 
 async def test_a_snapshot_is_throttled_only_while_nobody_waits_for_it(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    checkpoints, is_urgent = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=0), []
+    checkpoints, is_urgent = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1, snapshot_every_s=0), []
     take = store.take_snapshot
 
     def taken() -> object:
@@ -359,7 +361,7 @@ async def test_a_checkpoint_keeps_up_with_a_tree_that_grows_fast(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch, in_one_txn: bool
 ) -> None:
     """Thousands of znodes are created during each slice. A checkpoint must not leave a larger backlog than it found."""
-    checkpoints, put = Checkpoints(history.tree, store, checkpoint_txns=1), store.put_checkpoint
+    checkpoints, put = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1), store.put_checkpoint
 
     def put_slowly(znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
         put(znodes)
@@ -378,7 +380,7 @@ async def test_a_checkpoint_keeps_up_with_a_tree_that_grows_fast(
 async def test_what_would_take_long_is_left_to_the_next_start_when_the_server_ends(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1)
     fill(3)
     await checkpoints.write()
     fill(1_000)
@@ -396,7 +398,7 @@ async def test_what_would_take_long_is_left_to_the_next_start_when_the_server_en
 async def test_an_abandoned_copy_leaves_nothing_behind(
     store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1)
     fill(3)
     monkeypatch.setattr(store, "finish_checkpoint", ended_by(checkpoints, store.finish_checkpoint))
     monkeypatch.setattr("zkstore.server.host.checkpoints._SHUTDOWN_DEADLINE_S", 0.0)
@@ -423,19 +425,19 @@ async def test_all_that_follows_a_tree_from_elsewhere_can_be_seen(tmp_path: Path
     leader.add(create(b"/a", b"first"), epoch=0)
     incoming = store.begin_incoming()
     send(leader, incoming)
-    checkpoints = Checkpoints(store.install(incoming).tree, store, checkpoint_txns=1)
+    checkpoints = Checkpoints(store.install(incoming).tree, RealMachine(store), checkpoint_txns=1)
     for version, data in enumerate((b"other", b"third"), 1):
         store.append([leader.add(set_data(b"/a", data, version), epoch=0)])
 
     def seen(where: Store) -> list[bytes]:
         return [tree_at(where, zxid).records[b"/a"][4:9] for zxid in (1, 2, 3)]
 
-    copied = Store.open(await checkpoints.copy_history())
+    copied = Store.open(await checkpoints.copy_history(lambda: history_archive.copy(store.directory, 1 << 30)))
     copied.recover()
     assert seen(copied) == [b"first", b"other", b"third"]
     copied.close()
 
-    assert await Checkpoints(leader.tree, store, checkpoint_txns=1).write()
+    assert await Checkpoints(leader.tree, RealMachine(store), checkpoint_txns=1).write()
     assert checkpoint_zxid(store) == 3
     assert seen(store) == [b"first", b"other", b"third"]
     store.close()
@@ -444,7 +446,7 @@ async def test_all_that_follows_a_tree_from_elsewhere_can_be_seen(tmp_path: Path
 async def test_a_checkpoint_of_a_tree_that_is_ahead_of_its_log_waits_for_the_log(
     mock_clock: trio.testing.MockClock, store: Store, history: History, fill: Fill, nursery: trio.Nursery
 ) -> None:
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=10)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=10)
     fill(5)
     late = history.add(create(b"/late"), epoch=0)
     written: list[bool] = []
@@ -469,7 +471,7 @@ async def test_under_a_memory_limit_a_capture_releases_what_is_written(
     captures = []
     begin_capture = Tree.begin_capture
     monkeypatch.setattr(Tree, "begin_capture", lambda tree: captures.append(begin_capture(tree)) or captures[0])
-    assert await Checkpoints(history.tree, store, checkpoint_txns=1).write()
+    assert await Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1).write()
     assert list(captures[0].paths.values()) == [None] * len(history.tree.records)
 
 
@@ -482,7 +484,7 @@ async def test_a_large_tree_is_copied_in_proportion_to_the_log_and_the_budget_ho
 ) -> None:
     monkeypatch.setattr("zkstore.server.host.checkpoints._CHEAP_CHECK_S", math.inf)
     store.history_bytes_max = 64 << 20
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1_000)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1_000)
     store.append([history.add(*(create(b"/n%d" % number, bytes(1 << 20)) for number in range(6)), epoch=0)])
     assert await checkpoints.write()
     nursery.start_soon(checkpoints.run)
@@ -499,7 +501,7 @@ async def test_a_large_tree_is_copied_in_proportion_to_the_log_and_the_budget_ho
 
 
 async def test_a_snapshot_that_is_not_worth_its_bytes_is_left_to_a_learner(store: Store, history: History) -> None:
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=1, snapshot_every_s=0)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=1, snapshot_every_s=0)
     for number, size in enumerate((5 << 20, 1)):
         store.append([history.add(create(b"/n%d" % number, bytes(size)), epoch=0)])
         with pytest.MonkeyPatch.context() as patch:
@@ -522,7 +524,7 @@ async def test_changes_all_over_a_large_tree_wait_for_up_to_three_intervals(
 ) -> None:
     monkeypatch.setattr("zkstore.server.host.checkpoints._ZNODES_PER_INTERVAL", 100)
     monkeypatch.setattr("zkstore.server.host.checkpoints._MANY_ZNODES", 10)
-    checkpoints = Checkpoints(history.tree, store, checkpoint_txns=40)
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=40)
     fill(znodes)
     assert await checkpoints.write()
     nursery.start_soon(checkpoints.run)

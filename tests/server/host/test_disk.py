@@ -34,6 +34,7 @@ from zkstore.protocol.versions import FIRST
 from zkstore.server.host import disk as disks
 from zkstore.server.host.disk import Disk, SyncLatency
 from zkstore.server.host.disk_tasks import Probe, Task, TaskReport
+from zkstore.server.host.machine import RealMachine, WriterThread
 from zkstore.storage import directory as directories
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.log_metadata import Epochs
@@ -45,7 +46,7 @@ from zkstore.storage.tree_image import ImageMark
 @pytest.fixture
 def disk(store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
     monkeypatch.setattr(disks, "_RETRY_S", 0.01)
-    disk = Disk(store, threading.Lock())
+    disk = Disk(RealMachine(store), WriterThread)
     yield disk
     disk.close()
 
@@ -238,9 +239,9 @@ def test_a_tree_that_does_not_match_its_digest_replaces_nothing(store: Store, di
 
 
 def test_an_arriving_tree_waits_for_the_checkpoint_that_is_being_written(store: Store, history: History) -> None:
-    lock = threading.Lock()
-    disk = Disk(store, lock)
-    with lock:
+    machine = RealMachine(store)
+    disk = Disk(machine, WriterThread)
+    with machine.tree_lock:
         disk.submit(arriving(history.tree, history.tree.digest))
         finish(disk, 3)
         while select.select([disk.descriptor], [], [], 0.2)[0]:  # a wakeup may arrive after its report was taken
@@ -354,7 +355,7 @@ def test_a_disk_that_is_full_at_the_end_keeps_nobody_waiting(
 ) -> None:
     monkeypatch.setattr(disks, "_RETRY_S", 3600)
     FullDisk(store, monkeypatch)
-    disk = Disk(store, threading.Lock())
+    disk = Disk(RealMachine(store), WriterThread)
     disk.submit(tasks, are_safe=True)
     finish_all(disk)
     assert disk.deferred

@@ -6,8 +6,7 @@ import logging
 import select
 import threading
 from collections.abc import Iterator, Sequence
-from types import SimpleNamespace
-from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -21,12 +20,11 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
-from zkstore.server.host import disk_tasks
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.disk_tasks import Probe, TaskReport
 from zkstore.server.host.host import Host
+from zkstore.server.host.machine import WriterThread
 from zkstore.server.host.peers import NoPeers
-from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.request_path
 
@@ -81,12 +79,16 @@ class World:
         )
         member = standalone_member(self.replica)
         member.start()
-        checkpoints = SimpleNamespace(lock=threading.Lock(), resume=lambda tree: None)
-        self.host = Host(member, cast(Store, cast(Any, self.disk)), cast(Checkpoints, checkpoints), NoPeers())
+        checkpoints = Mock(Checkpoints)
+        machine = Mock(store=disk, monotonic_ms=lambda: 0, precise_ns=self._clock_ns)
+        self.host = Host(member, machine, checkpoints, NoPeers(), WriterThread, machine.open_marker)
         self.client = self.replica.open_connection(("127.0.0.1", 1))
         self.replica.receive_all([(self.client, connect_request())])
         self.write_out()
         self.codes()
+
+    def _clock_ns(self) -> int:
+        return self.replica.turns.clock() + int(self.disk.clock_s * 1e9)
 
     def write(self, *numbers: int) -> None:
         """Send requests whose xid is their number, without handing them to the disk yet."""
@@ -132,10 +134,8 @@ def replies(connection: ClientConnection) -> list[Reply]:
 
 
 @pytest.fixture
-def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    disk = FakeDisk()
-    monkeypatch.setattr(disk_tasks, "time", SimpleNamespace(perf_counter=lambda: disk.clock_s))
-    world = World(disk)
+def world() -> Iterator[World]:
+    world = World(FakeDisk())
     yield world
     world.disk.gate.set()
     world.host.close()

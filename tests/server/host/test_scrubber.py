@@ -22,6 +22,7 @@ from zkstore.history.files import HistoryFiles
 from zkstore.protocol import segment as segments_
 from zkstore.server.health.scrubs import ScrubStatus
 from zkstore.server.host.disk_tasks import Probe, Writer
+from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.scrubber import Scrubber
 from zkstore.storage import repair, row_chunks, scrub, snapshots
 from zkstore.storage.checkpoint import Znodes
@@ -82,7 +83,7 @@ async def test_a_costly_check_puts_the_next_snapshot_off_until_the_log_grows_too
     mock_clock: trio.testing.MockClock, server: OpenStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     taken_s: list[float] = []
-    monkeypatch.setattr(server.checkpoints, "_take_snapshot", lambda: taken_s.append(mock_clock.current_time()) or 2.0)
+    monkeypatch.setattr(RealMachine, "take_snapshot", lambda *_: taken_s.append(mock_clock.current_time()) or 2.0)
     for pause_s, history_bytes_max in ((0, 1 << 30), (61, 1 << 30), (39, 1 << 30), (61, 2)):
         mock_clock.jump(pause_s)
         server.store.history_bytes_max = history_bytes_max
@@ -124,7 +125,7 @@ async def test_what_is_moved_away_is_back_without_a_scrub(server: OpenStore, nam
 async def test_a_write_that_meets_a_deleted_log_puts_it_back_and_succeeds(server: OpenStore) -> None:
     server.write(2)
     shutil.rmtree(server.root / "log")
-    [report] = Writer(server.store, server.checkpoints.lock).execute([Probe()])
+    [report] = Writer(RealMachine(server.store)).execute([Probe()])
     assert report.error is None
     server.check_restart()
 
@@ -158,7 +159,7 @@ async def test_other_data_in_the_place_of_a_deleted_directory_is_left_alone(serv
     Store.open(other := server.root.with_name("other")).close()
     other.replace(server.root)
     before = {file: file.read_bytes() for file in server.root.rglob("*") if file.is_file()}
-    [report] = Writer(server.store, server.checkpoints.lock).execute([Probe()])
+    [report] = Writer(RealMachine(server.store)).execute([Probe()])
     assert report.error is not None and not report.is_fatal
     assert not await server.scrubber.repair()
     assert {file: file.read_bytes() for file in server.root.rglob("*") if file.is_file()} == before
@@ -266,7 +267,7 @@ async def test_a_standalone_server_refuses_an_append_that_meets_damage_and_goes_
         digest=server.tree.digest,
         prev_crc=last.crc,
     )
-    writer = Writer(server.store, server.checkpoints.lock, is_standalone=True)
+    writer = Writer(RealMachine(server.store), is_standalone=True)
     [report] = writer.execute([Append(segment)])
     assert isinstance(report.error, DiskFullError)
     assert not report.is_fatal

@@ -26,6 +26,7 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.server.health.scrubs import ScrubStatus
 from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.scrubber import Scrubber
 from zkstore.storage import snapshots
 from zkstore.storage.lmdb_file.page_file import PageFile
@@ -60,7 +61,7 @@ class OpenStore:
         self.root = root
         self.store = Store.open(root, map_bytes=MAP_BYTES)
         self.tree = self.store.recover().tree
-        self.checkpoints = Checkpoints(self.tree, self.store, checkpoint_txns=1_000)
+        self.checkpoints = Checkpoints(self.tree, RealMachine(self.store), checkpoint_txns=1_000)
         self.status = ScrubStatus()
         self.scrubber = Scrubber(self.store, self.checkpoints, self.status, 0)
         self._writer = SampleWriter(self.tree, self.store.log.end.crc)

@@ -30,6 +30,7 @@ from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.server.health.scrubs import ScrubStatus
 from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.scrubber import Scrubber
 from zkstore.storage import lmdb_probe
 from zkstore.storage.store import Store
@@ -182,7 +183,9 @@ def _run_beside_server(sample: Sample, damage: DirectoryDamage, scratch: Path, r
     """Damage the files of an open store and copy them. Then let it scrub, write and crash."""
     store, writer = sample.start(scratch)
     try:
-        scrubber = Scrubber(store, Checkpoints(writer.tree, store, checkpoint_txns=1_000), status := ScrubStatus(), 0)
+        scrubber = Scrubber(
+            store, Checkpoints(writer.tree, RealMachine(store), checkpoint_txns=1_000), status := ScrubStatus(), 0
+        )
         apply(sample, damage, scratch)
         if run is not None:
             commands = Commands(sample, damage, scratch, run)

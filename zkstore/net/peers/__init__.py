@@ -9,6 +9,5 @@ authentication    proves knowledge of the ensemble's secret
 dialler           dials other servers
 gossip            the persistent connections that carry votes
 queries           asks another server for a report, on those connections
-snapshot_sender   sends the whole tree to a learner
 log               rate-limited warnings about peers
 """

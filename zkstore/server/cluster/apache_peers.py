@@ -46,6 +46,8 @@ from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.disk_tasks import MarkEpochSettled, Task
 from zkstore.server.host.peers import AttemptLog
 from zkstore.server.host.role_metrics import RoleMetrics
+from zkstore.storage import history_archive
+from zkstore.storage.store import Store
 
 logger = logging.getLogger(__name__)
 
@@ -100,6 +102,7 @@ class ApachePeers:
     def __init__(
         self,
         member: Member,
+        store: Store,
         checkpoints: Checkpoints,
         config: EnsembleConfig,
         *,
@@ -120,7 +123,7 @@ class ApachePeers:
         self._replica = member.replica
         self._config = config
         self._observer_id = config.server_id
-        self._checkpoints = checkpoints
+        self._store, self._checkpoints = store, checkpoints
         self._digest_check = member.replica.apply_hook = DigestCheck(member.replica, self._on_digest_mismatch)
         self._dispatch = dispatch
         self._record = record
@@ -219,7 +222,7 @@ class ApachePeers:
             self._reason = f"the connection to the leader broke ({_error_text(errors.exceptions[0])})"
         finally:
             self._interpreter, self._scope = None, None
-            self._checkpoints.expect(None)
+            self._store.expect_incoming(None)
             if self._reason:
                 self._attempts.info(f"{link.name}: {self._reason}")
             self._lose_link()
@@ -382,7 +385,7 @@ class ApachePeers:
             self._differs = False
             await in_thread(self._log_differences, arrival)
             self._compared_at_snapshot = self._replica.stats.digests_compared
-        self._checkpoints.expect(arrival.tree)
+        self._store.expect_incoming(arrival.tree)
         if self._link is not None:
             member, link = self._member, self._link
             self._dispatch(partial(member.on_message, link, arrival.begin))
@@ -394,7 +397,8 @@ class ApachePeers:
         tree = self._replica.tree
         if not counter_of(tree.zxid) and not has_user_znodes(tree):
             return  # Nothing was written yet.
-        kept = await self._checkpoints.copy_history()
+        copy = partial(history_archive.copy, self._store.directory, self._store.history_bytes_max)
+        kept = await self._checkpoints.copy_history(copy)
         logger.warning(
             "the leader sends its whole tree in place of the txns after %#x. The history until then is kept in %s,"
             " where `zkstore inspect` reads it",

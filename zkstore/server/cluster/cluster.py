@@ -32,6 +32,7 @@ from zkstore.server.health.facts import Facts
 from zkstore.server.host import boot
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.host import Host
+from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.peers import NoPeers, Peers
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -89,7 +90,7 @@ class Cluster:
         self,
         config: Config,
         member: Member,
-        store: Store,
+        machine: RealMachine,
         checkpoints: Checkpoints,
         *,
         certificates: Certificates | None,
@@ -101,7 +102,7 @@ class Cluster:
     ) -> None:
         self._config = config
         self._member = member
-        self._store = store
+        self._machine, self._store = machine, machine.store
         self._checkpoints = checkpoints
         self._certificates = certificates
         self._dispatch = dispatch
@@ -159,6 +160,7 @@ class Cluster:
 
             return ApachePeers(
                 self._member,
+                self._store,
                 self._checkpoints,
                 ensemble,
                 dispatch=self._dispatch,
@@ -170,7 +172,7 @@ class Cluster:
 
         peers = EnsemblePeers(
             self._member,
-            self._store,
+            self._machine,
             self._checkpoints,
             ensemble,
             boot.open_peer_port(ensemble, self._member.peer.own_line or ensemble.me),

@@ -21,9 +21,8 @@ logger = logging.getLogger(__name__)
 class PeerAddresses:
     """Keeps a server's links in line with its peer's configuration. Call `refresh` periodically.
 
-    `on_client_move` is called with this server's old and new line when its client addresses change. `on_lines_outdated`
-    is called with the `members_crc` of its server lines once they no longer apply. From then on, `on_members` is called
-    with the members in effect, in the form that this server's files should have.
+    `on_client_move` is called with this server's old and new line when its client addresses change. Once its lines no
+    longer apply, `on_members` is called with the members in effect, in the form that this server's files should have.
     """
 
     def __init__(
@@ -32,17 +31,14 @@ class PeerAddresses:
         links: PeerLinks,
         config: EnsembleConfig,
         on_client_move: Callable[[ServerLine, ServerLine], None],
-        on_lines_outdated: Callable[[int], None],
         on_members: Callable[[Membership], None],
     ) -> None:
         self._peer = peer
         self._links = links
         self._config = config
         self._on_client_move = on_client_move
-        self._on_lines_outdated = on_lines_outdated
         self._on_members = on_members
         self._memberships: tuple[Membership | None, ...] = ()
-        self._lines_apply = peer.local_members is not None
         self._line: ServerLine | None = None  # The last line that this server had.
         self._listens_by: ServerLine | None = None  # The line to which its ports have moved.
         self._is_member = True
@@ -73,9 +69,6 @@ class PeerAddresses:
         if memberships == self._memberships or peer.is_catching_up:
             return
         self._memberships = memberships
-        if self._lines_apply and peer.local_members is None:
-            self._lines_apply = False
-            self._on_lines_outdated(self._config.membership.members_crc)
         if peer.config.version and peer.local_members is None:
             self._on_members(self._for_own_files(peer.config))
         self._links.set_members(self._with_dialable_hosts(peer.addresses))

@@ -1,4 +1,4 @@
-"""Startup: opens and recovers the store, and creates the member from it, standalone or in an ensemble."""
+"""Opens and recovers a server's store, opens its quorum port, and gives `startup` its settings."""
 
 from __future__ import annotations
 
@@ -8,34 +8,29 @@ import secrets
 import shutil
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import trio
 
-from zkstore.consensus import lineage, local_config
+from zkstore.consensus import local_config
 from zkstore.consensus.membership import WILDCARDS, ClientAddress, Membership, PeerAddress, ServerLine
-from zkstore.consensus.settings import DurableState, PeerSettings
-from zkstore.errors import ConfigError, DamageError, DiskFullError, MisplacedError, StorageError
+from zkstore.consensus.settings import PeerSettings
+from zkstore.errors import ConfigError, DamageError, MisplacedError, StorageError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model import zxid as zxids
-from zkstore.model.tree import Tree
 from zkstore.net.listeners import Listener, listen_again, listen_instead
 from zkstore.net.resolver import RESOLVER, connect_blocking
 from zkstore.protocol import versions
-from zkstore.replica import standalone
-from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.member import Member
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.host import lone_start, transfer_files
+from zkstore.server.host import lone_start, startup, transfer_files
 from zkstore.server.runtime import network_interfaces, start_memory
 from zkstore.storage import directory as directory_
 from zkstore.storage import quarantine, restored_epochs
-from zkstore.storage.log import Log
-from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
@@ -53,29 +48,12 @@ _LOG_INTERVAL_S: Final = 60.0
 
 def make_member(config: Config, store: Store, recovered: Recovered, replica: Replica) -> Member:
     """Create the member that `config` describes from the store's state. Raises StorageError and InvariantError."""
-    log = store.log
     ensemble = config.ensemble
     if ensemble is None:
-        skipped_epoch = restored_epochs.skip_alone(log)
-        replica.settings = replace(replica.settings, given_up_zxids=log.discarded_zxids)
-        member = standalone.standalone_member(
-            replica,
-            promised_epoch=max(log.epochs.accepted, skipped_epoch),
-            adopted_epoch=log.epochs.current,
-            ensemble_id=log.ensemble_id,
-            version=directory_.ensemble_version(store.directory),
-            leaves_ensemble=lone_start.is_of_member(log),
-        )
-        record_version(store, member)
-        return member
-    epoch = zxids.epoch_of(log.end.zxid)
-    if log.ensemble_id is None and log.epochs.accepted < epoch:
-        # The data was imported or comes from a standalone server. One server decided all of it, including its epochs.
-        log.set_epochs(Epochs(epoch, epoch))
-    settings, state = _peer_state(config, ensemble, store, recovered.tree)
-    history, tail = store.catch_up_log(), store.tail(recovered)
-    member = Member(settings, ensemble.membership, state, history, replica, tail, names_members=not ensemble.is_apaches)
-    record_version(store, member)
+        skipped_epoch = restored_epochs.skip_alone(store.log)
+        replica.settings = replace(replica.settings, given_up_zxids=store.log.discarded_zxids)
+        return startup.standalone_member(store, replica, skipped_epoch)
+    member = startup.ensemble_member(_configured(config, ensemble, store), store, recovered, replica)
     if not ensemble.is_apaches:
         _warn_if_lines_differ(
             local_config.with_own_address(ensemble.membership, ensemble.server_id, member.members), member
@@ -85,26 +63,18 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
 
 def join_new_ensemble(config: Config, ensemble: EnsembleConfig, store: Store, member: Member) -> None:
     """Turn a member that followed an Apache ensemble into a member of the ensemble that has replaced it."""
-    settings, state = _peer_state(config, ensemble, store, member.replica.tree)
+    settings, state = startup.peer_state(_configured(config, ensemble, store), store, member.replica.tree)
     member.take_over(settings, ensemble.membership, state, store.catch_up_log())
-    record_version(store, member)
+    startup.record_version(store, member)
 
 
-def _peer_state(
-    config: Config, ensemble: EnsembleConfig, store: Store, tree: Tree
-) -> tuple[PeerSettings, DurableState]:
-    """Return a peer's settings and its durable state. `tree` must contain only committed txns."""
-    log = store.log
-    wanted = (
-        None if ensemble.is_apaches else _wanted_members(ensemble, tree, log, clients_decide=config.reconfig_enabled)
-    )
+def _configured(config: Config, ensemble: EnsembleConfig, store: Store) -> startup.Configured:
     settings = PeerSettings(
         server_id=ensemble.server_id,
         fresh_ensemble_id=secrets.token_bytes(16),
         tick_ms=config.tick_ms,
         init_limit=ensemble.init_limit,
         sync_limit=ensemble.sync_limit,
-        local_members=wanted,
         reconfig_enabled=config.reconfig_enabled,
         ability=versions.DEFAULT_SUPPORT._replace(
             versions=versions.SUPPORTED,
@@ -114,50 +84,8 @@ def _peer_state(
         ),
         runs_ahead_of_disk=not ensemble.is_apaches,  # There, see `disk.DeferredSegments`.
     )
-    state = DurableState(
-        promised_epoch=log.epochs.accepted,
-        adopted_epoch=log.epochs.current,
-        last_zxid=log.end.zxid,
-        last_crc=log.end.crc,
-        committed_zxid=tree.zxid,
-        ensemble_id=log.ensemble_id,
-        enrolment=log.enrolment,
-        epoch_starts=() if ensemble.is_apaches else _epoch_starts(store),
-        skipped_epoch=restored_epochs.to_skip(log),
-    )
-    return settings, state
-
-
-def _epoch_starts(store: Store) -> lineage.EpochStarts:
-    """Return the log's lineage. Before a takeover, each server has logged the txns in its own way."""
-    log = store.log
-    _, after_zxid = log.rewritten if log.rewritten and log.takeover_state is not None else (0, 0)
-    return lineage.recover(log.epoch_starts, store.catch_up_log(), after_zxid)
-
-
-def record_version(store: Store, member: Member, *, is_ending: bool = False) -> None:
-    """Record the ensemble's current or pending version in the data directory, where older releases check it.
-
-    If the server `is_ending`, its checkpoint must be fully up to date.
-    """
-    pending = member.peer.pending_config or member.members
-    version = max(pending.ensemble_version, member.members.ensemble_version)
-    store.set_version(version, member.replica.tree.overflowed_zxid, is_ending=is_ending)
-
-
-def _wanted_members(ensemble: EnsembleConfig, tree: Tree, log: Log, *, clients_decide: bool) -> Membership | None:
-    """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`."""
-    configured, members_crc = ensemble.membership, ensemble.membership.members_crc
-    committed = members_in(tree) if log.ensemble_id else None
-    if committed is not None:
-        configured = local_config.with_own_address(configured, ensemble.server_id, committed)
-        if committed.has_same_members(configured):
-            log.set_overridden_members_crc(members_crc)
-        elif log.overridden_members_crc != members_crc and not clients_decide:
-            # The lines were edited. If the earlier ones come back, even right after a crash, that is an edit too.
-            with suppress(DiskFullError):
-                log.set_overridden_members_crc(0)
-    return None if log.overridden_members_crc == members_crc else configured
+    to_skip = partial(restored_epochs.to_skip, store.log)
+    return startup.Configured(settings, ensemble.membership, ensemble.is_apaches, to_skip)
 
 
 def _warn_if_lines_differ(configured: Membership, member: Member) -> None:

@@ -12,26 +12,22 @@ from __future__ import annotations
 
 import logging
 import math
-import threading
-import time
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from zkstore.common import failpoints
-from zkstore.common.alarm import Sleep
 from zkstore.common.slicing import batches
 from zkstore.common.summary import Summary
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, MissingFileError, StorageError
 from zkstore.limits import SNAPSHOT_EVERY_S
+from zkstore.model.capture import Capture
 from zkstore.model.tree import Tree
+from zkstore.server.host.interfaces import Machine
 from zkstore.server.runtime import memory
-from zkstore.storage import history_archive, missing_files, repair, retention
+from zkstore.storage import retention
 from zkstore.storage.damage import CHECKPOINT, LOG, Place, Step
-from zkstore.storage.paced_io import Pacer
-from zkstore.storage.store import Store
 from zkstore.storage.tree_image import TreeCounts
 
 logger = logging.getLogger("zkstore.server.member.checkpoints")  # Released configurations name it.
@@ -85,25 +81,20 @@ class Checkpoints:
     """
 
     def __init__(
-        self,
-        tree: Tree,
-        store: Store,
-        *,
-        checkpoint_txns: int,
-        snapshot_every_s: float = SNAPSHOT_EVERY_S,
+        self, tree: Tree, machine: Machine, *, checkpoint_txns: int, snapshot_every_s: float = SNAPSHOT_EVERY_S
     ) -> None:
         self.duration_ms = Summary()
-        self.lock = threading.Lock()
+        self.lock = machine.tree_lock
         self.scrubbed: Place | None = None
         self.skipped_zxid = 0
         self._rest_until_s = -math.inf
         self._is_paused = self._is_stopping = False
         self._tree = tree
-        self._store = store
+        self._machine, self._store, self._in_thread = machine, machine.store, machine.in_thread
         self._checkpoint_txns = checkpoint_txns
-        mark = store.checkpoint.mark()
+        mark = self._store.checkpoint_mark
         self._snapshot_every_s = snapshot_every_s
-        self._log_growth_max = store.history_bytes_max // retention.PURGE_DIVISOR
+        self._log_growth_max = self._store.history_bytes_max // retention.PURGE_DIVISOR
         self._log_bytes_at_checkpoint = 0
         self._snapshot_s: float | None = None
         self._log_bytes_at_snapshot = 0
@@ -112,13 +103,13 @@ class Checkpoints:
         # Replayed txns count towards the next checkpoint; otherwise repeated crashes would make the replay ever longer.
         self._done_zxid = 0 if mark is None else mark.zxid
 
-    async def run(self, sleep: Sleep = trio.sleep) -> None:
-        """Write a checkpoint whenever one is due, until cancelled."""
+    async def run(self, sleep: Callable[[float], Awaitable[None]] | None = None) -> None:
+        """Write a checkpoint whenever one is due, until cancelled. `sleep` pauses between two looks."""
         while True:
-            await sleep(_POLL_INTERVAL_S)
+            await (sleep or self._machine.sleep)(_POLL_INTERVAL_S)
             if self._is_due():
                 if not await self.write():
-                    await trio.sleep(_RETRY_S)
+                    await self._machine.sleep(_RETRY_S)
             elif self._log_bytes() - self._log_bytes_at_purge > self._growth_max() and self.scrubbed != LOG:
                 self.skipped_zxid = self._tree.zxid
                 await self._purge()
@@ -136,7 +127,7 @@ class Checkpoints:
             return True
         # Large values need a checkpoint only for the sake of a snapshot, because replaying them is quick.
         growth_max = self._growth_max() if self._is_snapshot_worthwhile() else math.inf
-        batch_bytes_max = self._store.checkpoint.batch_bytes_max
+        batch_bytes_max = self._machine.batch_bytes_max()
         if batch_bytes_max is not None:  # An early checkpoint fits into one batch, and so needs no copy of the file.
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
         return txns > 0 and self._log_bytes() - self._log_bytes_at_checkpoint > growth_max
@@ -166,7 +157,7 @@ class Checkpoints:
     def pause(self) -> None:
         """Start no checkpoint until `resume`, because the tree or the log is about to be replaced."""
         self._is_paused = True
-        self._store.snapshots.urgency.set()
+        self._machine.urgency.set()
 
     def may_continue(self) -> bool:
         """Return whether a long job may keep `lock`, because nothing urgent needs it."""
@@ -187,8 +178,8 @@ class Checkpoints:
         waiting. Returns False if the disk is full, the server is stopping, or the tree is about to be replaced.
         """
         if with_snapshot:
-            self._store.snapshots.urgency.set()  # This also speeds up a copy that is already running.
-        await trio.to_thread.run_sync(self.lock.acquire)
+            self._machine.urgency.set()  # This also speeds up a copy that is already running.
+        await self._in_thread(self.lock.acquire)
         try:
             for _ in range(_ATTEMPTS):
                 found = self._store.damage.counts.total()
@@ -203,7 +194,7 @@ class Checkpoints:
 
     async def write_for_readers(self) -> None:
         """Write a checkpoint now if memory is limited. A reader of the files holds all later changes in memory."""
-        if self._store.checkpoint.batch_bytes_max is not None and self._tree.zxid > self._done_zxid:
+        if self._machine.batch_bytes_max() is not None and self._tree.zxid > self._done_zxid:
             await self.write()
 
     async def await_log_for_reader(self, zxid: int) -> None:
@@ -211,24 +202,16 @@ class Checkpoints:
         with suppress(DiskFullError):
             await self._await_log(zxid, _READER_TIMEOUT_S)
 
-    def expect(self, tree: Tree | None) -> None:
-        """See `Store.expect_incoming`."""
-        self._store.expect_incoming(tree)
-
-    async def copy_history(self) -> Path:
-        """Copy all committed history to a separate data directory, before the leader's snapshot replaces it.
-
-        Raises StorageError.
-        """
-        in_thread = trio.to_thread.run_sync
-        self._store.snapshots.urgency.set()
-        await in_thread(self.lock.acquire)
+    async def copy_history(self, copy: Callable[[], Path]) -> Path:
+        """Run `copy` in a thread, when the files hold all committed history and stand still. Raises StorageError."""
+        self._machine.urgency.set()
+        await self._in_thread(self.lock.acquire)
         try:
             log = self._store.log
             await self._await_log(self._tree.zxid)
-            await in_thread(lambda: log.set_committed_epoch(log.epochs.accepted))
-            await in_thread(self._store.snapshot_installed_tree)
-            return await in_thread(history_archive.copy, self._store.directory, self._store.history_bytes_max)
+            await self._in_thread(lambda: log.set_committed_epoch(log.epochs.accepted))
+            await self._in_thread(self._store.snapshot_installed_tree)
+            return await self._in_thread(copy)
         finally:
             self.lock.release()
             self._throttle_copies()
@@ -236,16 +219,15 @@ class Checkpoints:
     def begin_shutdown(self) -> None:
         """Finish running work at full speed and within a short deadline, because the server is stopping."""
         self._is_stopping = True
-        urgency = self._store.snapshots.urgency
-        urgency.until_s = time.perf_counter() + _SHUTDOWN_DEADLINE_S
-        urgency.set()
+        self._machine.urgency.until_s = self._precise_s() + _SHUTDOWN_DEADLINE_S
+        self._machine.urgency.set()
 
     async def write_final(self) -> None:
         """Write a last checkpoint if that is quick, to save the next start the replay."""
         self.begin_shutdown()
         # This is the last chance to repair the files from memory.
-        if self._store.damage.needs_checkpoint or missing_files.any_missing(self._store):
-            self._store.snapshots.urgency.until_s = math.inf
+        if self._store.damage.needs_checkpoint or self._machine.lacks_files():
+            self._machine.urgency.until_s = math.inf
             await self.write()
         elif self._tree.dirty_count and self._tree.zxid:
             await self.write()
@@ -253,18 +235,18 @@ class Checkpoints:
     def _throttle_copies(self) -> None:
         """Throttle snapshot copies again, unless a new tree or the shutdown is still waiting."""
         if not (self._is_paused or self._is_stopping):
-            self._store.snapshots.urgency.clear()
+            self._machine.urgency.clear()
 
     async def _write(self, with_snapshot: bool) -> bool:
-        started_s = time.perf_counter()
-        if not await trio.to_thread.run_sync(self._restore_files):
+        started_s = self._precise_s()
+        if not await self._in_thread(self._restore_files):
             return False
         is_afresh = CHECKPOINT in self._store.damage
         try:
             if is_afresh:
                 await self._put_all_znodes()
             else:
-                await trio.to_thread.run_sync(self._store.snapshot_installed_tree)
+                await self._in_thread(self._store.snapshot_installed_tree)
         except _PASSING_ERRORS as error:
             self._on_failure(_NONE_WRITTEN, error)
             return False
@@ -273,17 +255,43 @@ class Checkpoints:
             return False
         failpoints.hit("checkpoints.captured")
         capture, log_bytes = self._tree.begin_capture(), self._log_bytes()
+        try:
+            is_written = await self._write_capture(capture, is_afresh)
+        except BaseException:
+            self._store.abandon_checkpoint()
+            self._tree.abandon_capture()
+            raise
+        self._tree.end_capture()
+        if not is_written:
+            return False
+        self._done_zxid, self._znodes_at_checkpoint = capture.zxid, capture.tree_znodes
+        if is_afresh:
+            self._store.report_repair(CHECKPOINT, "the whole tree was written again from memory")
+        took_ms = (self._precise_s() - started_s) * 1000
+        self.duration_ms.add(took_ms)
+        logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
+        if capture.count >= _MANY_ZNODES:  # This frees one dict at a time, where a return would free them all.
+            await self._in_thread(capture.paths.clear)
+        self._log_bytes_at_checkpoint = log_bytes
+        await self._update_history(needs_snapshot=with_snapshot or is_afresh)
+        # Release memory only when idle, or after a repair. Under load, the next checkpoint reuses it.
+        is_idle = capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE
+        if (is_idle or is_afresh) and not self._is_stopping:
+            await self._in_thread(self._machine.release_free_memory)
+        return True
+
+    async def _write_capture(self, capture: Capture, is_afresh: bool) -> bool:
+        """Write the changed znodes in slices. If that fails, mark them as changed again, and return False."""
         counts = TreeCounts(capture.tree_znodes, capture.tree_data_bytes, capture.tree_ephemerals)
-        in_thread = trio.to_thread.run_sync
         try:
             if not is_afresh:
-                await in_thread(self._store.begin_checkpoint)
-            is_limited = self._store.checkpoint.batch_bytes_max is not None
+                await self._in_thread(self._store.begin_checkpoint)
+            is_limited = self._machine.batch_bytes_max() is not None
             slice_, zxid, dirty_count = 1 if is_limited else _SLICE, self._tree.zxid, self._tree.dirty_count
             while znodes := capture.take(slice_):
-                if time.perf_counter() >= self._store.snapshots.urgency.until_s:
+                if self._precise_s() >= self._machine.urgency.until_s:
                     raise GivenUpError("The server is stopping, and the next start replays the log")
-                await in_thread(self._store.put_checkpoint, znodes)
+                await self._in_thread(self._store.put_checkpoint, znodes)
                 written = max(self._tree.zxid - zxid, self._tree.dirty_count - dirty_count)
                 slice_ = min(max(_SLICE, _SLICE_PER_CHANGE * written), _SLICE_MAX)
                 if is_limited:  # Without a limit there is only one batch, which keeps its records until the end.
@@ -292,43 +300,25 @@ class Checkpoints:
                     slice_ = min(slice_, 1 + _SLICE_BYTES * len(znodes) // (1 + size))
                 zxid, dirty_count = self._tree.zxid, self._tree.dirty_count
             await self._await_log(capture.zxid)
-            await in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
+            await self._in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
         except _PASSING_ERRORS as error:
             self._on_failure(_NONE_WRITTEN, error)
-            with trio.CancelScope(shield=True):
-                for paths in batches(capture.paths, _SLICE_MAX):  # Like `abandon_capture`, but in slices.
-                    self._tree.mark_dirty(paths)
-                    await trio.lowlevel.checkpoint()
-                self._tree.end_capture()
-                await in_thread(self._store.abandon_checkpoint)
+            for paths in batches(capture.paths, _SLICE_MAX):  # Like `abandon_capture`, but in slices.
+                self._tree.mark_dirty(paths)
+                await self._machine.sleep(0)
+            await self._in_thread(self._store.abandon_checkpoint)
             return False
-        except trio.Cancelled:
-            self._store.abandon_checkpoint()
-            self._tree.abandon_capture()
-            raise
         failpoints.hit("checkpoints.written")
-        self._tree.end_capture()
-        self._done_zxid, self._znodes_at_checkpoint = capture.zxid, capture.tree_znodes
-        if is_afresh:
-            self._store.report_repair(CHECKPOINT, "the whole tree was written again from memory")
-        took_ms = (time.perf_counter() - started_s) * 1000
-        self.duration_ms.add(took_ms)
-        logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
-        if capture.count >= _MANY_ZNODES:
-            await in_thread(capture.paths.clear)  # That frees one dict at a time, where a return would free them all.
-        self._log_bytes_at_checkpoint = log_bytes
-        await self._update_history(needs_snapshot=with_snapshot or is_afresh)
-        # Release memory only when idle, or after a repair. Under load, the next checkpoint reuses it.
-        is_idle = capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE
-        if (is_idle or is_afresh) and not self._is_stopping:
-            await in_thread(memory.release_free_memory)
         return True
+
+    def _precise_s(self) -> float:
+        return self._machine.precise_ns() / 1e9
 
     def _restore_files(self) -> bool:
         """Return whether the directory is there. A server that stopped over this would give up the only copy."""
         try:
-            missing_files.report_checkpoint(self._store)
-            missing_files.restore(self._store)
+            self._machine.report_missing_checkpoint()
+            self._machine.restore_files()
         except StorageError as error:
             logger.error("could not write the missing files again. Keep the server running: it tries again. %s", error)
             return False
@@ -337,12 +327,12 @@ class Checkpoints:
     async def _put_all_znodes(self) -> None:
         """Begin a checkpoint in a new file, with every znode. The next capture has all that change meanwhile."""
         try:
-            await trio.to_thread.run_sync(self._store.checkpoint.begin_afresh)
+            await self._in_thread(self._machine.begin_checkpoint_afresh)
             for paths in batches(list(self._tree.records), _SLICE_MAX // 4):
-                if self._is_paused or time.perf_counter() >= self._store.snapshots.urgency.until_s:
+                if self._is_paused or self._precise_s() >= self._machine.urgency.until_s:
                     raise GivenUpError("The server is stopping, or is replacing its tree")
                 znodes = [(path, self._tree.records.get(path)) for path in paths]
-                await trio.to_thread.run_sync(self._store.put_checkpoint, znodes)
+                await self._in_thread(self._store.put_checkpoint, znodes)
         except BaseException:
             self._store.abandon_checkpoint()
             raise
@@ -352,18 +342,18 @@ class Checkpoints:
 
         A checkpoint must not be ahead of the log, which lags behind the tree on an observer or a slow disk.
         """
-        with trio.move_on_after(timeout_s):
-            while self._store.log.end.zxid < zxid:
-                await trio.sleep(_LOG_POLL_S)
-            return
-        raise DiskFullError(f"the log has not reached {zxid:#x} yet")
+        until_s = self._machine.loop_time_s() + timeout_s
+        while self._store.log.end.zxid < zxid:
+            if self._machine.loop_time_s() >= until_s:
+                raise DiskFullError(f"the log has not reached {zxid:#x} yet")
+            await self._machine.sleep(_LOG_POLL_S)
 
     async def _update_history(self, *, needs_snapshot: bool) -> None:
         """Take a snapshot and purge after a checkpoint, as far as these are due."""
         is_due = self._is_snapshot_due()
         needs_snapshot = needs_snapshot or (is_due and self._is_snapshot_worthwhile())
         if steps := self._store.damage.steps_after_checkpoint(is_snapshot_due=needs_snapshot):
-            self._snapshot_s = trio.current_time()
+            self._snapshot_s = self._machine.loop_time_s()
             await self._snapshot_and_purge(steps)
         elif is_due:
             self.skipped_zxid = self._done_zxid
@@ -381,9 +371,10 @@ class Checkpoints:
         """Return whether the snapshot interval has passed, or the log has grown by a good part of the budget."""
         if self.scrubbed == LOG and self._can_wait(self._log_bytes_at_purge):
             return False
-        if trio.current_time() < self._rest_until_s and self._can_wait(self._log_bytes_at_snapshot):
+        now_s = self._machine.loop_time_s()
+        if now_s < self._rest_until_s and self._can_wait(self._log_bytes_at_snapshot):
             return False
-        if self._snapshot_s is None or trio.current_time() - self._snapshot_s >= self._snapshot_every_s:
+        if self._snapshot_s is None or now_s - self._snapshot_s >= self._snapshot_every_s:
             return True
         return self._log_bytes() - self._log_bytes_at_snapshot > self._log_growth_max
 
@@ -398,29 +389,23 @@ class Checkpoints:
                     return
 
     async def _run_step(self, step: Step) -> None:
-        store, in_thread = self._store, trio.to_thread.run_sync
         match step:
             case Step.REMOVE_DAMAGED_SNAPSHOTS:
-                await in_thread(repair.remove_damaged_snapshots, store)
+                await self._in_thread(self._machine.remove_damaged_snapshots)
             case Step.TAKE_SNAPSHOT:
                 failpoints.hit("checkpoints.before_snapshot")
-                began_s = trio.current_time()
-                store.snapshots.checks_source = began_s >= self._rest_until_s  # One that cannot wait saves half.
-                self._rest_until_s = began_s + (await in_thread(self._take_snapshot) - _CHEAP_CHECK_S) / CHECK_SHARE
+                began_s = self._machine.loop_time_s()
+                checks_source = began_s >= self._rest_until_s  # One that cannot wait saves half.
+                used_s = await self._in_thread(self._machine.take_snapshot, checks_source)
+                self._rest_until_s = began_s + (used_s - _CHEAP_CHECK_S) / CHECK_SHARE
                 self._log_bytes_at_snapshot = self._log_bytes_at_checkpoint
             case Step.REBUILD_LOG:
-                await in_thread(lambda: repair.rebuild_log(store, Pacer(store.snapshots.urgency)))
+                await self._in_thread(self._machine.rebuild_log)
             case Step.PURGE:
                 failpoints.hit("checkpoints.before_purge")
                 self._log_bytes_at_purge = self._log_bytes()
-                while await in_thread(store.purge, _PURGE_STEPS):
+                while await self._in_thread(self._store.purge, _PURGE_STEPS):
                     pass
-
-    def _take_snapshot(self) -> float:
-        """Take a snapshot, and return the CPU time of this thread, most of which goes into the checks."""
-        began_s = time.thread_time()
-        self._store.take_snapshot()
-        return time.thread_time() - began_s
 
     def _on_failure(self, what: str, error: StorageError) -> None:
         """Log a full disk as an error, because it needs the operator. Giving up at shutdown is only informational."""

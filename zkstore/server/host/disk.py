@@ -13,9 +13,8 @@
                servers can commit without this disk                          and by `take_reports` otherwise
     queued     everything else                         the thread            by `take_reports`, once it is on disk
 
-`Disk.descriptor` is readable when there are reports to take. Segments that queue up share one commit. If deferred or
-held back segments find the disk full, the thread retries until they fit (`DeferredSegments`), and reports only a fatal
-error.
+Segments that queue up share one commit. If deferred or held back segments find the disk full, the thread retries until
+they fit (`DeferredSegments`), and reports only a fatal error.
 
 After a task fails, every task submitted before `clear_failure` is dropped without a report, because it may depend on
 the failed one.
@@ -24,21 +23,17 @@ the failed one.
 from __future__ import annotations
 
 import logging
-import threading
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from typing import Final, NamedTuple, cast, final
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, Protocol, cast, final
 
 from zkstore import limits
-from zkstore.common import failpoints, system
-from zkstore.common.clock import monotonic_ms
 from zkstore.common.summary import Summary
 from zkstore.consensus.effects import Append
 from zkstore.errors import StorageError
 from zkstore.native import compiled, use_compiled
-from zkstore.native.primitives import wake_and_wait
 from zkstore.server.host.disk_tasks import Task, TaskReport, Writer
-from zkstore.storage.store import Store
+from zkstore.server.host.interfaces import Machine
 
 logger = logging.getLogger("zkstore.server.member.disk")  # Released configurations name it.
 
@@ -48,8 +43,6 @@ _RETRY_S: Final = 2.0
 _AWAIT_MS: Final = 4
 _REPORTS_AT_ONCE: Final = 1024  # After a long stall, the loop must serve clients between the reports.
 _ONLY_APPENDS: Final = frozenset({Append})
-
-
 _WRITER_FAILED: Final = "the log's writer failed unexpectedly; see the traceback above"
 
 _FAST_MS: Final = 1.0
@@ -71,10 +64,23 @@ class _QueuedTask(NamedTuple):
     is_deferred: bool
 
 
+class Thread(Protocol):
+    """Calls `Disk.take` and `Disk.execute` while the disk `has_work`. See `machine.WriterThread`."""
+
+    descriptor: int
+
+    def wake(self) -> None: ...
+    def wake_and_wait(self, timeout_ms: int) -> bool: ...
+    def notify_loop(self) -> None: ...
+    def clear_notice(self) -> None: ...
+    def pause(self, seconds: float) -> bool: ...
+    def close(self) -> None: ...
+
+
 @compiled
 @final
 class Disk:
-    """The log writer of one store. For `tree_lock`, see `disk_tasks.Writer`. `may_block` allows inline commits.
+    """The log writer of one store. `may_block` allows inline commits.
 
     Attributes:
         descriptor: readable when the thread has something to report.
@@ -85,23 +91,20 @@ class Disk:
     """
 
     __slots__ = (
-        "_commits", "_deferred_commits", "_failed_generation", "_generation", "_has_tasks", "_held_back", "_is_closed",
-        "_latency", "_may_block", "_pending", "_queue", "_submitted", "_thread", "_wakeup", "_writer", "await_ms",
+        "_commits", "_deferred_commits", "_failed_generation", "_generation", "_held_back", "_is_closed", "_latency",
+        "_machine", "_may_block", "_pending", "_queue", "_submitted", "_taken", "_thread", "_writer", "await_ms",
         "deferred", "descriptor", "failure", "sync_ms",
     )  # fmt: skip
 
-    def __init__(self, store: Store, tree_lock: threading.Lock, *, may_block: bool = False) -> None:
-        self._may_block = may_block
+    def __init__(self, machine: Machine, start_thread: Callable[[Disk], Thread], *, may_block: bool = False) -> None:
+        self._machine, self._may_block = machine, may_block
         self._is_closed: bool = False
-        self._wakeup = system.Wakeup()
-        self.descriptor = self._wakeup.descriptor
         self.sync_ms = Summary()
         self.failure: tuple[str, int] | None = None
-        self._writer = Writer(store, tree_lock, is_standalone=may_block)
+        self._writer = Writer(machine, is_standalone=may_block)
         self.deferred = DeferredSegments(self._writer.execute)
         self._latency = SyncLatency()
-        self._queue: deque[_QueuedTask | None] = deque()
-        self._has_tasks = system.Wakeup()
+        self._queue: deque[_QueuedTask] = deque()
         self.await_ms = _AWAIT_MS
         self._commits: deque[list[TaskReport]] = deque()
         self._deferred_commits: deque[list[TaskReport]] = deque()
@@ -109,9 +112,10 @@ class Disk:
         self._held_back: dict[int, list[TaskReport]] = {}
         self._generation = 0
         self._failed_generation = -1
+        self._taken = 0, False  # The generation of the tasks that the thread has taken, and whether they are deferred.
         self._submitted = self._pending = 0
-        self._thread = threading.Thread(target=failpoints.in_this_scope(self._run), name="log writer", daemon=True)
-        self._thread.start()
+        self._thread = start_thread(self)
+        self.descriptor = self._thread.descriptor
 
     # --- called by the event loop -----------------------------------------------------------------
 
@@ -141,8 +145,8 @@ class Disk:
         for task in tasks:
             self._queue.append(_QueuedTask(self._generation, task, False))
         if is_quick:
-            return self._take_all() if wake_and_wait(self._has_tasks.sink, self.descriptor, self.await_ms) else []
-        self._has_tasks.set()
+            return self._take_all() if self._thread.wake_and_wait(self.await_ms) else []
+        self._thread.wake()
         return []
 
     def _defer(self, tasks: Sequence[Append]) -> list[TaskReport]:
@@ -150,7 +154,7 @@ class Disk:
         self.deferred.add(tasks)
         for task in tasks:
             self._queue.append(_QueuedTask(self._generation, task, is_deferred=True))
-        self._has_tasks.set()
+        self._thread.wake()
         reports = [TaskReport(task) for task in tasks]
         if not self._pending:
             return reports
@@ -160,7 +164,7 @@ class Disk:
     @compiled
     def take_reports(self) -> list[TaskReport]:
         """Return the reports of the tasks that the thread has finished. A failure ends its generation."""
-        self._wakeup.clear()
+        self._thread.clear_notice()
         return self._take_all()
 
     @compiled
@@ -187,7 +191,7 @@ class Disk:
                 if self._held_back and report.error is None:
                     taken += self._held_back.pop(self._submitted - self._pending, ())
         if commits:
-            self._wakeup.set()
+            self._thread.notify_loop()
         return taken
 
     @compiled
@@ -199,7 +203,7 @@ class Disk:
             self._latency.record(first.took_ms)
             self.failure = None
         if reports[-1].error is not None:
-            self.failure = str(reports[-1].error), monotonic_ms()
+            self.failure = str(reports[-1].error), self._machine.monotonic_ms()
         return reports
 
     def before_load(self, free_tree: Callable[[], None] | None) -> None:
@@ -217,66 +221,61 @@ class Disk:
         if self._is_closed:
             return
         self._is_closed = True
-        self.deferred.close()
-        if self._thread.is_alive():
-            self._queue.append(None)
-            self._has_tasks.set()
-            self._thread.join()
+        self._thread.close()
         self._writer.close()
-        self._has_tasks.close()
-        self._wakeup.close()
 
-    # --- the writer thread ------------------------------------------------------------------------
-
-    def _run(self) -> None:
-        """Execute queued tasks. If a bug ends this thread, it first reports a fatal error to stop the server."""
-        queue = self._queue
-        while True:
-            if not queue:
-                wake_and_wait(-1, self._has_tasks.descriptor, -1)
-            elif queue[0] is None:
-                return
-            elif self.execute_next():
-                wake_and_wait(self._wakeup.sink, self._has_tasks.descriptor, 0 if queue else -1)
+    # --- called by the thread ---------------------------------------------------------------------
 
     @compiled
-    def execute_next(self) -> bool:
-        """Execute the oldest task, with the segments that can share its commit. Return whether to wake the loop."""
-        first = cast("_QueuedTask", self._queue.popleft())
-        generation, task, is_deferred = first
-        if is_deferred:
-            self.deferred.gather()
-        tasks = self._with_more_appends(first) if type(task) is Append else [task]
-        if is_deferred:
-            self._write_deferred(cast("Sequence[Append]", tasks), generation)
-        if is_deferred or generation <= self._failed_generation:
-            return False
+    def has_work(self) -> bool:
+        """Return whether there is a task to `take`."""
+        return bool(self._queue)
+
+    @compiled
+    def take(self) -> list[Task]:
+        """Take the oldest task, with the segments that can share its commit. Return none if they follow a failure."""
+        first: _QueuedTask = self._queue.popleft()
+        self._taken = first.generation, first.is_deferred
+        if first.is_deferred:
+            self._thread.pause(_GATHER_S)  # More segments can then share the commit.
+        tasks = self._with_more_appends(first) if type(first.task) is Append else [first.task]
+        if first.generation > self._failed_generation:
+            return tasks
+        if first.is_deferred:
+            self.deferred.drop(cast("Sequence[Append]", tasks))
+        return []
+
+    @compiled
+    def execute(self, tasks: list[Task]) -> bool:
+        """Execute what `take` has returned, and return whether to notify the loop.
+
+        If a bug ends the thread, it first reports a fatal error to stop the server.
+        """
+        generation, is_deferred = self._taken
         try:
-            self._commits.append(self._execute(tasks, generation))
+            if is_deferred:
+                self._write_deferred(cast("Sequence[Append]", tasks), generation)
+            else:
+                self._commits.append(self._execute(tasks, generation))
         except BaseException:
-            self._report(self._commits, [TaskReport(task, StorageError(_WRITER_FAILED), is_fatal=True)])
+            commits = self._deferred_commits if is_deferred else self._commits
+            self._report(commits, [TaskReport(tasks[0], StorageError(_WRITER_FAILED), is_fatal=True)])
             raise
-        return True
+        return not is_deferred
 
     def _write_deferred(self, tasks: Sequence[Append], generation: int) -> None:
-        """Write deferred segments, retrying as needed. Those after a failure were never reported, and are dropped."""
-        if generation <= self._failed_generation:
-            self.deferred.drop(tasks)
-            return
-        error: StorageError | None = None
-        try:
-            for reports in self.deferred.write(tasks):
-                self._report(self._deferred_commits, reports)
-                error = reports[-1].error
-        except BaseException:
-            self._report(self._deferred_commits, [TaskReport(tasks[0], StorageError(_WRITER_FAILED), is_fatal=True)])
-            raise
-        if error is not None:
+        """Write deferred segments. Retry on a full disk, until `close`."""
+        while True:
+            reports = self.deferred.write(tasks)
+            self._report(self._deferred_commits, reports)
+            if not (self.deferred.is_stuck and self._thread.pause(_RETRY_S)):
+                break
+        if reports[-1].error is not None:
             self._failed_generation = generation
 
     def _report(self, commits: deque[list[TaskReport]], reports: list[TaskReport]) -> None:
         commits.append(reports)
-        self._wakeup.set()
+        self._thread.notify_loop()
 
     @compiled
     def _with_more_appends(self, first: _QueuedTask) -> list[Task]:
@@ -284,7 +283,7 @@ class Disk:
         tasks, size = [first.task], 0
         while self._queue and size < limits.SEGMENT_BYTES_MAX:
             next_ = self._queue[0]
-            if next_ is None or not isinstance(next_.task, Append):
+            if not isinstance(next_.task, Append):
                 break
             if (next_.generation, next_.is_deferred) != (first.generation, first.is_deferred):
                 break
@@ -350,13 +349,12 @@ class DeferredSegments:
         is_stuck: the disk is full.
     """
 
-    __slots__ = ("_added_bytes", "_execute", "_is_closing", "_settled_bytes", "is_stuck")
+    __slots__ = ("_added_bytes", "_execute", "_settled_bytes", "is_stuck")
 
     def __init__(self, carry_out: Callable[[Sequence[Task]], list[TaskReport]]) -> None:
         self.is_stuck = False
         self._execute = carry_out
         self._added_bytes = self._settled_bytes = 0  # Each counter is written by only one thread.
-        self._is_closing = threading.Event()
 
     @compiled
     def __bool__(self) -> bool:
@@ -371,34 +369,23 @@ class DeferredSegments:
         """Count these segments as deferred."""
         self._added_bytes += _bytes_of(tasks)
 
-    def gather(self) -> None:
-        """Wait briefly, so that more segments can share one commit."""
-        self._is_closing.wait(_GATHER_S)
-
-    def write(self, tasks: Sequence[Append]) -> Iterator[list[TaskReport]]:
-        """Write the segments, yielding each attempt's reports. Retry on a full disk, until `close`."""
-        while True:
-            reports = self._execute(tasks)
-            error = reports[-1].error
-            is_full = error is not None and not reports[-1].is_fatal
-            if not is_full:
-                self.drop(tasks)  # Either they are written, or the error is fatal and the server is about to stop.
-            if is_full and not self.is_stuck:
-                logger.error("new writes stay in memory until the disk has space; clients are still served. %s", error)
-            if self.is_stuck and error is None:
-                logger.warning("the disk takes writes again")
-            self.is_stuck = is_full
-            yield reports
-            if not is_full or self._is_closing.wait(_RETRY_S):
-                return
+    def write(self, tasks: Sequence[Append]) -> list[TaskReport]:
+        """Try to write the segments."""
+        reports = self._execute(tasks)
+        error = reports[-1].error
+        is_full = error is not None and not reports[-1].is_fatal
+        if not is_full:
+            self.drop(tasks)  # Either they are written, or the error is fatal and the server is about to stop.
+        if is_full and not self.is_stuck:
+            logger.error("new writes stay in memory until the disk has space; clients are still served. %s", error)
+        if self.is_stuck and error is None:
+            logger.warning("the disk takes writes again")
+        self.is_stuck = is_full
+        return reports
 
     def drop(self, tasks: Sequence[Append]) -> None:
         """Stop counting these segments as deferred."""
         self._settled_bytes += _bytes_of(tasks)
-
-    def close(self) -> None:
-        """Stop waiting for more segments and for disk space."""
-        self._is_closing.set()
 
 
 def _bytes_of(tasks: Sequence[Append]) -> int:

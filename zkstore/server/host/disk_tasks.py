@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import threading
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,12 +14,10 @@ from zkstore.errors import ConfigError, DamageError, DiskFullError, LogRepairErr
 from zkstore.model.tree import SessionRecord
 from zkstore.protocol.messages import EpochStart
 from zkstore.replica.leading.reconfig import members_in
-from zkstore.storage import history_archive, missing_files
-from zkstore.storage.checkpoint import Checkpoint
+from zkstore.server.host.interfaces import IncomingTree, Machine
 from zkstore.storage.durable_files import out_of_memory
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
-from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
 
 logger = logging.getLogger("zkstore.server.member.disk_tasks")  # Released configurations name it.
@@ -84,9 +80,6 @@ class TaskReport:
 class Writer:
     """Writes a store's log, metadata and incoming snapshots.
 
-    `tree_lock` is held while an incoming snapshot replaces the store's checkpoint. Code that writes or copies the
-    checkpoint holds it too.
-
     A `SetEnsembleVersion` must be recorded before anything that follows it. If a full disk prevented that, the next
     task records it first, or fails.
 
@@ -95,17 +88,16 @@ class Writer:
             fatal, and the next start recovers the old tree from disk.
     """
 
-    def __init__(self, store: Store, tree_lock: threading.Lock, *, is_standalone: bool = False) -> None:
+    def __init__(self, machine: Machine, *, is_standalone: bool = False) -> None:
         self._is_standalone = is_standalone
         self.free_tree: Callable[[], None] | None = None
-        self._store = store
-        self._tree_lock = tree_lock
-        self._incoming: tuple[effects.InstallBegin, Checkpoint] | None = None
+        self._machine, self._store = machine, machine.store
+        self._incoming: tuple[effects.InstallBegin, IncomingTree] | None = None
         self._pending_version: effects.SetEnsembleVersion | None = None
 
     def execute(self, tasks: Sequence[Task], *, is_retry: bool = False) -> list[TaskReport]:
         """Execute one task, or several appends that share a commit. On return, either all are on disk or none is."""
-        started_s = time.perf_counter()
+        started_ns = self._machine.precise_ns()
         recovered: Recovered | None = None
         try:
             if self._pending_version is not None and not isinstance(
@@ -122,7 +114,7 @@ class Writer:
                 if is_retry:
                     return [TaskReport(tasks[0], LogRepairError("The log was deleted, and is being written again"))]
                 with suppress(StorageError):  # The scrubber tries again, and logs what hinders it.
-                    missing_files.restore(self._store)
+                    self._machine.restore_files()
                 return self.execute(tasks, is_retry=True)
             if self._is_standalone and isinstance(error, DamageError) and type(tasks[0]) is effects.Append:
                 # The log is unchanged, as on a full disk. Stopping would give up the only whole copy of the data.
@@ -131,8 +123,8 @@ class Writer:
             # A full disk leaves the log unchanged, and an incoming snapshot with a bad digest has replaced nothing.
             return [TaskReport(tasks[0], error, is_fatal=self._is_fatal(tasks[0], error))]
         except MemoryError:
-            return [TaskReport(tasks[0], out_of_memory(self._store.directory.root), is_fatal=True)]
-        took_ms = (time.perf_counter() - started_s) * 1000
+            return [TaskReport(tasks[0], out_of_memory(self._machine.data_dir), is_fatal=True)]
+        took_ms = (self._machine.precise_ns() - started_ns) / 1e6
         return [TaskReport(task, None, False, recovered, took_ms) for task in tasks]
 
     def close(self) -> None:
@@ -224,7 +216,7 @@ class Writer:
         free_tree, self.free_tree = self.free_tree, None
         if free_tree is not None:
             self._incoming = None
-            with self._tree_lock:  # A running checkpoint still reads the old tree.
+            with self._machine.tree_lock:  # A running checkpoint still reads the old tree.
                 free_tree()
         failpoints.hit("incoming.before_load")
         # A digest mismatch fails here, before the old checkpoint is replaced.
@@ -234,7 +226,7 @@ class Writer:
             members = members_in(loaded[0])
         if members is not None:
             self._store.set_version(max(members.ensemble_version, self._store.version_state.version))
-        with self._tree_lock:
+        with self._machine.tree_lock:
             if not task.continues:
                 self._keep_old_data(task.zxid)
             self._incoming = None
@@ -246,7 +238,7 @@ class Writer:
     def _keep_old_data(self, zxid: int) -> None:
         """Copy the data that a snapshot of perhaps another history replaces. Raises StorageError."""
         try:
-            kept = history_archive.copy_all(self._store.directory)
+            kept = self._machine.set_data_aside()
             outcome = f"The old data is set aside in {kept}; compare it with `zkstore diff`, and then delete it"
         except DiskFullError as error:
             outcome = f"The old data is not kept ({error})"

@@ -10,12 +10,12 @@ A standalone server is an ensemble of one: it is the leader, and its own quorum.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Any, Final, cast, final, get_args
+from typing import Any, Final, Protocol, cast, final, get_args
 
 from zkstore.common import failpoints
-from zkstore.common.clock import monotonic_ms
 from zkstore.consensus.effects import (
     Adopt,
     Append,
@@ -32,17 +32,17 @@ from zkstore.consensus.effects import (
     TruncateLog,
 )
 from zkstore.errors import DiskFullError, InvariantError, LogRepairError, StorageError
+from zkstore.model.tree import Tree
 from zkstore.native import compiled, use_compiled
 from zkstore.replica.flow.batching import Batching
 from zkstore.replica.member import Member
 from zkstore.replica.state import ReplicaState
+from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
-from zkstore.server.host.commit_marker import CommitMarker
-from zkstore.server.host.disk import Disk
+from zkstore.server.host.disk import Disk, Thread
 from zkstore.server.host.disk_tasks import MetadataTask, Probe, Task, TaskReport
-from zkstore.server.host.peers import Peers
+from zkstore.server.host.interfaces import Machine
 from zkstore.server.runtime import memory
-from zkstore.storage.store import Store
 
 logger = logging.getLogger("zkstore.server.member.host")  # Released configurations name it.
 
@@ -58,6 +58,28 @@ _REPORTED_OTHERWISE: Final = frozenset({Probe, Install, *get_args(MetadataTask),
 """Tasks that are not reported through `Member.on_disk_done`. Nothing waits for the last three."""
 
 
+class HostPeers(Protocol):
+    """What the host needs of the other servers."""
+
+    @property
+    def handlers(self) -> Mapping[type[Any], Callable[[Any], None]]:
+        """A handler for each of the member's effects that concern other servers."""
+
+    @property
+    def learns_only_commits(self) -> bool:
+        """Whether every txn that the member receives is already committed, so that it need not wait for its disk."""
+
+    def send(self, disk_tasks: Sequence[Task]) -> None:
+        """Send all queued messages. The host calls this before it submits `disk_tasks` to its own disk."""
+
+
+class Marker(Protocol):
+    """Keeps the commit point on disk, some time after each call. See `CommitMarker`."""
+
+    def set(self, zxid: int) -> None: ...
+    def close(self) -> None: ...
+
+
 @compiled
 @final
 class Host:
@@ -70,30 +92,33 @@ class Host:
     """
 
     __slots__ = (
-        "_check_memory", "_checkpoints", "_disk_tasks", "_handlers", "_incoming_bytes", "_is_failing", "_marker",
-        "_member", "_next_error_log_ms", "_peers", "_probe_at_ms", "_replica", "_store", "_unchecked_bytes", "batching",
-        "disk", "headroom_bytes",
+        "_check_memory", "_checkpoints", "_disk_tasks", "_handlers", "_incoming_bytes", "_is_failing", "_machine",
+        "_marked_zxid", "_marker", "_member", "_next_error_log_ms", "_peers", "_probe_at_ms", "_replica", "_store",
+        "_unchecked_bytes", "batching", "disk", "headroom_bytes",
     )  # fmt: skip
 
     def __init__(
         self,
         member: Member,
-        store: Store,
+        machine: Machine,
         checkpoints: Checkpoints,
-        peers: Peers,
+        peers: HostPeers,
+        start_thread: Callable[[Disk], Thread],
+        open_marker: Callable[[], Marker],
         check_memory: Callable[[], None] = lambda: None,
     ) -> None:
         self.headroom_bytes: int | None = None
         self._check_memory = check_memory
         self._unchecked_bytes = self._incoming_bytes = 0
-        self.disk = Disk(store, checkpoints.lock, may_block=member.peer.settings.is_standalone)
         self._member = member
         self._replica: ReplicaState = member.replica
-        self._store = store
+        self._machine, self._store = machine, machine.store
         is_standalone = member.peer.settings.is_standalone
-        self._marker: CommitMarker | None = None if is_standalone else CommitMarker(store.directory.root)
+        self.disk = Disk(machine, start_thread, may_block=is_standalone)
+        self._marker: Marker | None = None if is_standalone else open_marker()
+        self._marked_zxid = -1
         self._checkpoints = checkpoints
-        self.batching = Batching(member, self.run_effects, member.replica.turns.clock)
+        self.batching = Batching(member, self.run_effects, machine.precise_ns)
         self._disk_tasks: list[Task] = []
         self._probe_at_ms: int | None = None
         self._is_failing = False
@@ -109,10 +134,19 @@ class Host:
         }
         self.set_peers(peers)
 
-    def set_peers(self, peers: Peers) -> None:
+    def set_peers(self, peers: HostPeers) -> None:
         """Send to these peers from now on."""
         self._peers = peers
         self._handlers.update(peers.handlers)
+
+    async def finish(self) -> bool:
+        """Write a last checkpoint once the disk is idle. Return whether the shutdown may be recorded as clean."""
+        if self.disk.deferred or self._store.log.end.zxid < self._replica.tree.zxid:
+            return False  # The disk is too full for the last segments. The leader resends them after the restart.
+        await self._checkpoints.write_final()
+        with suppress(DiskFullError):  # The next start records it.
+            startup.record_version(self._store, self._member, is_ending=True)
+        return True
 
     def close(self) -> None:
         """Finish the writes, and stop their threads."""
@@ -138,8 +172,9 @@ class Host:
         """Execute all of the member's effects. Segments go to the followers first, and then to the disk."""
         member, tasks, marker = self._member, self._disk_tasks, self._marker
         while True:
-            if marker is not None and marker.zxid != self._replica.tree.zxid:
-                marker.set(self._replica.tree.zxid)
+            if marker is not None and self._marked_zxid != self._replica.tree.zxid:
+                self._marked_zxid = self._replica.tree.zxid
+                marker.set(self._marked_zxid)
             if member.effects:
                 self._take_effects()
             if not tasks:
@@ -159,7 +194,7 @@ class Host:
     def _add_disk_time(self, took_ms: int) -> None:
         """Advance the clocks by the time for which the loop has waited for the disk, so that latencies include it."""
         replica = self._replica
-        took_ms = max(0, min(took_ms, monotonic_ms() - replica.now_ms))
+        took_ms = max(0, min(took_ms, self._machine.monotonic_ms() - replica.now_ms))
         replica.load.slow.on_blocked_by_disk(took_ms)
         self._member.set_clocks(replica.now_ms + took_ms, replica.time_ms + took_ms)
 
@@ -196,8 +231,12 @@ class Host:
         if self.headroom_bytes is not None and self._incoming_bytes > self.headroom_bytes and self._is_worth_emptying():
             logger.info("the leader's tree does not fit into memory beside this server's, which is dropped first")
             self._member.replica.set_tree_readable(False)
-            self.disk.before_load(partial(memory.free_tree, self._replica.tree))
+            self.disk.before_load(partial(self._free_tree, self._replica.tree))
         self._disk_tasks.append(effect)
+
+    def _free_tree(self, tree: Tree) -> None:
+        tree.discard_znodes()
+        self._machine.release_free_memory()
 
     def _is_worth_emptying(self) -> bool:
         tree = self._replica.tree

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkstore import limits
 from zkstore.consensus import local_config
@@ -24,26 +24,14 @@ from zkstore.net.resolver import connect_blocking
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.server.config.config import Config
 from zkstore.server.config.myid import find_server_id
+from zkstore.server.host.startup import is_of_member
 from zkstore.server.runtime import hosts_file, network_interfaces
 from zkstore.storage import directory
 from zkstore.storage.log import Log
 
-if TYPE_CHECKING:
-    from zkstore.offline.inspection.stored_log import StoredLog
-
 logger = logging.getLogger("zkstore.server.member.lone_start")  # Released configurations name it.
 
 _TIMEOUT_S: Final = 1.0
-
-
-def has_run_alone(log: Log | StoredLog) -> bool:
-    """Return whether the log's newest epoch is that of a standalone server, or of an observer of Apache's servers."""
-    return log.committed_epoch == log.epochs.current > 0
-
-
-def is_of_member(log: Log | StoredLog) -> bool:
-    """Return whether a member of an ensemble was the last to write the log."""
-    return log.ensemble_id is not None and not has_run_alone(log)
 
 
 def is_survivor(data_dir: Path, log_dir: Path | None, line: ServerLine) -> bool:

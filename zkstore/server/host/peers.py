@@ -12,6 +12,7 @@ import trio
 from zkstore.consensus.effects import Lead, Look
 from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING
 from zkstore.server.host.disk_tasks import Task
+from zkstore.server.host.host import HostPeers
 from zkstore.server.host.role_metrics import RoleMetrics
 
 MODES: Final = {LOOKING: "looking", LEADING: "leader", FOLLOWING: "follower", OBSERVING: "observer"}
@@ -21,16 +22,12 @@ _REMEMBERED_MESSAGES_MAX: Final = 100
 _WARN_INTERVAL_S: Final = 30.0
 
 
-class Peers(Protocol):
+class Peers(HostPeers, Protocol):
     """A member's peers. `NoPeers`, `EnsemblePeers` and `ApachePeers` implement this protocol."""
 
     @property
     def sources(self) -> Mapping[int, Callable[[], object]]:
         """File descriptors, each with the callback that the server's loop runs when it is readable."""
-
-    @property
-    def handlers(self) -> Mapping[type[Any], Callable[[Any], None]]:
-        """A handler for each of the member's effects that concern other servers."""
 
     @property
     def serving(self) -> trio.Event:
@@ -44,15 +41,8 @@ class Peers(Protocol):
     def role_metrics(self) -> RoleMetrics | None:
         """The election and role metrics, or None on a standalone server."""
 
-    @property
-    def learns_only_commits(self) -> bool:
-        """Whether every txn that the member receives is already committed, so that it need not wait for its disk."""
-
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Stay connected to the peers until cancelled."""
-
-    def send(self, disk_tasks: Sequence[Task]) -> None:
-        """Send all queued messages. The host calls this before it submits `disk_tasks` to its own disk."""
 
     def tick(self) -> None:
         """Run periodic work. The member's clocks are already up to date."""

@@ -169,12 +169,6 @@ def growth_bytes(tree: Tree) -> int:
     return rebuilt + max(0, rebuilt - sys.getsizeof(tree.records))
 
 
-def free_tree(tree: Tree) -> None:
-    """Free the znodes of a tree that is no longer served and is about to be replaced."""
-    tree.discard_znodes()
-    release_free_memory()
-
-
 def release_free_memory() -> None:
     """Make the C library return free memory to the kernel, instead of keeping it for the thread that freed it."""
     _glibc_function("malloc_trim")(0)

@@ -2,21 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
+from unittest.mock import Mock
 
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.net.peers.ensemble import Ensemble
+from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from zkstore.errors import DamageError
-from zkstore.net.peers.snapshot_sender import Row, send_snapshot
+from zkstore.model.tree import SessionRecord
 from zkstore.protocol.messages import PING, SNAPSHOT_BEGIN, SNAPSHOT_END, Ping, SnapshotBegin, SnapshotEnd, SnapshotRows
+from zkstore.server.host.interfaces import Row
+from zkstore.server.host.snapshot_sender import SnapshotSender
+from zkstore.storage.tree_image import ImageMark
 
 pytestmark = pytest.mark.trio
 
 BEGIN = SnapshotBegin(SNAPSHOT_BEGIN, 7, 8, 9)
 SESSIONS = [(1, 4_000, b"p" * 16), (2, 8_000, b"q" * 16)]
+
+
+@pytest.fixture
+async def three() -> AsyncIterator[Ensemble]:
+    async with ensemble_of(Server(1), Server(2), Server(3)) as ensemble:
+        yield ensemble
+
+
+async def send_snapshot(ensemble: Ensemble, link: int, rows: Iterator[Row]) -> bool:
+    sessions = {number: SessionRecord(timeout_ms, password) for number, timeout_ms, password in SESSIONS}
+    outgoing = Mock(mark=ImageMark(BEGIN.zxid, BEGIN.digest, BEGIN.crc), sessions=sessions, rows=lambda: rows)
+    sender = SnapshotSender(Mock(in_thread=trio.to_thread.run_sync), Mock(), ensemble[1].port)
+    return await sender.stream(link, outgoing)
 
 
 def rows_of(count: int, value: bytes = b"v" * 100) -> list[Row]:
@@ -33,7 +50,7 @@ class Transfer:
         self.results: list[bool] = []
 
     async def run(self) -> None:
-        self.results.append(await send_snapshot(self._ensemble[1].port, self._link, BEGIN, self._rows, SESSIONS))
+        self.results.append(await send_snapshot(self._ensemble, self._link, self._rows))
 
     async def settle(self) -> None:
         """Run until the transfer ends or waits for queue space. It reads in a thread, which the test cannot join."""
@@ -106,6 +123,6 @@ async def test_damage_found_while_reading_is_raised(three: Ensemble) -> None:
 
     accepted = await three.link(2, 1)
     with pytest.raises(DamageError):
-        await send_snapshot(three[1].port, accepted, BEGIN, rows(), SESSIONS)
+        await send_snapshot(three, accepted, rows())
     await three.settle()
     assert not any(isinstance(message, SnapshotEnd) for message in three[2].messages)

@@ -1,0 +1,160 @@
+"""The host's work for a member of a zkstore ensemble: sends its messages, and records what it learns from peers."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, Final, final
+
+from zkstore.common import failpoints
+from zkstore.consensus.effects import Append, CloseLink, Dial, Gossip, Notify, Send, SendSnapshot
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.peer import Peer
+from zkstore.errors import StorageError
+from zkstore.native import compiled, use_compiled
+from zkstore.protocol.messages import LEADING, LOOKING
+from zkstore.replica.member import Member
+from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.disk_tasks import MarkEpochStarts, MarkLinesOutdated, MarkOldServers, MetadataTask, Task
+from zkstore.server.host.interfaces import Links, Machine
+from zkstore.server.host.role_metrics import RoleMetrics
+from zkstore.server.host.snapshot_sender import SnapshotSender
+
+logger = logging.getLogger("zkstore.server.cluster.ensemble_peers")  # Released configurations name it.
+
+_RESIGN_S_MAX: Final = 2.0
+_RESIGN_POLL_S: Final = 0.005
+
+
+@compiled
+@final
+class EnsembleHost:
+    """The `HostPeers` of a member, except that its owner adds the handlers for role changes and log lines.
+
+    `lines` are its server lines. `dispatch` runs an event of the member, `record` stores metadata, and `start_soon`
+    starts a background task.
+
+    Attributes:
+        backlog_bytes_max: while more waits for the disk, the leader's link is not read. Only a snapshot comes so fast.
+    """
+
+    __slots__ = (
+        "_dispatch", "_is_paused", "_leader_link", "_lines_crc", "_links", "_machine", "_member", "_peer", "_record",
+        "_stored_starts", "backlog_bytes_max", "handlers", "role_metrics", "snapshots",
+    )  # fmt: skip
+
+    learns_only_commits: Final = False
+
+    def __init__(
+        self,
+        member: Member,
+        machine: Machine,
+        checkpoints: Checkpoints,
+        links: Links,
+        lines: Membership,
+        dispatch: Callable[[Callable[[], None]], None],
+        record: Callable[[MetadataTask], None],
+        start_soon: Callable[[Callable[[], Coroutine[Any, Any, None]]], None],
+    ) -> None:
+        self._member, self._machine, self._links = member, machine, links
+        self._peer: Peer = member.peer
+        self._dispatch, self._record = dispatch, record
+        self.snapshots = SnapshotSender(machine, checkpoints, links)
+        self.role_metrics = RoleMetrics(member.replica.now_ms)
+        self.backlog_bytes_max = 2 * member.peer.settings.window_bytes
+        self._leader_link = 0
+        self._is_paused: bool = False
+        self._lines_crc = None if member.peer.local_members is None else lines.members_crc
+        self._stored_starts = machine.store.log.epoch_starts
+        member.were_old, member.send_now = machine.store.log.old_servers, self._send_now
+        self.handlers: dict[type[Any], Callable[[Any], None]] = {
+            Gossip: self._gossip,
+            Notify: lambda effect: links.notify(*effect),
+            Dial: self.dial,
+            Send: self.queue,
+            CloseLink: lambda effect: links.hang_up(*effect),
+            SendSnapshot: lambda effect: start_soon(partial(self._send_snapshot, effect)),
+        }
+
+    def tick(self) -> None:
+        """Record that the server lines no longer apply, and the lineage."""
+        peer = self._peer
+        if peer.is_catching_up:
+            self._stored_starts = ()  # A snapshot may be about to erase them.
+            return
+        if self._lines_crc is not None and peer.local_members is None:
+            self._record(MarkLinesOutdated(self._lines_crc))
+            self._lines_crc = None
+        if peer.role != LOOKING and (starts := peer.committed_starts) != self._stored_starts:
+            self._stored_starts = starts
+            self._record(MarkEpochStarts(starts))
+
+    def note_old_servers(self) -> None:
+        """Remember which members are old, so that one that is down counts the same after a restart of this server."""
+        old = self._member.old_servers()
+        if old != self._member.were_old:
+            self._member.were_old = old
+            self._record(MarkOldServers(old))
+
+    async def resign(self) -> None:
+        """Before shutdown, hand over the leadership if possible."""
+        self.tick()  # What has changed since the last tick must reach the disk.
+        peer, until_s = self._peer, self._machine.loop_time_s() + _RESIGN_S_MAX
+        if peer.config.voters != {peer.settings.server_id}:
+            self._dispatch(partial(self._member.hand_over, retires=True))
+            while peer.role == LEADING and any(learner.votes for learner in peer.learners()):
+                if self._machine.loop_time_s() >= until_s:
+                    return
+                await self._machine.sleep(_RESIGN_POLL_S)
+
+    # --- outgoing messages ------------------------------------------------------------------------
+
+    @compiled
+    def queue(self, effect: Send) -> None:
+        """Queue a message for `send`."""
+        self._links.send(effect.link, effect.message)
+
+    def _send_now(self, effect: Send) -> None:
+        self.queue(effect)
+        self._links.flush()
+
+    @compiled
+    def send(self, disk_tasks: Sequence[Task]) -> None:
+        """See `HostPeers`."""
+        self._links.flush()
+        newest = disk_tasks[-1] if disk_tasks else None
+        if type(newest) is Append and self._peer.role == LEADING:
+            failpoints.hit("write.proposed")
+            self.role_metrics.proposed(len(newest.segment.data))
+        bytes_max = self.backlog_bytes_max // 2 if self._is_paused else self.backlog_bytes_max
+        if (self._peer.backlog_bytes > bytes_max) is not self._is_paused:
+            self._is_paused = not self._is_paused
+            self._links.pause(self._leader_link, self._is_paused)
+
+    def _gossip(self, effect: Gossip) -> None:
+        failpoints.hit("election.vote")
+        self._links.gossip(effect.to, effect.vote)
+
+    def dial(self, effect: Dial) -> None:
+        """Open the link to a leader."""
+        failpoints.hit("discovery.dial")
+        self._leader_link, self._is_paused = effect.link, False
+        self._links.dial(effect.link, effect.server_id)
+
+    async def _send_snapshot(self, effect: SendSnapshot) -> None:
+        """Send a snapshot to a learner, and report the result to the member."""
+        link = effect.link
+        try:
+            sent = await self.snapshots.send(*effect)
+        except StorageError as error:
+            logger.error("a learner needs a snapshot, but it cannot be sent. %s", error)
+            self._links.hang_up(link, "the tree cannot be sent")
+            self._dispatch(partial(self._member.on_link_broken, link))
+            return
+        if sent is not None:
+            self.role_metrics.snapshot_sent()
+            self._dispatch(partial(self._member.on_snapshot_sent, link, *sent))
+
+
+use_compiled(__name__)

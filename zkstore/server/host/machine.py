@@ -1,0 +1,97 @@
+"""A real server's side of `interfaces`: the clocks, the threads, and the work on the store's files."""
+
+from __future__ import annotations
+
+import threading
+import time
+from functools import partial
+from typing import final
+
+import trio
+
+from zkstore.common import clock, failpoints, system
+from zkstore.native import compiled, use_compiled
+from zkstore.native.primitives import wake_and_wait
+from zkstore.server.host.commit_marker import CommitMarker
+from zkstore.server.host.disk import Disk
+from zkstore.server.host.interfaces import Lock
+from zkstore.server.runtime import memory
+from zkstore.storage import history_archive, missing_files, repair
+from zkstore.storage.paced_io import Pacer
+from zkstore.storage.store import Store
+
+
+class RealMachine:
+    """The `Machine` of one open store. `tree_lock` is held while the checkpoint is written, copied or replaced."""
+
+    def __init__(self, store: Store) -> None:
+        self.store, self.data_dir, self.urgency = store, store.directory.root, store.snapshots.urgency
+        self.tree_lock: Lock = threading.Lock()
+        self.monotonic_ms, self.precise_ns = clock.monotonic_ms, time.perf_counter_ns
+        self.loop_time_s, self.sleep, self.in_thread = trio.current_time, trio.sleep, trio.to_thread.run_sync
+        self.release_free_memory = memory.release_free_memory
+        self.open_marker = partial(CommitMarker, self.data_dir)
+        self.batch_bytes_max = lambda: store.checkpoint.batch_bytes_max
+        self.begin_checkpoint_afresh = store.checkpoint.begin_afresh
+        self.lacks_files = partial(missing_files.any_missing, store)
+        self.report_missing_checkpoint = partial(missing_files.report_checkpoint, store)
+        self.restore_files = partial(missing_files.restore, store)
+        self.remove_damaged_snapshots = partial(repair.remove_damaged_snapshots, store)
+        self.rebuild_log = lambda: repair.rebuild_log(store, Pacer(self.urgency))
+        self.set_data_aside = partial(history_archive.copy_all, store.directory)
+
+    def take_snapshot(self, checks_source: bool) -> float:
+        """Take a snapshot, and return the CPU time of this thread, most of which goes into the checks."""
+        began_s = time.thread_time()
+        self.store.snapshots.checks_source = checks_source
+        self.store.take_snapshot()
+        return time.thread_time() - began_s
+
+
+@compiled
+@final
+class WriterThread:
+    """The thread of one `Disk`. `descriptor` is readable from `notify_loop` to `clear_notice`."""
+
+    __slots__ = (
+        "_has_reports", "_has_tasks", "_is_closing", "_thread", "clear_notice", "descriptor", "notify_loop", "wake",
+    )  # fmt: skip
+
+    def __init__(self, disk: Disk) -> None:
+        self._has_tasks, self._has_reports, self._is_closing = system.Wakeup(), system.Wakeup(), threading.Event()
+        self.descriptor = self._has_reports.descriptor
+        self.wake, self.notify_loop = self._has_tasks.set, self._has_reports.set
+        self.clear_notice = self._has_reports.clear
+        run = failpoints.in_this_scope(partial(self._run, disk))
+        self._thread = threading.Thread(target=run, name="log writer", daemon=True)
+        self._thread.start()
+
+    @compiled
+    def wake_and_wait(self, timeout_ms: int) -> bool:
+        """Wake the thread, and wait for its notice. Return False on a timeout."""
+        return wake_and_wait(self._has_tasks.sink, self.descriptor, timeout_ms)
+
+    def pause(self, seconds: float) -> bool:
+        """Let the thread sleep. Return False at once if it is to end."""
+        return not self._is_closing.wait(seconds)
+
+    def close(self) -> None:
+        """Let the thread finish the queued tasks, and end it."""
+        self._is_closing.set()
+        self.wake()
+        self._thread.join()
+        self._has_tasks.close()
+        self._has_reports.close()
+
+    def _run(self, disk: Disk) -> None:
+        while True:
+            if disk.has_work():
+                if (tasks := disk.take()) and disk.execute(tasks):
+                    wake_and_wait(self._has_reports.sink, self._has_tasks.descriptor, 0 if disk.has_work() else -1)
+            elif not self._is_closing.is_set():
+                wake_and_wait(-1, self._has_tasks.descriptor, -1)
+            elif not disk.has_work():  # The last tasks may have come since the first look.
+                return
+
+
+use_compiled(__name__)

@@ -1,0 +1,106 @@
+"""Streams a snapshot of the tree to a learner, with flow control and without blocking the server."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Final
+
+from zkstore.common import failpoints
+from zkstore.errors import DamageError, StorageError
+from zkstore.protocol.messages import (
+    SNAPSHOT_BEGIN,
+    SNAPSHOT_END,
+    SNAPSHOT_ROWS,
+    SnapshotBegin,
+    SnapshotEnd,
+    SnapshotRows,
+)
+from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.interfaces import Links, Machine, OutgoingTree, Row
+
+logger = logging.getLogger("zkstore.server.cluster.ensemble_peers")  # Released configurations name it.
+
+_BATCH_BYTES: Final = 1 << 17  # small enough to encode in under a millisecond, so the event loop is not held up
+_ROW_BYTES: Final = 16  # overhead per row, so that tiny rows do not make a huge batch
+_POLL_S: Final = 0.005
+
+
+class SnapshotSender:
+    """Sends the newest snapshot to learners that are too far behind, concurrently. It takes a new one if needed."""
+
+    def __init__(self, machine: Machine, checkpoints: Checkpoints, links: Links) -> None:
+        self.batch_bytes = _BATCH_BYTES
+        self._machine, self._checkpoints, self._links = machine, checkpoints, links
+        self._is_opening = False  # Senders share the outgoing snapshot, so only one thread may open it at a time.
+
+    async def send(
+        self, link: int, after_zxid: int = 0, recent_zxid: int = 0, with_size: bool = False
+    ) -> tuple[int, int] | None:
+        """Send a snapshot at the link's pace. Return its zxid and CRC, or None if the link broke.
+
+        For the arguments, see `SendSnapshot`. Raises StorageError if there is no intact snapshot; the link stays open
+        then.
+        """
+        try:
+            outgoing = await self._open(max(after_zxid, recent_zxid, self._checkpoints.skipped_zxid))
+        except DamageError as damage:
+            logger.error("%s. Taking a new snapshot for a learner", damage)
+            outgoing = None
+        if outgoing is None:
+            await self._checkpoints.write(with_snapshot=True)
+            outgoing = await self._open(after_zxid)  # If the disk was full, the previous snapshot may still do.
+        if outgoing is None:
+            raise StorageError("no snapshot could be made for a learner", where=self._machine.data_dir)
+        mark, began_s = outgoing.mark, self._machine.loop_time_s()
+        with closing(outgoing):
+            if not await self.stream(link, outgoing, with_size):
+                return None
+        logger.info("sent the tree as of zxid %#x in %.1f s", mark.zxid, self._machine.loop_time_s() - began_s)
+        return mark.zxid, mark.crc
+
+    async def stream(self, link: int, outgoing: OutgoingTree, with_size: bool = False) -> bool:
+        """Send the mark, the rows and the sessions. Return False if the link broke. Raises DamageError."""
+        links, mark, rows = self._links, outgoing.mark, outgoing.rows()
+        sessions = tuple([(number, one.timeout_ms, one.password) for number, one in outgoing.sessions.items()])
+        failpoints.hit("sync.tree.begin")
+        size_bytes = outgoing.size_bytes if with_size else None
+        links.send(link, SnapshotBegin(SNAPSHOT_BEGIN, mark.zxid, mark.crc, mark.digest, size_bytes))
+        while await links.wait_for_queue_space(link):
+            batch = await self._machine.in_thread(_next_batch, rows, self.batch_bytes)
+            if not batch:
+                failpoints.hit("sync.tree.end")
+                links.send(link, SnapshotEnd(SNAPSHOT_END, sessions))
+                links.flush()
+                return links.is_open(link)
+            failpoints.hit("sync.tree.rows")
+            links.send(link, SnapshotRows(SNAPSHOT_ROWS, batch))
+            links.flush()
+        return False
+
+    async def _open(self, least_zxid: int) -> OutgoingTree | None:
+        """Open the newest snapshot, or return None if it is older than `least_zxid`. Raises DamageError."""
+        while self._is_opening:
+            await self._machine.sleep(_POLL_S)
+        self._is_opening = True
+        try:
+            outgoing = await self._machine.in_thread(self._machine.store.open_outgoing)
+        finally:
+            self._is_opening = False
+        if outgoing is not None and outgoing.mark.zxid < least_zxid:
+            outgoing.close()
+            return None
+        return outgoing
+
+
+def _next_batch(rows: Iterator[Row], bytes_min: int) -> tuple[Row, ...]:
+    """Return the next rows, until they have that size, or no rows at the end."""
+    batch: list[Row] = []
+    size = 0
+    for row in rows:
+        batch.append(row)
+        size += len(row[0]) + len(row[1]) + _ROW_BYTES
+        if size >= bytes_min:
+            break
+    return tuple(batch)

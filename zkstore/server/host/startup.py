@@ -1,0 +1,130 @@
+"""Creates a member from what its store holds, standalone or in an ensemble."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from zkstore.consensus import lineage, local_config
+from zkstore.consensus.membership import Membership
+from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.errors import DiskFullError
+from zkstore.model.tree import Tree
+from zkstore.model.zxid import epoch_of
+from zkstore.replica import standalone
+from zkstore.replica.leading.reconfig import members_in
+from zkstore.replica.member import Member
+from zkstore.replica.replica import Replica
+from zkstore.server.host.interfaces import HostLog, HostStore
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.recovery import Recovered
+
+if TYPE_CHECKING:
+    from zkstore.offline.inspection.stored_log import StoredLog
+
+
+class Configured(NamedTuple):
+    """What a member is started with: its settings and its server lines. For `epoch_to_skip`, see `restored_epochs`."""
+
+    settings: PeerSettings
+    lines: Membership
+    is_apaches: bool = False
+    epoch_to_skip: Callable[[], int] = lambda: 0
+
+
+def standalone_member(
+    store: HostStore, replica: Replica, skipped_epoch: int = 0, make: Callable[..., Member] = Member
+) -> Member:
+    """Create a standalone server's member. `replica` must have applied the whole log. Raises StorageError."""
+    log = store.log
+    member = standalone.standalone_member(
+        replica,
+        promised_epoch=max(log.epochs.accepted, skipped_epoch),
+        adopted_epoch=log.epochs.current,
+        ensemble_id=log.ensemble_id,
+        version=store.version_state.version,
+        leaves_ensemble=is_of_member(log),
+        make=make,
+    )
+    record_version(store, member)
+    return member
+
+
+def ensemble_member(
+    configured: Configured,
+    store: HostStore,
+    recovered: Recovered,
+    replica: Replica,
+    make: Callable[..., Member] = Member,
+) -> Member:
+    """Create a member of an ensemble. Raises StorageError and InvariantError."""
+    log = store.log
+    epoch = epoch_of(log.end.zxid)
+    if log.ensemble_id is None and log.epochs.accepted < epoch:
+        # The data was imported or comes from a standalone server. One server decided all of it, including its epochs.
+        log.set_epochs(Epochs(epoch, epoch))
+    settings, state = peer_state(configured, store, recovered.tree)
+    history, tail = store.catch_up_log(), store.tail(recovered)
+    member = make(settings, configured.lines, state, history, replica, tail, names_members=not configured.is_apaches)
+    record_version(store, member)
+    return member
+
+
+def peer_state(configured: Configured, store: HostStore, tree: Tree) -> tuple[PeerSettings, DurableState]:
+    """Return a peer's settings and its durable state. `tree` must contain only committed txns."""
+    log, (settings, lines, is_apaches, epoch_to_skip) = store.log, configured
+    wanted = None if is_apaches else _wanted_members(settings, lines, tree, log)
+    return settings._replace(local_members=wanted), DurableState(
+        promised_epoch=log.epochs.accepted,
+        adopted_epoch=log.epochs.current,
+        last_zxid=log.end.zxid,
+        last_crc=log.end.crc,
+        committed_zxid=tree.zxid,
+        ensemble_id=log.ensemble_id,
+        enrolment=log.enrolment,
+        epoch_starts=() if is_apaches else _epoch_starts(store),
+        skipped_epoch=epoch_to_skip(),
+    )
+
+
+def _epoch_starts(store: HostStore) -> lineage.EpochStarts:
+    """Return the log's lineage. Before a takeover, each server has logged the txns in its own way."""
+    log = store.log
+    _, after_zxid = log.rewritten if log.rewritten and log.takeover_state is not None else (0, 0)
+    return lineage.recover(log.epoch_starts, store.catch_up_log(), after_zxid)
+
+
+def record_version(store: HostStore, member: Member, *, is_ending: bool = False) -> None:
+    """Record the ensemble's current or pending version in the data directory, where older releases check it.
+
+    If the server `is_ending`, its checkpoint must be fully up to date.
+    """
+    pending = member.peer.pending_config or member.members
+    version = max(pending.ensemble_version, member.members.ensemble_version)
+    store.set_version(version, member.replica.tree.overflowed_zxid, is_ending=is_ending)
+
+
+def _wanted_members(settings: PeerSettings, lines: Membership, tree: Tree, log: HostLog) -> Membership | None:
+    """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`."""
+    configured, members_crc = lines, lines.members_crc
+    committed = members_in(tree) if log.ensemble_id else None
+    if committed is not None:
+        configured = local_config.with_own_address(configured, settings.server_id, committed)
+        if committed.has_same_members(configured):
+            log.set_overridden_members_crc(members_crc)
+        elif log.overridden_members_crc != members_crc and not settings.reconfig_enabled:
+            # The lines were edited. If the earlier ones come back, even right after a crash, that is an edit too.
+            with suppress(DiskFullError):
+                log.set_overridden_members_crc(0)
+    return None if log.overridden_members_crc == members_crc else configured
+
+
+def has_run_alone(log: HostLog | StoredLog) -> bool:
+    """Return whether the log's newest epoch is that of a standalone server, or of an observer of Apache's servers."""
+    return log.committed_epoch == log.epochs.current > 0
+
+
+def is_of_member(log: HostLog | StoredLog) -> bool:
+    """Return whether a member of an ensemble was the last to write the log."""
+    return log.ensemble_id is not None and not has_run_alone(log)
