@@ -266,6 +266,11 @@ class Client(Verbs[Reply]):
         return frames
 
     @property
+    def has_unread_input(self) -> bool:
+        """Whether the server has received bytes that it has not consumed."""
+        return bool(self.connection.inbox or self.connection.held_bytes)
+
+    @property
     def is_ended(self) -> bool:
         return self.connection.state == ConnectionState.ENDED
 

@@ -363,11 +363,10 @@ def test_a_slow_reader_of_replies_is_not_read(client: Client) -> None:
     client.create(b"/a", bytes(1 << 19))
     request = jute.buffer(jute.int32(1) + jute.int32(Opcode.GET_DATA) + jute.buffer(b"/a") + b"\0")
     client.receive(request * 4)
-    connection = client.connection
     assert client.is_blocked
     answered = len(client.replies())
     assert answered == 2
-    while client.is_blocked or connection.has_input:
+    while client.is_blocked or client.has_unread_input:
         answered += len(client.replies())
     assert answered + len(client.replies()) == 4
 

@@ -109,7 +109,7 @@ def withheld_events(client: Client, number: int) -> None:
 
 
 def half_a_request(client: Client, number: int) -> None:
-    client.receive(LONG[:9_000] if client.connection.has_input else jute.int32(1_000_000))
+    client.receive(LONG[:9_000] if client.has_unread_input else jute.int32(1_000_000))
 
 
 def identities(client: Client, number: int) -> None:

@@ -193,7 +193,7 @@ def test_the_reply_to_a_failed_login_is_delayed_and_nothing_is_served_meanwhile(
     client.send.exists(b"/")
     world.run_disk()
     world.pass_time(FAILURE_DELAY_MS - 1)
-    assert (client.replies(), client.is_ended, client.connection.has_input) == ([], False, False)
+    assert (client.replies(), client.is_ended, client.has_unread_input) == ([], False, False)
     world.pass_time(1)
     assert ([reply.code for reply in client.replies()], client.is_ended) == ([AUTH_FAILED], True)
     assert b"/a" not in world.tree.records

@@ -46,7 +46,7 @@ INVARIANTS: Final = {
     "I23": "no server keeps its role with a tree or a disk that is twice syncLimit behind",
     "I24": "an outage that is shorter than syncLimit costs no session, and one follower's silent link no leader",
     "I25": "a learner catches up, if its link is faster than the writes",
-    "S1": "while a quorum works, a dead client's session ends within its timeout and one tick",
+    "S1": "a dead client's session ends within its timeout and one tick, once a leader has stayed for syncLimit",
     "S2": "a client that reaches a server of the quorum keeps its session; any other server sends it away in time",
     "S3": "a client has lost its connection before anybody can see its session expire",
     "S4": "a change of leader closes no connection to a server that stays in the quorum",

@@ -112,6 +112,7 @@ class ClientConnection:
         has_keeper_flags: whether the client has read Keeper's feature flags, and so gets its form of multiRead.
         has_size_limit: whether it has read `/keeper/max_request_size`, and so expects a reply up to that size.
         lease_ms: until when the server may reply without asking a quorum (`leases.renewal`).
+        left_ms: when the client has closed its side, or None. It may have given up, or still wait for its replies.
         resumed_zxid: the txn that marks the move of its session here, until that is applied; otherwise 0.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
@@ -155,6 +156,7 @@ class ClientConnection:
         "latency_max_ms",
         "latency_total_ms",
         "lease_ms",
+        "left_ms",
         "long_request",
         "out",
         "out_bytes",
@@ -239,6 +241,7 @@ class ClientConnection:
         self.is_preauthenticated = False
         self.timeout_ms = 0
         self.lease_ms: i64 = NO_LEASE_MS
+        self.left_ms: int | None = None
         self.resumed_zxid: i64 = 0
         self.identities: tuple[Identity, ...] = (acls.ip_identity(peer[0]),)
         self.identities_bytes: i64 = 0
@@ -254,21 +257,10 @@ class ClientConnection:
             f"<connection from {self.peer[0]}:{self.peer[1]}, session {hex_text(self.session_id)}, {self.state.name}>"
         )
 
-    @property
-    def has_input(self) -> bool:
-        """Whether there are received bytes that have not been consumed."""
-        return bool(self.inbox or self.held_bytes)
-
     @compiled
     def xid_at(self, data: bytes, offset: i64) -> i64:
         """Return the xid of the request whose frame starts at `offset`."""
         return int32_at(data, offset + 4) if self.xid_bytes == 4 else int64_at(data, offset + 4)
-
-    @compiled
-    def lease_quarter_ms(self) -> i64:
-        """Return when the lease has lasted for a quarter of the timeout. It ends at a third."""
-        timeout_ms: i64 = self.timeout_ms
-        return self.lease_ms - timeout_ms // 12
 
     @compiled
     def cxid_of(self, xid: i64) -> i64:

@@ -207,9 +207,7 @@ class LearnerRole:
         """
         replica = self._replica
         if replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body):
-            self._forward_session(
-                connection, connection.session_id, *replica.local_sessions.remove_for_upgrade(connection)
-            )
+            self._forward_session(connection, connection.session_id, *sessions.upgrade(replica, connection))
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once this server has applied all that the confirmed leader had committed."""

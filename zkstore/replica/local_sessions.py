@@ -18,7 +18,6 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import EPHEMERAL_MODES, PLAIN_CREATES, Opcode
 from zkstore.protocol.records import CreateRequest
-from zkstore.replica.connection import ClientConnection
 
 
 class LocalSessions:
@@ -62,15 +61,6 @@ class LocalSessions:
         """Remove a session that has ended or has been upgraded."""
         self.tracker.remove(session_id)
         self._passwords.pop(session_id, None)
-
-    def remove_for_upgrade(self, connection: ClientConnection) -> tuple[int, bytes]:
-        """Remove the connection's session so that it can be upgraded, and return its timeout and password."""
-        session_id = connection.session_id
-        timeout_ms, password = self.tracker.timeout_ms(session_id), self._passwords[session_id]
-        assert timeout_ms is not None, "a local session has no timeout"
-        connection.is_local = False
-        self.remove(session_id)
-        return timeout_ms, password
 
     def timeouts(self) -> dict[int, int]:
         """Return each session's timeout in ms, by session id."""

@@ -167,6 +167,18 @@ class Member:
         self.peer.set_time(now_ms)
         self.replica.now_ms = now_ms
         self.replica.time_ms = time_ms
+        if now_ms - self._skipped_until_ms > _STALL_MS:
+            self._notice_pause()
+
+    def _notice_pause(self) -> None:
+        """React if the next tick is so late that the process has stood still, before any waiting input is read."""
+        replica = self.replica
+        if replica.now_ms - self._skipped_until_ms > self.stall_ms:
+            gap_ms = replica.now_ms - self._last_tick_ms  # A pause may have begun at any time during a sleep.
+            self._last_tick_ms = self._skipped_until_ms = replica.now_ms
+            replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
+            replica.extend_sessions(gap_ms)
+            self._contact.on_resumed(gap_ms)
 
     def start(self) -> None:
         """Start the peer, and execute its effects."""
@@ -191,14 +203,8 @@ class Member:
     def tick(self) -> None:
         """Run the timers. Call this about ten times per tickTime, or when a `TickSchedule` says so."""
         replica = self.replica
-        gap_ms = replica.now_ms - self._last_tick_ms  # A pause may have begun at any time during a sleep.
-        late_ms = replica.now_ms - self._skipped_until_ms
+        self.peer.on_tick_gap(replica.now_ms - self._skipped_until_ms)
         self._last_tick_ms = self._skipped_until_ms = replica.now_ms
-        self.peer.on_tick_gap(late_ms)
-        if late_ms > self.stall_ms:
-            replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
-            replica.extend_sessions(gap_ms)
-            self.peer.on_resumed(gap_ms)
         self.peer.znode_count = len(replica.tree.records)
         self.peer.is_memory_tight = replica.is_memory_tight
         self.peer.time_ms = replica.time_ms

@@ -3,8 +3,9 @@
 It carries the messages of `leases`, and runs the timers of those and of `failover`:
 
     no quorum has confirmed a report for half a tick     clients whose leases run out are sent away
-    ... for a tick, or no leader for a tick and a half   connecting clients are turned away, and no session expires
-    no election has made progress for a tick             all connections are closed
+    ... for a tick, or no leader for a tick and a half   connecting clients are turned away
+    nothing has reached the leader for as long           clients whose writes have waited too long are sent away
+    no leader for syncLimit, or an election is stuck     all connections are closed
 """
 
 from __future__ import annotations
@@ -14,10 +15,12 @@ from typing import Final
 
 from zkstore.consensus.effects import Notify
 from zkstore.consensus.peer import Peer
-from zkstore.protocol.messages import LEADING, LOOKING, ExpiryCheck, LeaseMessage, Touch, Touched
+from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, ExpiryCheck, LeaseMessage, Touch, Touched
 from zkstore.protocol.versions import RELEASE_0_6
 from zkstore.replica.learning import LearnerRole
+from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
+from zkstore.replica.waiting import PendingSync
 
 _WRITES_PER_ELECTION: Final = 4  # The leader and then its followers store a promise, and then the adopted epoch.
 
@@ -30,7 +33,8 @@ class QuorumContact:
         self._replica = replica
         self._leases = replica.leases
         self._voters = peer.voters
-        self._progress_ms = replica.now_ms
+        self._progress_ms = replica.now_ms  # when an election has last advanced, or the way to a quorum was open
+        self._cut_off_ms = 3 * peer.settings.suspicion_ms // 2  # It takes less to replace a silent leader.
         self._followed_epoch = 0
 
     def refresh(self) -> None:
@@ -49,17 +53,32 @@ class QuorumContact:
         peer, replica = self.peer, self._replica
         self.refresh()
         self._progress_ms = replica.now_ms
+        was_silent = peer.settings.suspicion_ms <= peer.leaderless_ms < peer.settings.sync_ms
+        if was_silent and isinstance(replica.role, LearnerRole):
+            # Clients may hang at the silent leader. ZooKeeper restarts their timeouts only after syncLimit.
+            self._leases.expiry.restart_timeouts(replica.now_ms - peer.leaderless_ms + peer.settings.sync_ms)
         replica.go_idle(reason, expects_leader=peer.expects_leader)
         if peer.is_lagging or peer.forks.must_wait:
             replica.end_failover(reason)
 
     def on_follow(self, epoch: int) -> None:
-        """Prepare to follow. Writes that have long been stuck on their way to this very leader should go elsewhere."""
-        replica = self._replica
+        """Prepare to follow."""
         self.refresh()
-        if replica.failover is not None and epoch == self._followed_epoch:
-            replica.failover.writes.give_up_before(replica.now_ms - self.peer.settings.sync_ms)
-        self._followed_epoch = epoch
+        self._followed_epoch, self._progress_ms = epoch, self._replica.now_ms
+
+    def on_resumed(self, paused_ms: int) -> None:
+        """Handle the end of a pause of this process. Call this before any socket is read."""
+        if self.peer.role != LOOKING or self._replica.failover is not None:
+            self._close_if_out_of_touch()
+        self._progress_ms = min(self._replica.now_ms, self._progress_ms + paused_ms)
+        self._leases.on_resumed(paused_ms)
+        self.peer.on_resumed(paused_ms)
+
+    def _close_if_out_of_touch(self) -> None:
+        """Close the connections after syncLimit without a quorum. Their clients may have gone on elsewhere."""
+        peer, replica = self.peer, self._replica
+        if peer.leaderless_ms >= peer.settings.sync_ms and not peer.has_quorum({peer.settings.server_id}):
+            replica.close_all(list(replica.by_session.values()), f"no quorum was heard for {peer.leaderless_ms} ms")
 
     def tick(self) -> None:
         """Run the timers."""
@@ -68,22 +87,39 @@ class QuorumContact:
         leases.expiry.forget_ended(replica.now_ms - peer.settings.sync_ms)
         if not leases.is_active:
             return
-        leases.promise_writers()
         leases.repeat(self)
         limit_ms, unconfirmed_ms, silent_ms = peer.settings.suspicion_ms, leases.unconfirmed_ms, peer.leaderless_ms
         if unconfirmed_ms >= leases.expiry.grace_ms or silent_ms >= limit_ms:
-            leases.send_away()
-        if unconfirmed_ms >= limit_ms or silent_ms >= limit_ms + limit_ms // 2:
-            leases.expiry.presume_all_active()
-            if unconfirmed_ms >= limit_ms or peer.role != LOOKING:
-                for connection in list(replica.pending_connections):
-                    connection.end("this server is cut off from the leader or the quorum")
-            if unconfirmed_ms >= limit_ms:
-                leases.forget_departed()
-        elif peer.role != LOOKING:
+            leases.send_away(thirds=1)
+        if peer.role == LEADING and max(unconfirmed_ms, silent_ms) >= limit_ms:
+            leases.expiry.restart_timeouts(replica.now_ms)  # Without a quorum, no client can get in.
+        if unconfirmed_ms >= limit_ms or (silent_ms >= self._cut_off_ms and peer.role != LOOKING):
+            for connection in list(replica.pending_connections):
+                connection.end("this server is cut off from the leader or the quorum")
+        if peer.role != LOOKING:
             leases.expiry.ask_for_promises(self)
+            self._close_if_out_of_touch()
         if replica.failover is not None:
             self._check_failover(replica.now_ms - replica.failover.since_ms)
+        elif peer.role != LOOKING and (replica.window.count or replica.syncs.waiting):
+            self._check_writes()
+
+    def _check_writes(self) -> None:
+        """Send away the clients whose writes or syncs do not get through to a quorum.
+
+        ZooKeeper's clients leave by themselves, from a third of their timeout on, because their pings wait in line.
+        """
+        peer, now_ms = self.peer, self._replica.now_ms
+        stuck_ms = peer.leaderless_ms if peer.role == LEADING else now_ms - self._progress_ms
+        if peer.role != LEADING and stuck_ms >= peer.settings.ping_ms:
+            self.send_on_links(Touch(TOUCH, 0, 0, ()))  # It follows the writes, and its reply waits for no disk.
+        if stuck_ms < self._cut_off_ms:
+            return
+        for connection in [each for each in self._replica.by_session.values() if each.waiting]:
+            if isinstance(first := connection.waiting[0], Proposal | PendingSync):
+                limit_ms = max(self._cut_off_ms, min(connection.timeout_ms // 3, peer.settings.sync_ms))
+                if min(stuck_ms, now_ms - first.started_ms) >= limit_ms:
+                    connection.end("its request has not reached the leader or a quorum from this server")
 
     def _check_failover(self, waited_ms: int) -> None:
         peer, now_ms = self.peer, self._replica.now_ms
@@ -137,6 +173,7 @@ class QuorumContact:
         """Handle a report that was repeated on a link, or its reply."""
         peer, leases = self.peer, self._leases
         if isinstance(message, Touched):
+            self._progress_ms = self._replica.now_ms
             leases.on_touched(self, server_id, message, is_of_quorum=server_id == peer.leader_id)
         elif peer.role == LEADING:
             leases.pass_on(self, message, partial(peer.relay, link))

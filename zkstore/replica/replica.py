@@ -161,17 +161,13 @@ class Replica(ReplicaState):
         self.window.clear_bytes()
         self.tracker = SessionTracker(self.settings.tick_ms)
         self.leases.take_newcomers()  # They are pending connections, which the next role tries again.
-        self.leases.expiry.abandon_checks()
 
     def _close_connections(self, reason: str) -> None:
         self.failover = self._commits.held_writes = None
         self.gate.is_closed = False
         stay = self.pending_connections if pending_connections.should_hold(self) else {}
         ended = [each for each in self.connections if each.state != ConnectionState.HANDSHAKE and each not in stay]
-        for connection in ended:
-            connection.end(None)
-        if ended:
-            self.notice(f"{len(ended)} clients' connections closed: {reason}")
+        self.close_all(ended, reason)
         self.syncs.waiting.clear()
 
     def set_tree_readable(self, has_tree: bool) -> None:
@@ -215,10 +211,7 @@ class Replica(ReplicaState):
 
     def extend_sessions(self, by_ms: int) -> None:
         """Extend all sessions by `by_ms`, because the server was paused that long and could not receive pings."""
-        if self.leases.is_active:
-            self.leases.on_resumed(by_ms)
-        else:
-            self.tracker.postpone(by_ms)
+        self.tracker.postpone(by_ms)
         self.local_sessions.tracker.postpone(by_ms)
 
     # --- clients ----------------------------------------------------------------------------------

@@ -243,6 +243,13 @@ class ReplicaState:
         if len(self.notices) < _NOTICES_MAX:
             self.notices.append(text)
 
+    def close_all(self, connections: list[ClientConnection], reason: str) -> None:
+        """End these connections, with one line in the log for all."""
+        for connection in connections:
+            connection.end(None)
+        if connections:
+            self.notice(f"{len(connections)} clients' connections closed: {reason}")
+
     @property
     def has_outstanding(self) -> bool:
         """Whether any proposal or segment awaits its commit."""
@@ -325,10 +332,6 @@ class ReplicaState:
         self.pending_count += len(proposals)
         self.learned_zxid = segment.last_zxid
         self.learned_crc = segment.crc
-        if self.leases.is_active and self.role.is_serving:
-            writers = self.leases.writers
-            for proposal in proposals:
-                writers[proposal.txn.session_id] = None
 
     @compiled
     def learn(self, segment: Segment, claims: tuple[Claim, ...] = ()) -> list[Txn]:

@@ -598,6 +598,16 @@ def test_a_half_closed_client_gets_the_replies_to_all_its_requests(world: World)
     assert not world.replica.tree.sessions
 
 
+def test_a_connect_that_was_given_up_before_it_was_accepted_closes_no_other_connection(world: World) -> None:
+    caller = world.join()
+    (session_id, session), *_ = world.replica.tree.sessions.items()
+    with socket.create_connection(caller.socket.getpeername()) as abandoned:
+        abandoned.sendall(connect_request(session_id=session_id, password=session.password))
+    for _ in range(3):
+        world.turn()
+    assert len(world.port.clients) == 1 and not caller.is_hung_up_on
+
+
 def test_a_half_closed_client_costs_no_turns_while_its_write_waits(world: World) -> None:
     caller = world.join()
     world.holds_disk = True

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.replica.client import Client, Ops
-from tests.replica.ensemble import Ensemble, Host
+from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble, Host
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import EventType
@@ -15,6 +15,7 @@ from zkstore.protocol.messages import Forward, Forwards, Propose, UpToDate
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import CreateRequest, SetDataRequest
 from zkstore.protocol.versions import DEFAULT_SUPPORT
+from zkstore.replica.clients import pending_connections
 
 FOLLOWER, OTHER, LEADER, OBSERVER = 1, 2, 3, 4
 
@@ -231,14 +232,67 @@ def test_clients_wait_through_an_election_on_slow_disks() -> None:
     assert [(len(client.replies()), client.exists(b"/").code) for client in clients] == [(4, 0)] * 2
 
 
-def test_a_client_whose_write_was_stuck_on_the_link_for_the_sync_limit_is_sent_elsewhere() -> None:
+@pytest.mark.parametrize(("timeout_ms", "waited_ms"), [(6_000, 3_000), (18_000, 6_000), (40_000, 10_000)])
+@pytest.mark.parametrize("send", REQUESTS[:2], ids=["write", "sync"])
+@pytest.mark.parametrize("routes", [{(FOLLOWER, LEADER)}, {(FOLLOWER, LEADER), (LEADER, FOLLOWER)}], ids=len)
+def test_a_client_whose_request_does_not_reach_the_leader_is_sent_elsewhere(
+    routes: set[tuple[int, int]], send: Callable[[Client], object], timeout_ms: int, waited_ms: int
+) -> None:
     ensemble = started()
-    writer, bystander = (ensemble[FOLLOWER].client() for _ in range(2))
-    ensemble.held = [Forward]
-    writer.send.create(b"/a")
-    ensemble.pass_time(10_000)
-    go_through(ensemble, ensemble[FOLLOWER], break_links)
-    assert writer.is_ended and not bystander.is_ended
+    client, bystander = (ensemble[FOLLOWER].client(timeout_ms=each) for each in (timeout_ms, 40_000))
+    ensemble.muted |= routes
+    send(client)
+    ensemble.pass_time(min(waited_ms - 100, 8_900))
+    assert not client.is_ended
+    ensemble.pass_time(max(200, waited_ms - 8_800))
+    assert client.is_ended and bystander.is_ended is (waited_ms == 10_000 and len(routes) == 2)
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+@pytest.mark.parametrize("server_id", [FOLLOWER, OBSERVER, LEADER])
+def test_a_client_whose_write_only_waits_for_all_disks_stays(server_id: int, is_local: bool) -> None:
+    ensemble = started(local_sessions=is_local)
+    client = ensemble[server_id].client(timeout_ms=12_000)
+    for node in ensemble.nodes.values():
+        node.is_slow = True
+    client.send.create(b"/a")
+    ensemble.pass_time(6_000)
+    assert not client.is_ended
+
+
+@pytest.mark.parametrize("abilities", [None, AS_ZOOKEEPER], ids=["leases", "as ZooKeeper"])
+@pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
+@pytest.mark.parametrize("paused_ms", [8_000, 10_000])
+def test_a_server_that_has_stood_still_for_the_sync_limit_closes_its_connections_unread(
+    abilities, server_id: int, paused_ms: int
+) -> None:
+    ensemble = Ensemble(1, 2, 3, abilities=abilities, local_sessions=True)
+    client = ensemble[server_id].client()
+    ensemble[server_id].member.set_clocks(ensemble.now_ms + paused_ms, 0)
+    assert client.is_ended is (paused_ms == 10_000)
+
+
+def test_the_write_of_a_client_that_has_closed_its_socket_is_not_proposed_again() -> None:
+    ensemble = started()
+    client = ensemble[FOLLOWER].client()
+    ensemble.mute(FOLLOWER)
+    client.send.create(b"/stale")
+    pending_connections.on_eof(ensemble[FOLLOWER].replica, client.connection)
+    go_through(ensemble, ensemble[FOLLOWER])
+    assert client.is_ended and b"/stale" not in ensemble[OTHER].tree.records
+
+
+@pytest.mark.parametrize("is_stuck", [True, False], ids=["on the link", "in the socket"])
+def test_a_connect_that_was_given_up_moves_no_session(is_stuck: bool) -> None:
+    ensemble = started()
+    client, abandoned = ensemble[OTHER].client(), ensemble[FOLLOWER].raw_client()
+    ensemble.mute(FOLLOWER, LEADER)
+    abandoned.send_connect(session_id=client.session_id, password=client.password)
+    ensemble.pass_time(1_000 * is_stuck)
+    pending_connections.on_eof(ensemble[FOLLOWER].replica, abandoned.connection)
+    ensemble.heal()
+    ensemble.pass_time(1_000)
+    assert abandoned.is_ended and client.create(b"/a").code == 0
 
 
 def test_a_server_that_needs_over_a_tick_to_catch_up_with_the_same_leader_sends_its_clients_away() -> None:

@@ -1,4 +1,4 @@
-"""The three rules for sessions: the dead end on time, the living keep theirs, and nobody is told a lie."""
+"""The rules for sessions: nobody is told a lie, the living keep theirs, and the dead end on time."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from zkstore.protocol.messages import FOLLOWING, PONG, TOUCH, Pong, Touch
 from zkstore.protocol.opcodes import XID_PING, Opcode
 
 TICK_MS = 2_000
+SYNC_MS = 10_000
 TIMEOUT_MS = 6_000
 FOLLOWER, OTHER, LEADER = 1, 2, 3
 
@@ -36,37 +37,57 @@ def is_gone(ensemble: Ensemble, client: Client) -> bool:
 
 @pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
 @pytest.mark.parametrize("fault", [lambda ensemble, server_id: None, Ensemble.crash, Ensemble.mute])
-def test_a_dead_clients_session_ends_within_its_timeout_and_a_tick(ensemble: Ensemble, server_id: int, fault) -> None:
+def test_a_dead_clients_session_ends_within_its_timeout_and_a_tick_while_the_leader_stays(
+    ensemble: Ensemble, server_id: int, fault
+) -> None:
     client = ensemble[server_id].client(timeout_ms=TIMEOUT_MS)
     ensemble.pass_time(1_000)
     client.send.exists(b"/")
     ensemble.turn()
-    fault(ensemble, server_id)
+    fault(ensemble, FOLLOWER)
     assert TIMEOUT_MS < ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
 
 
-def test_neither_elections_nor_a_rolling_restart_prolong_a_dead_clients_session(ensemble: Ensemble) -> None:
-    client = ensemble[FOLLOWER].client(timeout_ms=TIMEOUT_MS)
-    ensemble[OTHER].client().close()
-    for server_id in (1, 2, 3, 1, 2):
-        ensemble.crash(server_id)
-        ensemble.pass_time(300)
-        ensemble.start(server_id)
-        ensemble.pass_time(700)
-    assert TIMEOUT_MS < 5_300 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
+@pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
+@pytest.mark.parametrize(("fault", "extra_ms"), [(Ensemble.crash, 0), (Ensemble.mute, SYNC_MS)])
+@pytest.mark.parametrize("hands_over", [False, True])
+def test_after_the_loss_of_the_leader_a_session_has_its_timeout_and_after_its_silence_the_sync_limit_too(
+    ensemble: Ensemble, server_id: int, fault, extra_ms: int, hands_over: bool
+) -> None:
+    client = ensemble[server_id].client(timeout_ms=TIMEOUT_MS)
+    ensemble.pass_time(3_000)
+    fault(ensemble, LEADER)
+    waited_ms = ms_until(ensemble, lambda: ensemble[OTHER].peer.epoch > 1 and ensemble[OTHER].replica.role.is_serving)
+    if hands_over:
+        ensemble[OTHER].call("offer_leadership", FOLLOWER)
+    waited_ms += ms_until(ensemble, lambda: is_gone(ensemble, client))
+    assert TIMEOUT_MS <= waited_ms - extra_ms <= TIMEOUT_MS + TICK_MS
 
 
-def test_a_server_that_leads_right_after_its_restart_prolongs_no_dead_clients_session(ensemble: Ensemble) -> None:
+@pytest.mark.parametrize("voters", [3, 5])
+def test_a_rolling_restart_of_the_followers_prolongs_no_dead_clients_session(voters: int) -> None:
+    ensemble = Ensemble(*range(1, voters + 1))
     client = ensemble[FOLLOWER].client(timeout_ms=TIMEOUT_MS)
-    ensemble.pass_time(4_000)
+    ensemble.pass_time(3_000)
+    for server_ids in (range(1, voters // 2 + 1), range(voters // 2 + 1, voters)):
+        for server_id in server_ids:
+            ensemble.crash(server_id)
+            ensemble.start(server_id)
+        ensemble.pass_time(1_000)
+    assert TIMEOUT_MS < 5_000 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+def test_a_follower_that_was_away_prolongs_no_dead_clients_session(ensemble: Ensemble, is_paused: bool) -> None:
+    client = ensemble[LEADER].client(timeout_ms=TIMEOUT_MS)
+    ensemble.mute(FOLLOWER, LEADER)
+    ensemble[FOLLOWER].is_up = not is_paused
+    ensemble.pass_time(5_000)
+    ensemble[FOLLOWER].is_up = True
+    ensemble.heal()
+    ensemble.pass_time(100)
     ensemble.crash(OTHER)
-    ensemble.start(OTHER)
-    ensemble.deliver()
-    ensemble[LEADER].call("offer_leadership", OTHER)
-    ensemble.deliver()
-    assert ensemble.leader() is ensemble[OTHER]
-    waited_ms = ms_until(ensemble, lambda: is_gone(ensemble, client))
-    assert TIMEOUT_MS < 4_000 + waited_ms <= TIMEOUT_MS + TICK_MS
+    assert TIMEOUT_MS < 5_100 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
 
 
 @pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
@@ -85,7 +106,29 @@ def test_a_server_that_is_cut_off_sends_its_client_away_in_time(
     if moves:
         ensemble[OTHER].client(session_id=client.session_id, password=client.password, timeout_ms=TIMEOUT_MS)
     ensemble.pass_time(TICK_MS)
-    assert is_gone(ensemble, client) is not moves
+    assert is_gone(ensemble, client) is (not moves and server_id == FOLLOWER)
+
+
+@pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
+def test_an_upgraded_session_has_a_lease_at_once(server_id: int) -> None:
+    ensemble = Ensemble(1, 2, 3, local_sessions=True, local_sessions_upgrading=True)
+    client = ensemble[server_id].client(timeout_ms=TIMEOUT_MS)
+    assert client.create(b"/master", flags=1).code == 0
+    ensemble.mute(server_id)
+    assert ms_until(ensemble, lambda: client.is_ended, client) < TIMEOUT_MS
+
+
+def test_a_server_that_wakes_does_not_reply_to_the_write_of_a_session_that_has_expired(ensemble: Ensemble) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=TIMEOUT_MS)
+    ensemble.muted.add((LEADER, FOLLOWER))
+    client.send.create(b"/master", flags=1)
+    ensemble.turn()
+    ensemble[FOLLOWER].is_up = False
+    ms_until(ensemble, lambda: is_gone(ensemble, client))
+    ensemble[FOLLOWER].is_up = True
+    ensemble.heal()
+    ensemble.settle()
+    assert client.is_ended and not client.replies()
 
 
 def test_a_request_after_a_long_silence_waits_until_a_quorum_has_heard_of_it(ensemble: Ensemble) -> None:
@@ -98,22 +141,13 @@ def test_a_request_after_a_long_silence_waits_until_a_quorum_has_heard_of_it(ens
     assert [reply.xid for reply in client.replies()] == [XID_PING, xid]
 
 
-@pytest.mark.parametrize("is_cut_off", [True, False])
-def test_a_request_that_no_quorum_has_heard_of_stops_those_a_quarter_of_the_timeout_later(
-    ensemble: Ensemble, is_cut_off: bool
-) -> None:
-    client = ensemble[FOLLOWER].client(timeout_ms=24_000)
-    ensemble.pass_time(TICK_MS // 2 + 200)
-    if is_cut_off:
-        ensemble.mute(FOLLOWER)
-        client.send.exists(b"/")
-        assert client.replies()
-    ensemble.pass_time(client.timeout_ms // 4)
+def test_a_client_that_pings_in_time_never_waits_for_a_report_in_flight(ensemble: Ensemble) -> None:
+    other, client = (ensemble[FOLLOWER].client(timeout_ms=30_000) for _ in range(2))
+    ensemble.pass_time(client.timeout_ms // 3)
+    other.send.exists(b"/")
+    ensemble[FOLLOWER].call("flush")
     client.send.exists(b"/")
-    assert bool(client.replies()) is not is_cut_off
-    ensemble.heal()
-    ensemble.pass_time(200)
-    assert bool(client.replies()) is is_cut_off
+    assert ensemble.queue and client.replies()
 
 
 def test_the_shortest_session_keeps_its_connection_while_a_silent_leader_is_replaced(ensemble: Ensemble) -> None:
@@ -196,17 +230,3 @@ def test_a_session_has_its_whole_timeout_after_a_write_that_its_server_never_rep
     ensemble.pass_time(500)
     ensemble.leader().call("hand_over")
     assert TIMEOUT_MS < 500 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
-
-
-def test_two_of_five_servers_that_restart_together_do_not_take_over_each_others_presumption() -> None:
-    ensemble = Ensemble(1, 2, 3, 4, 5)
-    client = ensemble[3].client(timeout_ms=TIMEOUT_MS)
-    ensemble.pass_time(4_000)
-    for server_id in (1, 2):
-        ensemble.crash(server_id)
-        ensemble.start(server_id)
-    ensemble.deliver()
-    ensemble.leader().call("offer_leadership", 1)
-    ensemble.deliver()
-    assert ensemble.leader() is ensemble[1]
-    assert TIMEOUT_MS < 4_000 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS

@@ -82,9 +82,10 @@ def test_long_session_passwords_wait_at_the_follower_too(ensemble: Ensemble, fol
     for anonymous in anonymous_clients:
         anonymous.send_connect(session_id=session_id, password=bytes(100_000))
     follower.call("flush")
-    for _ in range(3):  # A quorum confirms the follower's report first.
-        server_id, _, notice = ensemble.queue.popleft()
-        ensemble[server_id].call("on_lease_message", *notice)
+    while not sent_sizes(ensemble, follower):  # A quorum confirms the follower's report first.
+        server_id, link, message = ensemble.queue.popleft()
+        if link is not None:
+            ensemble[server_id].call("on_message", link, message)
     assert len(sent_sizes(ensemble, follower)) == 3
     for _ in range(4):
         ensemble.settle()

@@ -104,4 +104,4 @@ def test_a_stalled_server_does_not_expire_sessions_for_the_stall(ensemble: Ensem
     ensemble.settle()
     assert "the server stood still for 8000 ms; sessions get this much longer" in leader.replica.notices
     assert client.session_id in leader.tree.sessions
-    assert not client.is_ended
+    assert client.reconnect().exists(b"/").code == 0

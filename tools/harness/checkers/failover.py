@@ -50,6 +50,7 @@ class FailoverChecker:
         self._starts_us = [period.since_us for period in periods]
         self._observer = observer
         self._tick_us = case.tick_ms * 1000
+        self._sync_us = case.sync_limit * self._tick_us
         self._has_small_sockets = case.socket_bytes > 0
         self._drift = max(map(abs, case.drifts_ppm)) / 1e6
         self._commit_us = _CLIENT_TRIP_US + 4 * (case.latency_us + case.jitter_us + case.disk_us)
@@ -85,7 +86,10 @@ class FailoverChecker:
             self._check("S4", was_moving, session, f"has lost {channel!r} at {lost_us} us")
 
     def _check_not_late(self, session: ClientSession, end_us: int) -> None:
-        """Look for a timeout and a tick after the client's last word, in which a quorum worked and left it alive."""
+        """Look for a timeout and a tick after the client's last word, in which a quorum worked and left it alive.
+
+        That time begins no earlier than syncLimit after the last election.
+        """
         self._observer.counts["S1"] += 1
         last = session.connections[-1]
         said_us = max(session.created_us, last.opened_us, session.attempts[-1][0] if session.attempts else 0)
@@ -94,22 +98,15 @@ class FailoverChecker:
         if self._has_small_sockets:  # So does a client that makes room in a full socket.
             said_us = max(said_us, last.closed_us)
         allowed_us = int((session.timeout_us + self._tick_us) * (1 + self._drift)) + self._commit_us
-        for since_us in (said_us, *(each for each in self._starts_us if said_us < each < end_us)):
-            due_us = self._led_for_a_tick(since_us + allowed_us)
-            is_excused = any(period.has_late_news for period in self._during(since_us, due_us))
-            if due_us < end_us and not is_excused and self._working(since_us, due_us):
+        starts_us = sorted(each + extra_us for each in self._starts_us for extra_us in (0, self._sync_us))
+        for since_us in (said_us, *(each for each in starts_us if said_us < each < end_us)):
+            due_us = since_us + allowed_us
+            epochs = {period.epoch for period in self._during(since_us - self._sync_us, due_us)}
+            is_excused = len(epochs) > 1 or any(period.has_late_news for period in self._during(since_us, due_us))
+            if due_us < end_us and epochs != {0} and not is_excused and self._working(since_us, due_us):
                 text = f"is silent since {said_us} us, was due at {due_us} us, and lives until {end_us} us"
                 self._check("S1", False, session, text)
                 return
-
-    def _led_for_a_tick(self, at_us: int) -> int:
-        """Return the first time from `at_us` on at which a leader has had a tick to expire sessions."""
-        while at_us < self._history.ended_us:
-            epochs = {period.epoch for period in self._during(at_us - self._tick_us - self._commit_us, at_us)}
-            if len(epochs) == 1 and 0 not in epochs:
-                break
-            at_us += self._tick_us // 10
-        return at_us
 
     def _check_not_early(self, session: ClientSession, end_us: int) -> None:
         """Check that nothing reached a working server during the last timeout, unless the expiry was under way."""

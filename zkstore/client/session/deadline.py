@@ -12,9 +12,6 @@ deadline only if both of these hold:
 - That write was sent at least a quarter of the timeout after the request was answered. Apache's follower reports its
   clients only when the leader pings it, every half tick, and a timeout is at least two ticks unless minSessionTimeout
   was lowered. A handshake needs no such wait, because the leader itself renews the session.
-
-A zkstore that keeps connections restarts no timeout. Instead, its leases hold such a write back until a quorum has
-promised the session that time (`replica.leases.renewal`).
 """
 
 from __future__ import annotations

@@ -35,6 +35,7 @@ from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
 from zkstore.native import compiled, i64, use_compiled
+from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
 from zkstore.net.clients.active_clients import ActiveClients
 from zkstore.net.clients.admission import Admission
@@ -57,6 +58,7 @@ from zkstore.net.local_sockets import is_loopback
 from zkstore.net.log_throttle import LogThrottle
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.net.tls.revocations import REVOKED, Revocations
+from zkstore.replica.clients import pending_connections
 from zkstore.replica.clients.authentication import add_identities
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.loop import Arrivals, TurnLoop
@@ -362,6 +364,7 @@ class ClientPort:
             self._lose(client)
         else:
             client.is_half_closed = True
+            pending_connections.on_eof(self._replica, client.connection)
             self._set_interest(client, 0)
             self._flush(client)
 
@@ -525,6 +528,8 @@ class ClientPort:
         with _IGNORING_ERRORS:  # An in-process client has no TCP, and macOS refuses options after a reset.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection = self._replica.open_connection((host, port), fixed_bytes)
+        if not tcp_state.is_open(accepted):  # The kernel accepts connections while the server stands still.
+            connection.left_ms = self._replica.now_ms - tcp_state.silence_ms(accepted)
         client = ClientSocket(accepted, connection, _IN, self._replica.now_ms)
         if encryption is not _PLAIN:
             assert self._certificates is not None, "TLS without certificates"

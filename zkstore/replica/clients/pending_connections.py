@@ -56,6 +56,10 @@ def _release_held(replica: ReplicaState) -> None:
 @compiled
 def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
+    left_ms = connection.left_ms
+    if left_ms is not None and (request.session_id or replica.now_ms - left_ms >= replica.settings.tick_ms):
+        connection.end(None)  # The client has given up, and its session may be in use elsewhere by now.
+        return
     if request.session_id and replica.leases.is_active and sessions.proved_session_id(replica, request):
         replica.leases.touched[request.session_id] = None  # The client is alive, whether or not it gets in here.
     if should_hold(replica):
@@ -66,6 +70,13 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         sessions.connect(replica, connection, request)
     if connection.state == ConnectionState.CONNECTING:
         replica.pending_connections[connection] = request
+
+
+def on_eof(replica: ReplicaState, connection: ClientConnection) -> None:
+    """Record that a client has closed its side while it is owed replies."""
+    connection.left_ms = connection.left_ms or replica.now_ms
+    if connection in replica.pending_connections and replica.pending_connections[connection].session_id:
+        connection.end(None)
 
 
 def retry_all(replica: ReplicaState, proposed: Set[ClientConnection]) -> None:

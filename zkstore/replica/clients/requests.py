@@ -123,7 +123,7 @@ def _touch(replica: ReplicaState, connection: ClientConnection, data: bytes) -> 
     low_byte_at = connection.xid_bytes + 7  # of the first opcode
     if len(data) > low_byte_at and data[low_byte_at] in LOGIN_OPCODES and handshake.has_only_logins(connection, data):
         return replica.role.has_session(connection.session_id)
-    if replica.now_ms > connection.lease_quarter_ms():
+    if replica.now_ms > connection.lease_ms:
         replica.leases.hold(connection)
     return replica.role.touch(connection.session_id)
 

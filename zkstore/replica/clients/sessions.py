@@ -191,6 +191,16 @@ def _resume_local(
     readmit(replica, connection, request.session_id, timeout_ms, password)
 
 
+def upgrade(replica: ReplicaState, connection: ClientConnection) -> tuple[int, bytes]:
+    """Remove a local session that becomes a global one, and return its timeout and password."""
+    password = replica.local_sessions.password(connection.session_id)
+    assert password is not None, "the session is not local"
+    replica.local_sessions.remove(connection.session_id)
+    connection.is_local = False
+    replica.leases.begin(connection, connection.timeout_ms, replica.now_ms)  # Its timeout begins with its txn.
+    return connection.timeout_ms, password
+
+
 def expire_local(replica: ReplicaState) -> None:
     """Expire a bounded number of local sessions that have timed out."""
     for session_id in replica.local_sessions.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):

@@ -85,6 +85,8 @@ class Failover:
         for connection in list(replica.by_session.values()):
             if 0 < connection.resumed_zxid < max(replica.epoch_zxid, replica.tree.zxid):
                 connection.end("the leader was lost before it had moved the session here")
+            elif connection.left_ms is not None:
+                connection.end(None)  # Its client may have seen elsewhere that its writes have not happened.
             else:
                 replica.role.on_identified(connection)
         self.writes.propose_again()

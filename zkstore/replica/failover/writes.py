@@ -54,12 +54,6 @@ class HeldWrites:
         """Return the connections that had writes in flight."""
         return {connection for connection, _ in self._by_session.values()}
 
-    def give_up_before(self, since_ms: int) -> None:
-        """Close the connections that have been waiting for a write since that time."""
-        for connection, writes in self._by_session.values():
-            if writes and writes[0].started_ms <= since_ms:
-                connection.end("its write has not reached the leader from this server")
-
     # --- writes that have survived ----------------------------------------------------------------
 
     def claim(self, txn: Txn, zxid: int, end: Callable[[ClientConnection, str], None]) -> Proposal | None:

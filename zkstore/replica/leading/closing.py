@@ -88,8 +88,7 @@ class SessionCloser:
         self._in_flight_weight = 0
         self._closings: OrderedDict[int, _Closing] = OrderedDict()
         self._is_running = self._is_stopping = False
-        # Sessions expire as of the last tick, because only a tick notices that the server itself has stood still.
-        self._tick_ms = self._retry_ms = replica.now_ms
+        self._tick_ms = self._retry_ms = replica.now_ms  # Sessions expire as of the last tick.
         self._find_tombstones()
 
     def __contains__(self, session_id: int) -> bool:

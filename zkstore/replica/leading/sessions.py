@@ -79,11 +79,11 @@ class LeaderSessions:
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
         replica.tracker = SessionTracker(self._rounding_ms())
+        expiry = replica.leases.expiry
+        expiry.restart_timeouts(replica.now_ms)
         for session_id, session in replica.tree.sessions.items():
-            active_ms, timeout_ms = replica.now_ms, session.timeout_ms
-            if replica.leases.is_active:
-                active_ms, timeout_ms = replica.leases.expiry.last_active(session_id)
-            replica.tracker.add(session_id, timeout_ms, active_ms)
+            timeout_ms = expiry.last_active(session_id)[1] if replica.leases.is_active else session.timeout_ms
+            replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self.closer = SessionCloser(replica, queue, self.opening)
 
     @compiled
@@ -145,7 +145,7 @@ class LeaderSessions:
         replica, session_id = self._replica, connection.session_id
         if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body.rest())):
             return
-        timeout_ms, password = replica.local_sessions.remove_for_upgrade(connection)
+        timeout_ms, password = sessions.upgrade(replica, connection)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self._propose_session(connection, session_id, timeout_ms, password)
 

@@ -2,7 +2,8 @@
 
 A voter promises a session its timeout and half a tick, from the moment at which it hears of its client. The promises
 are only in memory. A server that may have missed some, after a restart for example, presumes that every client was
-active just then. It drops that presumption once a quorum of the others has told it what they have promised.
+active just then. It drops that presumption once a quorum of the others has told it what they have promised, so that
+restarts of followers prolong no session. Only the loss of a leader or a quorum does that (`restart_timeouts`).
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ class Expiry:
         self.overdue: list[int] = []
         self._replica = replica
         self._active: dict[int, tuple[int, int]] = {}  # For each session, when it was active, and its timeout.
+        self._restarted_ms = -1 << 62
         self._presumed_ms: int | None = replica.now_ms
         self._created_ms: dict[int, int] = {}  # Later presumptions. Unlike a promise, one can be corrected.
         self._unrecovered: list[int] | None = None
@@ -75,31 +77,26 @@ class Expiry:
         replica, presumed_ms = self._replica, self._presumed_ms
         entry, session = self._active.get(session_id), replica.tree.sessions.get(session_id)
         if session is None:  # This server may lag behind its creation.
-            return replica.now_ms, replica.settings.session_timeout_ms_min if entry is None else entry[1]
-        if presumed_ms is None:
-            return entry or self._active.setdefault(session_id, (replica.now_ms, session.timeout_ms))
-        active_ms, timeout_ms = entry or (presumed_ms, session.timeout_ms)
-        return max(active_ms, presumed_ms, self._created_ms.get(session_id, presumed_ms)), timeout_ms
+            entry = replica.now_ms, replica.settings.session_timeout_ms_min if entry is None else entry[1]
+        elif presumed_ms is None:
+            entry = entry or self._active.setdefault(session_id, (replica.now_ms, session.timeout_ms))
+        else:
+            active_ms, timeout_ms = entry or (presumed_ms, session.timeout_ms)
+            entry = max(active_ms, presumed_ms, self._created_ms.get(session_id, presumed_ms)), timeout_ms
+        return max(entry[0], self._restarted_ms), entry[1]
 
     def _end_ms(self, session_id: int) -> int:
         return sum(self.last_active(session_id)) + self.grace_ms
 
     def presume_all_active(self) -> None:
-        """Give every session a full timeout, because this server may have missed its client, or sent it away."""
+        """Give every session a full timeout, because this server may have missed its client."""
         self._presumed_ms, self._unrecovered, self._created_ms = self._replica.now_ms, None, {}
         self._recover_at_ms = self._replica.now_ms + 1
-        self.abandon_checks()
+        self._checks.clear()
 
-    def postpone(self, paused_ms: int) -> None:
-        """Extend all promises by as much of a pause of this server as their grace does not cover."""
-        by_ms, now_ms = paused_ms - self.grace_ms, self._replica.now_ms
-        if by_ms <= 0:
-            return
-        # The pause is noticed at a tick. Reports may have been read before that, and those need no extension.
-        self._active = {each: (min(at_ms + by_ms, now_ms), for_ms) for each, (at_ms, for_ms) in self._active.items()}
-        self._created_ms = {each: min(at_ms + by_ms, now_ms) for each, at_ms in self._created_ms.items()}
-        if self._presumed_ms is not None:
-            self._presumed_ms = min(self._presumed_ms + by_ms, now_ms)
+    def restart_timeouts(self, at_ms: int) -> None:
+        """Count no session's timeout from before that time, which may lie ahead. Until then, clients may be stuck."""
+        self._restarted_ms = max(self._restarted_ms, at_ms)
 
     def answer(self, check: ExpiryCheck) -> ExpiryReply:
         """Say how long each of these promises still lasts."""
@@ -122,11 +119,6 @@ class Expiry:
         overdue, self.overdue = self.overdue, []
         for session_ids in batches(overdue, SESSIONS_PER_MESSAGE):
             self._count(voters, self._ask(voters, session_ids, is_recovery=False))
-
-    def abandon_checks(self) -> None:
-        """Forget what the voters have said. Another leader may let those sessions resume."""
-        self._checks.clear()
-        self._agreed_ms.clear()
 
     def _ask(self, voters: Voters, session_ids: Iterable[int], *, is_recovery: bool) -> _Check:
         ticket = next(self._tickets)
@@ -182,18 +174,12 @@ class Expiry:
         else:
             return
         now_ms = self._recover_at_ms = self._replica.now_ms
-        tracker = self._replica.tracker
         for session_id, *ends_ms in zip(check.session_ids, *told.values(), strict=True):
             # A voter that has restarted since only presumes too. This server has forgotten nothing that late.
             timeout_ms, end_ms = self.last_active(session_id)[1], min(self._end_ms(session_id), max(ends_ms))
-            active_ms = end_ms - self.grace_ms - timeout_ms
-            self.promise((session_id,), timeout_ms, now_ms - active_ms)
-            if session_id in tracker:  # A leader has begun with the presumption, and would not look before it ends.
-                tracker.add(session_id, timeout_ms, active_ms)
+            self.promise((session_id,), timeout_ms, now_ms - (end_ms - self.grace_ms - timeout_ms))
         assert self._unrecovered is not None, "a new presumption abandons the checks"
         del self._unrecovered[-SESSIONS_PER_MESSAGE:]
-        if not self._unrecovered:
-            self._presumed_ms = None  # This server may lead before its next tick.
         self._checks = {ticket: each for ticket, each in self._checks.items() if not each.is_recovery}
 
     def forget_ended(self, checks_before_ms: int) -> None:

@@ -27,8 +27,8 @@ class LeaseHost(Protocol):
     tracker: SessionTracker
     tree: Tree
 
-    def notice(self, text: str) -> None:
-        """Queue a message for the server's log."""
+    def close_all(self, connections: list[ClientConnection], reason: str) -> None:
+        """End these connections."""
 
 
 class Voters(Protocol):

@@ -7,9 +7,6 @@ counted from the last report that a quorum has confirmed, plus the voters' grace
     after that                 new requests and pings wait for the next confirmation
     at 2/3                     a server that gets none closes the connection
     at 3/3                     the session may expire
-
-The Python client trusts a reply once a write commits that it has sent a quarter of the timeout later
-(`client.session.deadline`). So while a report is unconfirmed, requests wait from 1/4 on.
 """
 
 from __future__ import annotations
@@ -21,7 +18,7 @@ from itertools import count, islice
 from typing import Final, NamedTuple, final
 
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.protocol.messages import TOUCH, TOUCHED, Touch, Touched
+from zkstore.protocol.messages import LEADING, TOUCH, TOUCHED, Touch, Touched
 from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import NO_LEASE_MS, ClientConnection
 from zkstore.replica.leases.expiry import Expiry
@@ -67,24 +64,23 @@ class Leases:
         is_enabled: whether this server has other members, and its own settings keep connections through elections.
         is_active: whether those members do so too. Otherwise there are no leases, and sessions work as in ZooKeeper.
         touched: the sessions that have been active since the last report.
-        writers: the sessions of the txns that were proposed since the last tick, by any server.
         expiry: this server's side as a voter.
     """
 
     __slots__ = (
-        "_confirmed_ms", "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_replica", "_reports", "_tickets",
-        "expiry", "is_active", "is_enabled", "touched", "writers",
+        "_confirmed_ms", "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_repeat_ms", "_replica", "_reports",
+        "_tickets", "expiry", "is_active", "is_enabled", "touched",
     )  # fmt: skip
 
     def __init__(self, replica: LeaseHost) -> None:
         self.is_enabled: bool = False
         self.is_active: bool = False
         self.touched: dict[int, None] = {}
-        self.writers: dict[int, None] = {}
         self.expiry = Expiry(replica)
         self._replica = replica
         self._due_ms: i64 = replica.now_ms
         self._confirmed_ms = replica.now_ms
+        self._repeat_ms = replica.settings.tick_ms // _REPEATS_PER_TICK
         self._tickets = count(first_ticket(replica))
         self._reports: dict[int, _Report] = {}
         self._passed_on: dict[int, _Report] = {}
@@ -112,19 +108,14 @@ class Leases:
             connection.lease_ms = since_ms + self.expiry.grace_ms + timeout_ms // 3
 
     def hold(self, connection: ClientConnection) -> None:
-        """Let the new requests of a connection whose lease is ending wait for its renewal, if they have to."""
-        if self._replica.now_ms <= connection.lease_ms and not self._reports:
-            return
-        self._hurry(connection)
+        """Let the new requests of a connection whose lease has ended wait for its renewal."""
+        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
         if connection.hold is None:
             self._replica.gate.hold(connection, Hold.QUORUM)
 
-    def _hurry(self, connection: ClientConnection) -> None:
-        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
-
     def hold_ping(self, connection: ClientConnection) -> None:
         """Reply to a ping only once the connection's lease is renewed."""
-        self._hurry(connection)
+        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
         self._owed_pings[connection] = self._owed_pings.get(connection, 0) + 1
 
     @compiled
@@ -137,7 +128,8 @@ class Leases:
     ) -> None:
         """Call `proceed` once a quorum has the next report, and has shown that no later leader exists.
 
-        Otherwise a server that is cut off would tell a client that its session lives, while the others expire it.
+        Otherwise a server that is cut off would tell a client that its session lives, while the others expire it. A
+        learner sends that report through the leader. On a stuck link, a Revalidate would outlast the client's patience.
         """
         self._newcomers.append(_Newcomer(connection, session_id, timeout_ms, proceed))
         self._due_ms = self._replica.now_ms
@@ -162,20 +154,20 @@ class Leases:
         now_ms = self._replica.now_ms
         connection: ClientConnection
         for connection in connections:
-            before_ms, may_be_held = connection.lease_ms, now_ms > connection.lease_quarter_ms()
+            before_ms = connection.lease_ms
             if now_ms - before_ms >= 2 * connection.timeout_ms // 3:
                 connection.end("its session may have expired")  # The leader may have checked before this report.
                 continue
             self.begin(connection, connection.timeout_ms, since_ms)
             if connection.lease_ms < before_ms < NO_LEASE_MS:
                 connection.lease_ms = before_ms  # A later report has overtaken this one.
-            if may_be_held:
+            if now_ms > before_ms:
                 self.release(connection)
 
     def release(self, connection: ClientConnection) -> None:
         """Let a connection's held requests and pings go on, or else ask for the lease that they need."""
         replica = self._replica
-        if replica.now_ms > connection.lease_quarter_ms():
+        if replica.now_ms > connection.lease_ms:
             if connection.hold is Hold.QUORUM or connection in self._owed_pings:
                 self.touched[connection.session_id] = None
             return
@@ -184,26 +176,18 @@ class Leases:
         if connection.hold is Hold.QUORUM:
             replica.gate.release(connection)
 
-    def send_away(self) -> None:
-        """Close the connections whose clients have to move now. Call this while no quorum replies."""
-        replica = self._replica
-        late = [each for each in replica.by_session.values() if replica.now_ms - each.lease_ms >= each.timeout_ms // 3]
-        for connection in late:
-            connection.end(None)
-        if late:
-            replica.notice(f"{len(late)} clients' connections closed: no quorum has renewed their sessions")
-
-    def forget_departed(self) -> None:
-        """Report no client that has left. Call this while reports pile up: later, it would pass for being active."""
-        self.touched = {each: None for each in self.touched if each in self._replica.by_session}
+    def send_away(self, thirds: int) -> None:
+        """Close the connections whose leases have ended so many thirds of their timeouts ago."""
+        replica, now_ms = self._replica, self._replica.now_ms
+        late = [each for each in replica.by_session.values() if now_ms - each.lease_ms >= thirds * each.timeout_ms // 3]
+        replica.close_all(late, "no quorum has renewed their sessions")
 
     # --- reports ----------------------------------------------------------------------------------
 
     @property
     def is_idle(self) -> bool:
         """Whether no report waits for its time. One that is in flight is repeated at the next tick."""
-        has_news = self.touched or self.writers or self._newcomers
-        return not (self.is_active and (has_news or self.unconfirmed_ms > self._repeat_ms))
+        return not (self.is_active and (self.touched or self._newcomers or self.unconfirmed_ms > self._repeat_ms))
 
     @property
     def unconfirmed_ms(self) -> int:
@@ -211,13 +195,9 @@ class Leases:
         oldest = next(iter(self._reports.values()), None)
         return 0 if oldest is None else self._replica.now_ms - max(oldest.sent_ms, self._confirmed_ms)
 
-    @property
-    def _repeat_ms(self) -> int:
-        return self._replica.settings.tick_ms // _REPEATS_PER_TICK
-
     def on_resumed(self, paused_ms: int) -> None:
-        """Hold a pause of this process neither against sessions nor against the voters."""
-        self.expiry.postpone(paused_ms)
+        """Answer no client whose session may have expired in a pause of this process, and blame no voter for it."""
+        self.send_away(thirds=2)
         self._confirmed_ms = self._replica.now_ms - max(0, self.unconfirmed_ms - paused_ms)
 
     @compiled
@@ -251,17 +231,14 @@ class Leases:
             sessions = tuple((timeout_ms, tuple(ids)) for timeout_ms, ids in by_timeout.items())
             message = Touch(TOUCH, next(self._tickets), 0, sessions, tuple(each.session_id for each in newcomers))
             self._reports[message.ticket] = _Report(message, now_ms, now_ms, connections, newcomers)
-            self._broadcast(voters, message)
+            if newcomers and voters.peer.role != LEADING:
+                voters.send_on_links(message)
+            else:
+                self._broadcast(voters, message)
 
     def _broadcast(self, voters: Voters, message: Touch) -> None:
         voters.send_to_voters(message)
         self.on_touched(voters, self._replica.settings.server_id, self.answer(voters, message))
-
-    def promise_writers(self) -> None:
-        """Count each write as its client's activity. The client's server may reply, and die before its next report."""
-        for session_id in self.writers.keys() & self._replica.tree.sessions.keys():
-            self.expiry.promise((session_id,), self.expiry.last_active(session_id)[1])
-        self.writers.clear()
 
     def repeat(self, voters: Voters) -> None:
         """Send unconfirmed reports again, also on the links, which may work where gossip does not."""
@@ -275,6 +252,8 @@ class Leases:
         since_ms = now_ms - voters.peer.settings.sync_ms
         self._passed_on = {ticket: each for ticket, each in self._passed_on.items() if each.sent_ms >= since_ms}
         self._newcomers = [each for each in self._newcomers if each.connection.state is ConnectionState.CONNECTING]
+        if self.unconfirmed_ms >= voters.peer.settings.suspicion_ms:  # A client that has left must not pass for active.
+            self.touched = {each: None for each in self.touched if each in self._replica.by_session}
 
     def pass_on(self, voters: Voters, touch: Touch, reply: Callable[[Touched], None]) -> None:
         """As the leader, get a quorum for a learner that reaches none by itself."""
@@ -310,7 +289,7 @@ class Leases:
             del self._reports[touched.ticket]
             self._confirmed_ms = self._replica.now_ms
             self.renew(report.connections, report.sent_ms)
-            if is_of_quorum or is_current:
+            if is_of_quorum or (is_current and peer.role == LEADING):
                 self._admit(report.newcomers, report.sent_ms)
             else:
                 self._newcomers += report.newcomers
