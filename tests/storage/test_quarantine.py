@@ -105,7 +105,7 @@ def test_an_unreadable_log_loses_the_accepted_epoch_too(tmp_path: Path) -> None:
     store.close()
 
 
-@pytest.mark.parametrize("moved", [0, 1, 2])
+@pytest.mark.parametrize("moved", [0, 1, 2, 3])
 def test_a_crash_in_between_is_finished_by_the_next_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, moved: int
 ) -> None:
@@ -123,7 +123,7 @@ def test_a_crash_in_between_is_finished_by_the_next_start(
 
     with monkeypatch.context() as patch:
         patch.setattr(quarantine, "_move_one", crash)
-        if moved < 2:
+        if moved < 3:
             with pytest.raises(KeyboardInterrupt):
                 quarantine.begin(directory, raised.value)
         else:

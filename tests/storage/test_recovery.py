@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -27,6 +28,7 @@ from zkstore.errors import DamageError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.protocol import segment
+from zkstore.storage import repair
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -392,3 +394,32 @@ def test_an_older_log_beside_a_newer_snapshot_is_refused(
     text = str(refusal(root))
     assert "the log ends at 0x100000003, and there is a snapshot of 0x100000006" in text
     assert f"`zkstore restore {root / 'snapshots' / f'{0x100000006:016x}'} NEWDIR`" in text
+
+
+def test_a_checkpoint_that_was_set_aside_survives_the_next_one(tmp_path: Path, history: History) -> None:
+    grow(tmp_path, history, snapshots=1)
+    for content in (b"the first", b"the second"):
+        (tmp_path / "tree" / "data.mdb").write_bytes(content)
+        assert same(recovered(tmp_path).tree, history.tree)
+    kept = [*tmp_path.glob("damaged-*-tree/data.mdb"), tmp_path / "tree.damaged" / "data.mdb"]
+    assert [file.read_bytes() for file in kept] == [b"the first", b"the second"]
+
+
+def test_a_snapshot_of_another_history_justifies_no_purge_and_is_set_aside(tmp_path: Path, history: History) -> None:
+    other = History()
+    other.add(create(b"/only here"))
+    with closing(Store.open(tmp_path / "other")) as store:
+        store.recover()
+        store.append(other.segments)
+        other.checkpoint(store)
+        foreign = store.take_snapshot()
+    grow(tmp_path / "data", history)
+    shutil.copytree(foreign.path.parent, tmp_path / "data" / "snapshots")
+    with closing(Store.open(tmp_path / "data", history_bytes_max=1)) as store:
+        store.recover()
+        with pytest.raises(DamageError, match="of another history"):
+            store.purge()
+        repair.remove_damaged_snapshots(store)
+        assert (store.log.start.zxid, store.snapshots.all(), store.damage.places) == (0, [], [])
+    (kept,) = (tmp_path / "data").glob("damaged-*-snapshot/data.mdb")
+    assert kept.read_bytes() == (foreign.path / "data.mdb").read_bytes()

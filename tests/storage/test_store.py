@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,6 +10,7 @@ import pytest
 from tests.storage.histories import History, create, delete, same, send, set_data, tree_at
 from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, MisplacedError, StorageError
 from zkstore.model.txns import CREATE_OVERFLOWING
+from zkstore.offline.inspection.checking import verify
 from zkstore.protocol.versions import FIRST, OVERFLOWING
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import ensemble_version
@@ -266,24 +267,52 @@ def test_a_partly_received_tree_is_discarded(tmp_path: Path, history: History) -
     store.close()
 
 
-@pytest.mark.parametrize("moment", ["old one aside", "new one in place", "old one removed"])
-def test_a_crash_while_a_tree_is_installed_is_recovered_from(tmp_path: Path, history: History, moment: str) -> None:
+@pytest.mark.parametrize("leader_count", [3, 9])
+@pytest.mark.parametrize("moment", ["log restarted", "old one aside", "new one in place"])
+def test_a_crash_while_a_tree_is_installed_is_recovered_from(
+    tmp_path: Path, history: History, moment: str, leader_count: int
+) -> None:
     store = opened(tmp_path)
     store.append(history.fill(5))
     history.checkpoint(store)
-    leader = leader_with(3)
-    send(leader, store.begin_incoming())
-    store.close()
-    (tmp_path / "tree").rename(tmp_path / ".tree.doomed")
-    if moment != "old one aside":
+    leader = leader_with(leader_count)
+    mark = send(leader, store.begin_incoming())
+    store.log.restart(SegmentEnd(mark.zxid, mark.crc))
+    store.abandon()
+    if moment != "log restarted":
+        (tmp_path / "tree").rename(tmp_path / ".tree.doomed")
+    if moment == "new one in place":
         (tmp_path / "tree.incoming").rename(tmp_path / "tree")
-    if moment == "old one removed":
-        shutil.rmtree(tmp_path / ".tree.doomed")
+    assert not verify(tmp_path).findings
     store = Store.open(tmp_path)
-    assert same(store.recover().tree, leader.tree)
+    found = store.recover()
+    assert same(found.tree, leader.tree) and not found.report.warnings
     store.append(leader.fill(1))
     store.close()
-    assert sorted(entry.name for entry in tmp_path.iterdir()) == ["format", "lock", "log", "tree"]
+    assert sorted(entry.name for entry in tmp_path.iterdir()) == ["format", "lock", "log", "log-end", "tree"]
+
+
+@pytest.mark.parametrize(("leader_count", "is_in_place"), [(3, False), (3, True), (9, False), (9, True)])
+def test_an_install_that_an_older_release_has_left_unfinished_erases_nothing(
+    tmp_path: Path, history: History, leader_count: int, is_in_place: bool
+) -> None:
+    """Those releases replaced the checkpoint first. The server has not acknowledged the new tree."""
+    store = opened(tmp_path)
+    store.append(history.fill(5))
+    history.checkpoint(store)
+    send(leader_with(leader_count), store.begin_incoming())
+    store.abandon()
+    (tmp_path / "log-end").unlink()
+    (tmp_path / "tree").rename(tmp_path / ".tree.doomed")
+    if is_in_place:
+        (tmp_path / "tree.incoming").rename(tmp_path / "tree")
+    with closing(Store.open(tmp_path)) as store:
+        if is_in_place and leader_count > 5:  # An older log looks just the same, so a member syncs again.
+            with pytest.raises(DamageError, match="the log ends at"):
+                store.recover()
+        else:
+            assert same(store.recover().tree, history.tree)
+        assert list(store.log.read(0)) == history.segments
 
 
 def test_a_store_opens_and_closes_on_a_full_disk(small_disk: Path, history: History) -> None:

@@ -94,7 +94,7 @@ FAILPOINTS: Final[Mapping[str, Failpoint]] = {
         ("environment.begin", "a checkpoint's batch is about to begin", ("ENOMEM",)),
         ("environment.grow", "the map was too small and is about to be doubled", ("ENOMEM",)),
         # --- the log ---
-        ("log.open.found", "the log and its journal are read, and nothing is written yet", ()),
+        ("log.open.found", "the log and the tree are read, and the log is not written yet", ()),
         ("log.journal.before_write", "segments are about to be written to the journal", _WRITING),
         ("log.journal.before_sync", "segments are in the journal, and its sync has not returned yet", _SYNCING),
         ("log.journal.after_sync", "segments are on disk in the journal", ()),
@@ -117,7 +117,7 @@ FAILPOINTS: Final[Mapping[str, Failpoint]] = {
         ("log.cut.before_write", "the generation has ended, and the log is about to be truncated", _WRITING),
         ("log.cut.before_sync", "the truncation of the log is about to be committed", _WRITING),
         ("log.cut.after_sync", "the log is truncated", ()),
-        ("log.restart.before_write", "a new tree is installed, and the log is about to be emptied", _WRITING),
+        ("log.restart.before_write", "a new tree has arrived, and the log is about to be emptied", _WRITING),
         ("log.restart.after_sync", "the log is empty, and continues the new tree", ()),
         ("log.close.before", "the log is about to be closed cleanly", ()),
         # --- checkpoints and snapshots ---

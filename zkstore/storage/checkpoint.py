@@ -70,7 +70,8 @@ class Checkpoint:
 
     def exists(self) -> bool:
         """Return whether the file exists and is not empty. It may still be corrupt."""
-        return self._file.exists() and self._file.stat().st_size > 0
+        with storage_errors(self._file):
+            return self._file.exists() and self._file.stat().st_size > 0
 
     def mark(self) -> ImageMark | None:
         """Return the checkpoint's mark, or None if there is no checkpoint. Raises FormatTooNewError and DamageError."""
@@ -273,8 +274,7 @@ class Checkpoint:
     def replace_by(self, path: Path) -> None:
         """Make the environment at `path` the checkpoint, and delete the old one. Raises StorageError.
 
-        A crash or an error leaves the old one, the new one or neither in place. In the last case, `finish_replacing`
-        installs the new one.
+        A crash or an error may leave neither in place. So recovery must be able to find the new tree without it.
         """
         assert self._env is None, "a checkpoint is in progress"
         shutil.rmtree(self._old_path, ignore_errors=True)
@@ -289,19 +289,15 @@ class Checkpoint:
         failpoints.hit("checkpoint.replace.before_remove")
         shutil.rmtree(self._old_path, ignore_errors=True)
 
-    def finish_replacing(self, path: Path) -> None:
-        """Complete a `replace_by` that a crash interrupted between its two renames, if any. Raises StorageError."""
-        with storage_errors(self.path):
-            if self._old_path.exists() and not self.path.exists():
-                directory_moves.move(path, self.path)
-                sync_directory(self.path.parent)
+    def clean_up(self) -> None:
+        """Undo or remove what a crash has left of an update or a replacement. Raises StorageError."""
+        self.roll_back()
         shutil.rmtree(self._old_path, ignore_errors=True)
 
     def move_to(self, path: Path) -> None:
-        """Move the checkpoint's directory aside, replacing what is at the target. Raises StorageError."""
+        """Move the checkpoint's directory aside, to a name that is free. Raises StorageError."""
         with storage_errors(self.path):
             if self.path.exists():
-                shutil.rmtree(path, ignore_errors=True)
                 failpoints.hit("checkpoint.aside.before_rename")
                 directory_moves.move(self.path, path)
                 failpoints.hit("checkpoint.aside.after_rename")

@@ -11,6 +11,7 @@
     *.zkstore-move  marks a directory that is being moved file by file, see `directory_moves`
     lock            locked by the server that owns the directory
     clean           the clean-shutdown marker
+    log-end         how far the log has come, see `end_marker`
     opening         exists during startup and recovery; if it is left behind, that start crashed
     committed, last-backup   what the server and `zkstore backup` tell each other, see `backup_markers`
     last-scrub      when the server last read all its files back, and how far the next scrub is

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import DiskFullError
-from zkstore.storage import backup_markers, directory_moves
+from zkstore.storage import backup_markers, directory_moves, end_marker
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.durable_files import (
     disk_usage_bytes,
@@ -36,7 +36,7 @@ _PAST: Final = "past-"
 _FORMER: Final = "former-"
 DATA_NAMES: Final = (
     ".tree.doomed", "tree.incoming", "tree", "tree.damaged", "snapshots", "clean", "opening", backup_markers.COMMITTED,
-    "format",
+    end_marker.NAME, "format",
 )  # fmt: skip
 """What is set aside with the log. Until the last one has gone, no server takes the directory for a new one."""
 
@@ -51,7 +51,7 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
     fit into `bytes_max`, or only the new one is left. On failure, this removes the partial copy and raises
     StorageError.
     """
-    target = _new_archive_path(directory, _PAST)
+    target = new_archive_path(directory, _PAST)
     free_bytes = bytes_max - disk_usage_bytes(directory.log) - disk_usage_bytes(directory.snapshots)
     for earlier in reversed(copies(directory)):
         free_bytes -= sum(map(disk_usage_bytes, {earlier, log_home(directory, earlier)}))
@@ -69,9 +69,12 @@ def copy_all(directory: DataDirectory) -> Path:
             needed_bytes[volume] += sum(file.stat().st_size for file in part.iterdir())
             if shutil.disk_usage(part).free < _ROOM_FACTOR * needed_bytes[volume]:
                 raise DiskFullError(
-                    f"there is too little room for a copy of {needed_bytes[volume]:,} bytes", where=part
+                    f"the leader's snapshot does not provably continue this server's data, and there is too little room"
+                    f" for a copy of its {needed_bytes[volume]:,} bytes",
+                    where=part,
+                    advice="Free some space, or stop this server and run `zkstore reset`, which needs no copy",
                 )
-    return _copy(directory, _new_archive_path(directory, _FORMER), with_tree=True)
+    return _copy(directory, new_archive_path(directory, _FORMER), with_tree=True)
 
 
 def _copy(directory: DataDirectory, target: Path, *, with_tree: bool) -> Path:
@@ -128,7 +131,7 @@ def move(directory: DataDirectory) -> Path | None:
     if not (has_data(directory) or unfinished_move(directory)):
         return None
     with locked(directory), storage_errors(directory.root):
-        target = unfinished_move(directory) or _new_archive_path(directory, _FORMER)
+        target = unfinished_move(directory) or new_archive_path(directory, _FORMER)
         make_directory(target)
         if directory.log.exists():
             is_free = not (_is_volume(directory.log) or os.path.lexists(target / "log"))
@@ -190,9 +193,9 @@ def _remove(directory: DataDirectory, archive: Path) -> None:
         shutil.rmtree(path, ignore_errors=True)
 
 
-def _new_archive_path(directory: DataDirectory, prefix: str) -> Path:
+def new_archive_path(directory: DataDirectory, prefix: str, suffix: str = "") -> Path:
     """Return an unused name. Timestamps can repeat within a second, or when daylight saving time ends."""
-    named = target = directory.root / f"{prefix}{time.strftime('%Y-%m-%dT%H-%M-%S')}"
+    named = target = directory.root / f"{prefix}{time.strftime('%Y-%m-%dT%H-%M-%S')}{suffix}"
     for number in count(2):
         if not (target.exists() or log_home(directory, target).exists()):
             break

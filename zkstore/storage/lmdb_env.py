@@ -90,6 +90,7 @@ class Environment:
         self.allows_writes = True
         self.descriptor = -1
         self.size_bytes = 0
+        self._may_extend = not checks_pages  # A start that refuses must leave the log's file as it is.
         self._write_lock = Lock()
         self._views: _ReadViews | None = None
         file = path / "data.mdb"
@@ -129,7 +130,8 @@ class Environment:
                 self._extend_file()
                 self._note_size()
             self.is_blank = read_only and self._env.stat()["entries"] == 0
-            self.databases = self._open_databases(() if self.is_blank else databases, read_only)
+            may_create = not (checks_pages and self._env.stat()["entries"])  # Another kind of file must stay as it is.
+            self.databases = self._open_databases(() if self.is_blank else databases, read_only, may_create)
             self._views = _ReadViews(lambda: self._env.begin()) if shared else None
         except lmdb.Error as error:
             self.close()
@@ -156,6 +158,7 @@ class Environment:
         `change` may run more than once. Raises DiskFullError, StorageError and whatever `change` raises.
         """
         self.check_writable()
+        self._may_extend = True
         with self._write_lock:
             while True:
                 try:
@@ -272,11 +275,11 @@ class Environment:
             raise from_lmdb_error(failures[0], file)
         return checksum
 
-    def _open_databases(self, names: tuple[bytes, ...], read_only: bool) -> dict[bytes, Any]:
+    def _open_databases(self, names: tuple[bytes, ...], read_only: bool, may_create: bool) -> dict[bytes, Any]:
         if read_only:
             return {name: self._env.open_db(name, create=False) for name in names}
         with self._env.begin(write=True) as batch:  # One batch, so that a crash leaves all of them or none.
-            return {name: self._env.open_db(name, txn=batch) for name in names}
+            return {name: self._env.open_db(name, txn=batch, create=may_create) for name in names}
 
     @property
     def is_cut(self) -> bool:
@@ -330,7 +333,7 @@ class Environment:
         """Extend the file to its last page, so that the next open needs no child process."""
         needed = self._needed_bytes()
         with suppress(OSError):
-            if os.fstat(self.descriptor).st_size < needed:
+            if self._may_extend and os.fstat(self.descriptor).st_size < needed:
                 os.ftruncate(self.descriptor, needed)
 
     def _needed_bytes(self) -> int:

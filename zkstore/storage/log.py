@@ -22,7 +22,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
-from operator import index
+from operator import index, lt
 from pathlib import Path
 from threading import RLock
 from typing import Any, Final, NamedTuple
@@ -39,6 +39,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal_generation, journal_reader, segment_chain
 from zkstore.storage.directory import check_format_version
 from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory, to_storage_error
+from zkstore.storage.end_marker import EndMarker
 from zkstore.storage.journal import Journal
 from zkstore.storage.journal_generation import Generation, GenerationFile
 from zkstore.storage.lmdb_env import MAP_BYTES, lmdb_error
@@ -73,6 +74,8 @@ class LogState(NamedTuple):
 class Log:
     """The log and its metadata, stored in one LMDB environment and a journal.
 
+    With `waits`, the files of an existing log stay as they are until `begin_writing`.
+
     Attributes:
         start: the zxid and CRC that precede the oldest segment.
         end: the end of the newest segment, or `start` if the log is empty.
@@ -83,13 +86,15 @@ class Log:
     Raises FormatTooNewError, DamageError and StorageError.
     """
 
-    def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES, read_only: bool = False) -> None:
+    def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES, read_only: bool = False, waits: bool = False) -> None:
         self.path = path
         if not read_only and not self._file.exists():
             make_directory(path)
             journal_generation.create(path / "generation")
         self._generation_file: GenerationFile | None = None
         self._journal: Journal | None = None
+        self._end_marker: EndMarker | None = None
+        self._marked_epochs = Epochs(0, 0)
         self._journal_lock = RLock()
         self._must_end_generation = False
         self._syncs_s = deque([0.0], _TIMED_APPENDS)
@@ -97,14 +102,15 @@ class Log:
         self._env = LogEnvironment(
             path, LOG_DATABASES, map_bytes=map_bytes, shared=True, read_only=read_only, checks_pages=True
         )
-        self._read_only = read_only
         try:
-            self._open(read_only)
+            self._open()
+            if not (read_only or waits):
+                self.begin_writing()
         except StorageError:
             self._close_files()
             raise
 
-    def _open(self, read_only: bool) -> None:
+    def _open(self) -> None:
         if self._env.is_blank:
             raise DamageError("there is nothing in this log", where=self.path, advice=ADVICE)
         with self._env.view() as view:  # It has no checksum, so only this copy can show that the file has rotted.
@@ -121,13 +127,17 @@ class Log:
         self._generation, self.unflushed, self.end = found.generation, found.segments, self._table.end
         if self.unflushed:
             self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
-        if read_only:
+        self._journal_damage = found.damage
+
+    def begin_writing(self) -> None:
+        """Repair and flush the journal, and accept writes from now on. Raises StorageError."""
+        if self._journal is not None:
             return
         failpoints.hit("log.open.found")
         shutil.rmtree(self.path / REWRITE_TEMP_NAME, ignore_errors=True)
-        if found.damage:
+        if self._journal_damage:
             self.replace_journal()
-            self.mended += found.damage
+            self.mended += self._journal_damage
         else:
             self._journal = Journal(self.path / "journal")
             self._generation_file = GenerationFile(self.path / "generation")
@@ -137,10 +147,17 @@ class Log:
         with suppress(DiskFullError):  # The next append retries it.
             self._end_generation()
 
+    def mark_end_in(self, root: Path) -> None:
+        """Write the `end_marker` of this data directory anew, and keep it up to date from now on."""
+        with self._journal_lock:
+            self._end_marker = self._end_marker or EndMarker(root, self.path, self.store_id or b"")
+            self._end_marker.reopen()
+            self._mark_end()
+
     def close(self) -> None:
         """Flush the journal to the table, and close the files. Raises StorageError if the flush fails."""
         try:
-            if not self._read_only and self._env.allows_writes:
+            if self._generation_file is not None and self._env.allows_writes:
                 failpoints.hit("log.close.before")
                 self._end_generation(is_closing=True)
         finally:
@@ -153,6 +170,8 @@ class Log:
     def _close_files(self) -> None:
         self._env.close()
         self._close_journal()
+        if self._end_marker is not None:
+            self._end_marker.close()
 
     def _close_journal(self) -> None:
         for file in (self._journal, self._generation_file):
@@ -199,6 +218,8 @@ class Log:
                 self._flush(segments)
                 syncs = 2
             self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # Its constructor is slow.
+            if self._end_marker is not None:
+                self._end_marker.write(self._marked_epochs, self.end)
         if is_large:
             self._syncs_s.append((time.perf_counter() - began_s) / syncs)
         failpoints.hit("log.append.after_sync")
@@ -282,16 +303,31 @@ class Log:
         crc = self.crc_at(zxid)
         if crc is None:
             raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be truncated there", where=self.path)
-        with self._journal_lock:
+        with self._going_back():
             self._end_generation()  # Do this first, so that a crash cannot restore truncated segments from the journal.
             self._table.drop_after(SegmentEnd(zxid, crc))
             self.end = self._table.end
 
     def restart(self, start: SegmentEnd) -> None:
         """Remove all segments, and continue at `start`, the position of a tree that was installed from elsewhere."""
-        self._end_generation()
-        self._table.restart(start)
-        self.start = self.end = start
+        with self._going_back():
+            self._end_generation()
+            self._table.restart(start)
+            self.start = self.end = start
+
+    @contextmanager
+    def _going_back(self) -> Iterator[None]:
+        """Keep the end marker blank while the log's end or its epochs are lowered, so that it is never ahead."""
+        with self._journal_lock:
+            if self._end_marker is not None:
+                self._end_marker.clear()
+            yield
+            self._mark_end()
+
+    def _mark_end(self) -> None:
+        if self._end_marker is not None:
+            self._marked_epochs = Epochs(0, 0) if self.ensemble_id is None else self.epochs  # They bind only a member.
+            self._end_marker.write(self._marked_epochs, self.end)
 
     def rewrite(self, change: Callable[[Segment], Segment], metadata: Callable[[], dict[bytes, Any]]) -> None:
         """Rewrite the whole log atomically, replacing each segment by `change(segment)`, oldest first.
@@ -540,17 +576,19 @@ class Log:
             for name, value in rows.items():
                 batch.put(name, value, db=self._meta)
 
-        with self._journal_lock:
+        is_lowered = any(map(lt, values.get(b"epochs", ()), self._marked_epochs))
+        with self._going_back() if is_lowered else self._journal_lock:
             self._env.write(put_all)
             self._metadata |= rows
+            self._mark_end()
         failpoints.hit("log.facts.after_sync")
 
     # --- internals --------------------------------------------------------------------------------
 
     @property
     def _writable_journal(self) -> Journal:
-        """The journal. A read-only log does not open it."""
-        assert self._journal is not None, "a read-only log cannot be written"
+        """The journal, which `begin_writing` opens."""
+        assert self._journal is not None, "the log is not open for writing"
         return self._journal
 
     def _is_worth_copying(self, size: int) -> bool:

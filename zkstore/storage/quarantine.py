@@ -4,14 +4,13 @@
         why                            the error message, as logged
         unfinished                     exists until the new log records that this server has lost data
 
-If a crash interrupts this, the next start completes the move, and removes whatever the interrupted start had written.
+If a crash interrupts this, the next start completes the move, and adds whatever the interrupted start had written.
 """
 
 from __future__ import annotations
 
-import shutil
-import time
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,7 +18,7 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.protocol.messages import LOST
 from zkstore.storage import directory_moves, history_archive, lmdb_probe
 from zkstore.storage.directory import QUARANTINE_PREFIX, DataDirectory
-from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
+from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory, to_storage_error
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs, read_log_metadata
 
@@ -36,13 +35,21 @@ class QuarantinePaths(NamedTuple):
 
 def begin(directory: DataDirectory, damage: DamageError) -> QuarantinePaths:
     """Move all data into quarantine. The store must be closed. Raises StorageError."""
-    name = f"{QUARANTINE_PREFIX}{time.strftime('%Y-%m-%dT%H-%M-%S')}-{_damaged_part(directory, damage)}"
-    path = directory.root / name
+    path = history_archive.new_archive_path(directory, QUARANTINE_PREFIX, f"-{_damaged_part(directory, damage)}")
     with history_archive.locked(directory):
         make_directory(path)
         replace_file(path / _WHY, f"{damage}\n".encode())
         replace_file(path / _UNFINISHED, b"")
         return _move(directory, path)
+
+
+def set_aside(directory: DataDirectory, part: Path, kind: str) -> Path:
+    """Move one checkpoint or snapshot into a quarantine of its own, and return that. Raises StorageError."""
+    path = history_archive.new_archive_path(directory, QUARANTINE_PREFIX, f"-{kind}")
+    with storage_errors(part):
+        directory_moves.move(part, path)
+        sync_directory(directory.root)
+    return path
 
 
 def resume(directory: DataDirectory) -> QuarantinePaths | None:
@@ -108,12 +115,7 @@ def _move(directory: DataDirectory, path: Path) -> QuarantinePaths:
 
 
 def _move_one(source: Path, target: Path) -> None:
-    """Move one entry. If the target already exists, the source was written by an interrupted start, and is removed."""
-    if not source.exists():
-        return
-    if not target.exists():
-        directory_moves.move(source, target)
-    elif source.is_dir():
-        shutil.rmtree(source)
-    else:
-        source.unlink()
+    """Move one entry. If the target exists, the source is probably from an interrupted start, but nothing proves it."""
+    if source.exists():
+        names = (target.with_name(f"{target.name}.{number}") if number > 1 else target for number in count(1))
+        directory_moves.move(source, next(name for name in names if not name.exists()))

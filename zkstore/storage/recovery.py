@@ -3,9 +3,12 @@
 The checkpoint is the tree at one zxid, and the log is replayed from there. Recovery verifies the checkpoint's digest,
 each segment's CRC, its link to its predecessor, and the digest that it carries for an earlier zxid.
 
-If the checkpoint is missing or unreadable, a snapshot or an empty tree can replace it, provided that the log continues
-from there without a gap. The digests verify the result. Damage in the log after the checkpoint cannot be repaired
-locally, so recovery raises an error that says where it is.
+If the checkpoint is missing, unreadable or too old, a snapshot or an empty tree can replace it, provided that the log
+continues from there without a gap. The digests verify the result. Damage in the log after the checkpoint cannot be
+repaired locally, so recovery raises an error that says where it is.
+
+`recover` only reads, so a refusal leaves every file as it was. `settle` then makes the checkpoint fit its result.
+Neither removes anything from the log or the snapshots.
 """
 
 from __future__ import annotations
@@ -21,16 +24,17 @@ from zkstore.common import failpoints
 from zkstore.errors import DamageError, MisplacedError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.protocol.segment import Segment
-from zkstore.storage import checked_json, image_check, lmdb_probe, snapshots
+from zkstore.storage import checked_json, end_marker, image_check, lmdb_probe, quarantine, snapshots
 from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.durable_files import make_directory, sync_directory, sync_file, to_storage_error
+from zkstore.storage.durable_files import make_directory, storage_errors, sync_directory, sync_file
+from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.log import Log
 from zkstore.storage.replay import replay
 from zkstore.storage.segment_chain import ADVICE, MEMBER_ADVICE, SegmentEnd
-from zkstore.storage.snapshots import Snapshot, Snapshots
+from zkstore.storage.snapshots import Snapshots
 from zkstore.storage.tree_image import ImageMark
 
 
@@ -43,6 +47,7 @@ class RecoveryReport:
         image_zxid: the zxid of the checkpoint or snapshot that recovery started from, or 0.
         segments, txns: how many were replayed from the log.
         warnings: messages about problems that recovery worked around.
+        image: the snapshot or the incoming tree that recovery used instead of the checkpoint, or None.
     """
 
     source: str
@@ -50,6 +55,7 @@ class RecoveryReport:
     segments: int = 0
     txns: int = 0
     warnings: list[str] = field(default_factory=list)
+    image: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +70,7 @@ class Recovered:
 def recover(
     log: Log,
     checkpoint: Checkpoint,
-    snapshots: Snapshots,
-    damaged: Path,
+    directory: DataDirectory,
     *,
     is_suspect: bool = False,
     up_to_zxid: int | None = None,
@@ -74,55 +79,64 @@ def recover(
     """Recover the tree up to the end of the log, or up to the last segment that ends at or before `up_to_zxid`.
 
     `is_suspect` means that the previous start did not complete. `loaded` is the checkpoint's content, if it is already
-    in memory; its tree is modified in place.
-
-    If recovery succeeds without an unreadable checkpoint, that checkpoint is moved to `damaged`, and the snapshot that
-    was used replaces it. Raises DamageError and FormatTooNewError.
+    in memory; its tree is modified in place. Raises DamageError and FormatTooNewError.
     """
+    snapshots = Snapshots(directory.snapshots)
+    _check_log_covers_snapshots(log, snapshots)
+    if log.start == log.end:
+        with suppress(DamageError):
+            arrived = Checkpoint(directory.incoming).load()
+            if arrived is not None and is_installed(arrived[1], log.start, log.end):
+                return Recovered(arrived[0], None, RecoveryReport("checkpoint", log.end.zxid, image=directory.incoming))
+            del arrived  # Free this tree before the next one is loaded.
     try:
-        if is_suspect:
+        if is_suspect and undo_record.read(checkpoint.path) is None:  # LMDB would read the batch that is to be undone.
             lmdb_probe.check_in_subprocess(checkpoint.path)
         loaded = loaded or checkpoint.load()
-        is_installed = loaded is not None and is_install_unfinished(loaded[1], log.start, log.end, log.crc_at)
-        if loaded is not None and loaded[1].zxid < log.start.zxid and not is_installed:
-            raise DamageError(f"it is of {loaded[1].zxid:#x}, before the log begins", where=checkpoint.path)
+        if loaded is not None and (problem := why_not_continued(loaded[1], log.start, log.end, log.crc_at)):
+            raise DamageError(problem, where=checkpoint.path)
+        if loaded is None and (log.start.zxid or snapshots.newest()):
+            raise DamageError("there is no checkpoint", where=checkpoint.path)
     except DamageError as error:
-        return _recover_without_checkpoint(error, log, checkpoint, snapshots, damaged, up_to_zxid)
+        loaded = None
+        return _recover_without_checkpoint(error, log, snapshots, up_to_zxid)
     if loaded is None:
-        if log.start.zxid == 0 and snapshots.newest() is None:
-            report = RecoveryReport("log" if log.end.zxid else "nothing")
-            return _replayed(Tree.new(), SegmentEnd(0, 0), log, report, up_to_zxid)
-        missing = DamageError("there is no checkpoint", where=checkpoint.path)
-        return _recover_without_checkpoint(missing, log, checkpoint, snapshots, damaged, up_to_zxid)
+        report = RecoveryReport("log" if log.end.zxid else "nothing")
+        return _replayed(Tree.new(), SegmentEnd(0, 0), log, report, up_to_zxid)
     tree, mark = loaded
-    if is_installed:
-        finish_install(mark, log, snapshots)
-    _check_log_covers_snapshots(log, snapshots)
     return _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, RecoveryReport("checkpoint", mark.zxid), up_to_zxid)
 
 
-def finish_install(mark: ImageMark, log: Log, snapshots: Snapshots) -> None:
-    """Remove the history, because the checkpoint with this mark has come from elsewhere."""
-    if log.start != (mark.zxid, mark.crc):
-        for snapshot in snapshots.all():
-            snapshots.remove(snapshot.zxid)
-        log.restart(SegmentEnd(mark.zxid, mark.crc))
+def is_installed(mark: ImageMark, start: SegmentEnd, end: SegmentEnd) -> bool:
+    """Return whether the log from `start` to `end` has just been restarted for the incoming tree with this mark."""
+    return mark.restarts_log and start == end == (mark.zxid, mark.crc)
 
 
-def is_install_unfinished(
-    mark: ImageMark, start: SegmentEnd, end: SegmentEnd, crc_at: Callable[[int], int | None]
-) -> bool:
-    """Return whether a crash came before `finish_install`, so that the log from `start` to `end` is obsolete.
+def why_not_continued(mark: ImageMark, start: SegmentEnd, end: SegmentEnd, crc_at: Callable[[int], int | None]) -> str:
+    """Return why the log from `start` to `end` may be used without the checkpoint with this mark, or "".
 
-    Neither the mark nor the log's start has a checksum, and damage in them must not empty the log. So a log stays if it
-    continues the mark, or if its start differs from it in only one byte.
+    Any other checkpoint that does not fit may have the only copy of some writes, so the replay refuses it.
     """
-    if not mark.restarts_log or start == (mark.zxid, mark.crc):
-        return False
-    difference = abs(start.zxid ^ mark.zxid).to_bytes(9) + abs(start.crc ^ mark.crc).to_bytes(9)
-    if start.zxid and mark.crc and sum(map(bool, difference)) == 1:
-        return False
-    return not (mark.zxid <= end.zxid and crc_at(mark.zxid) == mark.crc)
+    if mark.zxid < start.zxid:
+        return f"it is of {mark.zxid:#x}, before the log begins"
+    if mark.restarts_log and start.zxid < mark.zxid <= end.zxid and crc_at(mark.zxid) != mark.crc:
+        return f"it came from a restore, an import or a leader at {mark.zxid:#x}, and the log does not continue it"
+    return ""
+
+
+def settle(report: RecoveryReport, checkpoint: Checkpoint, directory: DataDirectory) -> None:
+    """Make the image that recovery has used the checkpoint. An unusable one is set aside. Raises StorageError."""
+    replacement = report.image
+    if replacement is not None and report.source == "snapshot":
+        replacement = _copy_beside(checkpoint, replacement)
+    if report.warnings and checkpoint.path.exists():
+        if directory.damaged.exists():
+            quarantine.set_aside(directory, directory.damaged, "tree")
+        checkpoint.move_to(directory.damaged)
+    if replacement is not None:
+        checkpoint.replace_by(replacement)
+    checkpoint.clean_up()
+    shutil.rmtree(directory.incoming, ignore_errors=True)  # No server acknowledges a tree before it is installed.
 
 
 def _check_log_covers_snapshots(log: Log, snapshots: Snapshots) -> None:
@@ -145,15 +159,9 @@ def _replayed(tree: Tree, start: SegmentEnd, log: Log, report: RecoveryReport, u
 
 
 def _recover_without_checkpoint(
-    reason: DamageError,
-    log: Log,
-    checkpoint: Checkpoint,
-    snapshots: Snapshots,
-    damaged: Path,
-    up_to_zxid: int | None,
+    reason: DamageError, log: Log, snapshots: Snapshots, up_to_zxid: int | None
 ) -> Recovered:
     """Recover from the newest intact snapshot that the log continues, or else from the log alone."""
-    _check_log_covers_snapshots(log, snapshots)
     warnings = [f"The checkpoint cannot be used ({reason})"]
     for snapshot in reversed(snapshots.all()):
         if log.start.zxid > snapshot.zxid:
@@ -166,13 +174,11 @@ def _recover_without_checkpoint(
         except DamageError as error:
             warnings.append(f"Nor can the snapshot of {snapshot.zxid:#x} ({error})")
             continue
-        _adopt(snapshot, checkpoint, damaged)
         warnings.append(f"Recovered from the snapshot of {snapshot.zxid:#x} and the log since; nothing is lost")
-        recovered.report.warnings = warnings
+        recovered.report.warnings, recovered.report.image = warnings, snapshot.path
         return recovered
     if log.start.zxid == 0 and log.end.zxid > 0:
         recovered = _replayed(Tree.new(), SegmentEnd(0, 0), log, RecoveryReport("log"), up_to_zxid)
-        checkpoint.move_to(damaged)
         warnings.append("Recovered from the log alone, which reaches back to the beginning; nothing is lost")
         recovered.report.warnings = warnings
         return recovered
@@ -182,21 +188,18 @@ def _recover_without_checkpoint(
     raise failure from reason
 
 
-def _adopt(snapshot: Snapshot, checkpoint: Checkpoint, damaged: Path) -> None:
-    """Install a copy of the snapshot as the checkpoint, so that the next checkpoint can build on it."""
+def _copy_beside(checkpoint: Checkpoint, snapshot: Path) -> Path:
+    """Copy a snapshot, so that it can replace the checkpoint, and the next checkpoint can build on it."""
     temporary = checkpoint.path.with_name(f".{checkpoint.path.name}.draft")
     shutil.rmtree(temporary, ignore_errors=True)
     make_directory(temporary)
-    try:
+    with storage_errors(temporary):
         failpoints.hit("recovery.adopt.before_copy")
-        shutil.copyfile(snapshot.path / "data.mdb", temporary / "data.mdb")
+        shutil.copyfile(snapshot / "data.mdb", temporary / "data.mdb")
         sync_file(temporary / "data.mdb")
         sync_directory(temporary)
-    except OSError as error:
-        raise to_storage_error(error, temporary) from error
     failpoints.hit("recovery.adopt.after_copy")
-    checkpoint.move_to(damaged)
-    checkpoint.replace_by(temporary)
+    return temporary
 
 
 def _damage(message: str, log: Log, zxid: int) -> DamageError:
@@ -205,9 +208,9 @@ def _damage(message: str, log: Log, zxid: int) -> DamageError:
     return error
 
 
-# --- the clean-shutdown marker ------------------------------------------------------------------------
+# --- the markers --------------------------------------------------------------------------------------
 #
-# It identifies the tree at shutdown, so that the next start can check that it recovers the same one.
+# They say how far the server had come, so that the next start can check that it gets as far.
 
 
 def try_read_shutdown_marker(directory: DataDirectory) -> tuple[ShutdownMarker | None, DamageError | None]:
@@ -237,6 +240,17 @@ def check_shutdown_marker(marker: ShutdownMarker, tree: Tree, directory: DataDir
             where=directory.clean,
             advice=f"If `zkstore verify {directory.root}` finds nothing else, only this marker is damaged; remove it",
         )
+
+
+def check_end_marker(log: Log, directory: DataDirectory) -> list[str]:
+    """Raise DamageError if the log is behind its `end_marker`. Return a warning if the marker itself is damaged."""
+    try:
+        marked = end_marker.read(directory.root)
+    except DamageError as error:
+        return [f"{error}. The server starts without it, and writes it again. Check the disk"]
+    if damage := end_marker.check(marked, log, log.crc_at):
+        raise damage
+    return []
 
 
 # --- damage that cannot be repaired in place ----------------------------------------------------------

@@ -15,7 +15,7 @@ from typing import Final
 
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.protocol.segment import Segment
-from zkstore.storage import damage, image_check, row_chunks, segment_table
+from zkstore.storage import damage, image_check, quarantine, row_chunks, segment_table, snapshots
 from zkstore.storage.damage import LOG, Part, Place
 from zkstore.storage.durable_files import replace_file
 from zkstore.storage.lmdb_env import Environment
@@ -25,6 +25,7 @@ from zkstore.storage.lmdb_rewrite import LOG_DATABASES, REWRITE_TEMP_NAME, put_m
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
+from zkstore.storage.snapshots import Snapshot
 from zkstore.storage.store import Store
 
 logger = logging.getLogger(__name__)
@@ -36,6 +37,7 @@ def rewrite_small_file(store: Store, place: Place) -> None:
     """Write one of `damage.SMALL_FILES` again from memory."""
     if place.part is Part.JOURNAL:
         store.log.replace_journal()
+        store.log.mark_end_in(store.directory.root)  # It may have been deleted too.
     elif place.part is Part.FORMAT:
         with store.format_lock:
             replace_file(store.directory.format, store.format_content)
@@ -47,16 +49,32 @@ def rewrite_small_file(store: Store, place: Place) -> None:
 
 
 def remove_damaged_snapshots(store: Store) -> None:
-    """Remove the snapshots that are known to be damaged."""
+    """Remove the snapshots that are known to be damaged. The checkpoint has just been written, and has all their data.
+
+    That is not known of a sound snapshot that was put there from elsewhere, so it is set aside.
+    """
     for place in store.damage.places:
-        if place.part is Part.SNAPSHOT:
-            if any(snapshot.zxid == place.zxid for snapshot in store.snapshots.all()):
-                try:
+        if place.part is not Part.SNAPSHOT:
+            continue
+        outcome = "removed"
+        try:
+            for snapshot in store.snapshots.all():
+                if snapshot.zxid == place.zxid and _is_sound(snapshot):
+                    outcome = f"set aside in {quarantine.set_aside(store.directory, snapshot.path, 'snapshot')}"
+                elif snapshot.zxid == place.zxid:
                     store.snapshots.remove(place.zxid)
-                except StorageError as error:  # This must not keep a new snapshot from being taken.
-                    logger.error("could not remove the damaged %s. %s", place, error)
-                    continue
-            store.report_repair(place, "it was removed, and a snapshot of the current tree takes its place")
+        except StorageError as error:  # This must not keep a new snapshot from being taken.
+            logger.error("could not remove the damaged %s. %s", place, error)
+            continue
+        store.report_repair(place, f"it was {outcome}, and a snapshot of the current tree takes its place")
+
+
+def _is_sound(snapshot: Snapshot) -> bool:
+    with suppress(DamageError):
+        snapshots.check(snapshot)
+        image_check.check(snapshot.path, None, lambda: None)
+        return True
+    return False
 
 
 def rebuild_log(store: Store, pause: Pause) -> None:

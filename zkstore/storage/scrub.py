@@ -36,6 +36,7 @@ def check(store: Store, place: Place, pause: Pause) -> None:
         case Part.MYID:
             _check_myid(store.directory.myid, store.myid_content)
         case Part.JOURNAL:
+            store.log.mark_end_in(store.directory.root)  # That is quicker than a check.
             _check_journal(store.log)
         case Part.CHECKPOINT:
             if store.checkpoint_mark is not None:
@@ -46,7 +47,7 @@ def check(store: Store, place: Place, pause: Pause) -> None:
             for snapshot in store.snapshots.all():
                 if snapshot.zxid == place.zxid:
                     _check_checksum(snapshot, pause)
-                    store.snapshots.check_content(snapshot, pause)
+                    store.check_snapshot_content(snapshot, pause)
     pause()
 
 

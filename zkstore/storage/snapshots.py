@@ -63,16 +63,16 @@ class Snapshots:
         self.path = path
         self.urgency = Urgency()
         self.checks_source = True
-        self._verified: set[int] = set()  # the snapshots whose content has matched its digest
+        self._verified: dict[int, ImageMark] = {}  # the snapshots whose content has matched its digest
 
     def all(self) -> list[Snapshot]:
-        """Return all snapshots, oldest first."""
-        if not self.path.is_dir():
-            return []
-        entries = [entry for entry in self.path.iterdir() if _NAME.fullmatch(entry.name)]
-        return sorted(
-            Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_being_moved(entry)
-        )
+        """Return all snapshots, oldest first. Raises StorageError."""
+        with storage_errors(self.path):
+            names = self.path.iterdir() if self.path.is_dir() else ()
+            entries = [entry for entry in names if _NAME.fullmatch(entry.name)]
+            return sorted(
+                Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_being_moved(entry)
+            )
 
     def newest(self) -> Snapshot | None:
         """Return the snapshot with the highest zxid, or None."""
@@ -97,7 +97,7 @@ class Snapshots:
                 if self.checks_source:
                     image_check.check(checkpoint.path, mark, Pacer(self.urgency))
                 checksum = checkpoint.copy_to(temp_path / "data.mdb", self.urgency)
-                image_check.check(temp_path, mark, Pacer(self.urgency))
+                mark = image_check.check(temp_path, mark, Pacer(self.urgency))
                 failpoints.hit("snapshot.take.before_checksum")
                 replace_file(temp_path / "checksum", b"%08x\n" % checksum)
                 failpoints.hit("snapshot.take.before_rename")
@@ -106,22 +106,23 @@ class Snapshots:
                 sync_directory(self.path)
         finally:
             self._remove_temporary()
-        self._verified.add(zxid)
+        self._verified[zxid] = mark
         return snapshot
 
-    def check_content(self, snapshot: Snapshot, pause: Pause) -> None:
-        """Verify the digest of a snapshot whose checksum is right, unless that was done before. Raises DamageError.
+    def check_content(self, snapshot: Snapshot, pause: Pause) -> ImageMark:
+        """Verify the digest of a snapshot whose checksum is right, unless that was done before, and return its mark.
 
-        An older release may have copied damage into it, and given that a checksum.
+        An older release may have copied damage into it, and given that a checksum. Raises DamageError.
         """
-        if snapshot.zxid not in self._verified:
-            if image_check.check(snapshot.path, None, pause).zxid != snapshot.zxid:
-                raise tree_image.damage(snapshot.path, snapshot.zxid, "the content does not match the name")
-            self._verified.add(snapshot.zxid)
+        mark = self._verified.get(snapshot.zxid) or image_check.check(snapshot.path, None, pause)
+        if mark.zxid != snapshot.zxid:
+            raise tree_image.damage(snapshot.path, snapshot.zxid, "the content does not match the name")
+        self._verified[snapshot.zxid] = mark
+        return mark
 
     def remove(self, zxid: int) -> None:
         """Remove a snapshot. It is renamed first, so that a partly deleted one is never used. Raises StorageError."""
-        self._verified.discard(zxid)
+        self._verified.pop(zxid, None)
         self._remove_temporary()
         with storage_errors(self.path):
             failpoints.hit("snapshot.remove.before_rename")

@@ -55,6 +55,7 @@ from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
 from zkstore.storage.paced_io import Pacer
 from zkstore.storage.recovery import Recovered
+from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import OutgoingSnapshot, OutgoingSnapshots, Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark, TreeCounts
 
@@ -161,7 +162,7 @@ class Store:
             if is_suspect:
                 lmdb_probe.check_in_subprocess(directory.log)
             store_id = directory_.store_id(directory)
-            log = _open_own_log(directory, store_id, map_bytes, history_bytes_max)
+            log = _open_own_log(directory, store_id, map_bytes)
         except StorageError as error:
             if isinstance(error, DamageError):
                 recovery.add_repair_advice(error, directory, has_peers=has_peers)
@@ -181,18 +182,25 @@ class Store:
             has_peers=has_peers,
         )
 
-    def recover(self, *, committed_only: bool = False, loaded: tuple[Tree, ImageMark] | None = None) -> Recovered:
+    def recover(
+        self,
+        *,
+        committed_only: bool = False,
+        loaded: tuple[Tree, ImageMark] | None = None,
+        check: Callable[[Recovered], None] = lambda _: None,
+    ) -> Recovered:
         """Recover the tree with every txn that was appended. Call this once, before anything else.
 
         An ensemble member passes `committed_only`, to apply only the txns that are known to be committed; see
         `commit_point`. The segments after that zxid (`tail`) may still be committed or truncated.
 
         `loaded` is the checkpoint's content, if it is already in memory; its tree is modified in place. Raises
-        DamageError if the data is corrupt and cannot be repaired locally.
+        DamageError if the data is corrupt and cannot be repaired locally. The caller's `check` may refuse the result
+        too. No file is changed before that.
         """
         try:
             failpoints.hit("store.recover.before")
-            recovered = self._recover(committed_only, loaded)
+            recovered = self._recover(committed_only, loaded, check)
             failpoints.hit("store.recover.after")
             return recovered
         except DamageError as error:
@@ -205,34 +213,38 @@ class Store:
         """Return the segments after the recovered tree."""
         return list(self.log.read(recovered.tree.zxid))
 
-    def _recover(self, committed_only: bool, loaded: tuple[Tree, ImageMark] | None) -> Recovered:
-        self._clean_up_incoming()
-        self.checkpoint.roll_back()
+    def _recover(
+        self, committed_only: bool, loaded: tuple[Tree, ImageMark] | None, check: Callable[[Recovered], None]
+    ) -> Recovered:
         marker, unreadable = recovery.try_read_shutdown_marker(self.directory)
+        warnings = (
+            [f"{unreadable}. The server starts as it does after a crash, with all the usual checks"]
+            if unreadable
+            else []
+        )
         up_to_zxid = None
         if committed_only:
             marked_zxid = backup_markers.read_committed(self.directory.root) or 0
             up_to_zxid = commit_point(self.log, 0 if marker is None else marker.zxid, marked_zxid)
         recovered = recovery.recover(
-            self.log,
-            self.checkpoint,
-            self.snapshots,
-            self.directory.damaged,
-            is_suspect=self._is_suspect,
-            up_to_zxid=up_to_zxid,
-            loaded=loaded,
+            self.log, self.checkpoint, self.directory, is_suspect=self._is_suspect, up_to_zxid=up_to_zxid, loaded=loaded
         )
-        self._is_suspect = False
-        recovered.report.warnings += [
-            f"{error}. The file was repaired, and no write is lost. Check the disk" for error in self.log.mended
-        ]
-        self.log.mended = []
         if marker is not None:
             recovery.check_shutdown_marker(marker, recovered.tree, self.directory)
-        if unreadable is not None:
-            recovered.report.warnings.append(
-                f"{unreadable}. The server starts as it does after a crash, with all the usual checks"
-            )
+        warnings += recovery.check_end_marker(self.log, self.directory)
+        check(recovered)
+
+        self._is_suspect = False
+        recovery.settle(recovered.report, self.checkpoint, self.directory)
+        self.log.begin_writing()
+        self.log.mark_end_in(self.directory.root)
+        with suppress(DiskFullError):  # Only tools that inspect the directory need it.
+            self.log.set_budget(self.history_bytes_max)
+        warnings += [
+            f"{error}. The file was repaired, and no write is lost. Check the disk" for error in self.log.mended
+        ]
+        recovered.report.warnings += warnings
+        self.log.mended = []
         if marker is not None or unreadable is not None:
             with durable_files.storage_errors(self.directory.clean):
                 failpoints.hit("store.clean.before_remove")
@@ -365,8 +377,10 @@ class Store:
         mark = arrived[1]
         assert mark.restarts_log, "an incoming tree restarts the log"
         del arrived  # Free this tree, because recovery may be about to load another one.
+        for snapshot in self.snapshots.all():
+            self.snapshots.remove(snapshot.zxid)
+        self.log.restart(SegmentEnd(mark.zxid, mark.crc))  # From here on, a start finds the new tree, wherever it is.
         self.checkpoint.replace_by(incoming.path)
-        recovery.finish_install(mark, self.log, self.snapshots)
         return self.recover(loaded=loaded)
 
     def open_outgoing(self) -> OutgoingSnapshot | None:
@@ -410,11 +424,23 @@ class Store:
         # Every other image is the checkpoint, or an unfinished copy of it.
         return CHECKPOINT if where.is_relative_to(self.directory.root) else None
 
+    def check_snapshot_content(self, snapshot: Snapshot, pause: Callable[[], None]) -> None:
+        """Raise DamageError unless a snapshot, whose checksum is right, has a tree that the log passes through."""
+        mark, log = self.snapshots.check_content(snapshot, pause), self.log
+        if LOG in self.damage or (log.rewritten and log.rewritten.contains(mark.zxid)):
+            return
+        try:
+            crc = log.crc_at(mark.zxid)
+        except DamageError:  # That is the log's damage.
+            return
+        if crc != mark.crc and mark.zxid >= log.start.zxid:
+            raise tree_image.damage(snapshot.path, mark.zxid, "it is of another history than the log")
+
     def _verify(self, snapshot: Snapshot, pause: Callable[[], None]) -> None:
         """Report and raise a DamageError unless a start could load this snapshot."""
         try:
             snapshots.check(snapshot)
-            self.snapshots.check_content(snapshot, pause)
+            self.check_snapshot_content(snapshot, pause)
         except DamageError as error:
             cause = error.__cause__
             is_lost = not isinstance(cause, OSError) or durable_files.unreadable(cause, error) is error
@@ -522,13 +548,6 @@ class Store:
         kept = durable_files.disk_usage_bytes(self.directory.snapshots)
         return Sizes(total, log_file, self.log.used_bytes(), tree, kept)
 
-    # --- internals ----------------------------------------------------------------------------------------
-
-    def _clean_up_incoming(self) -> None:
-        """Clean up after a crash: complete an interrupted install, or delete a partly received tree."""
-        self.checkpoint.finish_replacing(self.directory.incoming)
-        shutil.rmtree(self.directory.incoming, ignore_errors=True)
-
 
 def _release(locks: list[DirectoryLock]) -> None:
     for lock in locks:
@@ -586,7 +605,7 @@ class HistoryGauge:
 # The log may be stored elsewhere (dataLogDir), so an id ties it to its data directory.
 
 
-def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: int, history_bytes_max: int) -> Log:
+def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: int) -> Log:
     """Open the log that belongs to the directory. For a new directory, create it and tie the two together.
 
     A partly missing log is damage, which an ensemble can repair. A completely missing log may only be misplaced.
@@ -601,11 +620,15 @@ def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: i
             where=directory.log,
             advice="If it is kept elsewhere, set the log directory (dataLogDir)",
         )
-    log = Log(directory.log, map_bytes=map_bytes)
+    has_tree = store_id is None and _has_tree(directory)
+    if has_tree and not _has_content(data):
+        raise DamageError("the log and the format file are missing, though there is other data", where=directory.root)
+    log = Log(directory.log, map_bytes=map_bytes, waits=True)
     try:
-        if log.store_id is None:
-            log.set_store_id(os.urandom(16))
-        if store_id is None and log.last() is None:
+        if store_id is None and log.last() is None and has_tree == bool(log.end.zxid):
+            log.begin_writing()
+            if log.store_id is None:
+                log.set_store_id(os.urandom(16))
             directory_.write_format(directory, log.store_id or b"")
         elif store_id is None and directory.log_root == directory.root:
             raise DamageError("the file is missing, though there is a log beside it", where=directory.format)
@@ -615,12 +638,17 @@ def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: i
                 where=directory.log,
                 advice="Set the log directory (dataLogDir) that was used with it",
             )
-        with suppress(DiskFullError):  # Only tools that inspect the directory need it.
-            log.set_budget(history_bytes_max)
     except StorageError:
         log.close()
         raise
     return log
+
+
+def _has_tree(directory: DataDirectory) -> bool:
+    """Return whether the directory has a checkpoint or a snapshot, or was shut down with txns."""
+    marker, _ = recovery.try_read_shutdown_marker(directory)
+    has_image = _has_content(directory.tree / "data.mdb") or Snapshots(directory.snapshots).newest() is not None
+    return has_image or (marker is not None and marker.zxid > 0)
 
 
 def _has_content(file: Path) -> bool:

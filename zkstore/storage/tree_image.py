@@ -48,7 +48,7 @@ class ImageMark(NamedTuple):
         zxid: the last txn in the image. It is always the end of a segment.
         digest: the tree's digest at that zxid.
         crc: the CRC of the segment that ends there, which ties the image to the log; 0 at zxid 0.
-        restarts_log: the image came from a leader, a backup or an import, so the existing log does not lead to it.
+        restarts_log: the image came from a leader, a backup or an import, so a log can only begin at it.
     """
 
     zxid: int

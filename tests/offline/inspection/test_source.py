@@ -26,6 +26,7 @@ from zkstore.offline.inspection.source_info import ZxidRange
 from zkstore.protocol import segment as segments_
 from zkstore.storage import checked_json
 from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
 
@@ -222,15 +223,16 @@ def test_an_installed_tree_has_no_history_in_the_log(tmp_path: Path) -> None:
     other = History()
     other.fill(5)
     store = Store.open(tmp_path)
+    store.recover()
     store.append(History().fill(3))
     incoming = store.begin_incoming()
     incoming.put(list(other.tree.records.items()))
     mark = ImageMark(other.tree.zxid, other.tree.digest, other.segments[-1].crc, restarts_log=True)
     incoming.finish(mark, other.tree.sessions)
-    store.checkpoint.replace_by(incoming.path)  # The power fails before the log is restarted.
+    store.log.restart(SegmentEnd(mark.zxid, mark.crc))  # The power fails before the checkpoint is replaced.
     store.close()
     with open_source(tmp_path) as source:
-        assert "came from elsewhere" in source.report.warnings[0]
+        assert not source.report.findings
         assert source.info.reach == [ZxidRange(mark.zxid, mark.zxid)]
         assert dict(source.view().znodes()) == other.tree.records
 

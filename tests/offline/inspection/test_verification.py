@@ -64,10 +64,13 @@ def test_verifying_changes_nothing(tmp_path: Path, history: History) -> None:
 
 def test_what_only_the_journal_has_is_verified_and_no_damage(tmp_path: Path, history: History) -> None:
     store = Store.open(tmp_path)
+    store.recover()
     store.append(history.fill(1))
     store.abandon()
     assert counted(tmp_path) == (13, 13, 3, 1)
-    Store.open(tmp_path).close()
+    store = Store.open(tmp_path)
+    store.recover()
+    store.close()
     assert counted(tmp_path) == (13, 13, 3, 0)
 
 

@@ -199,7 +199,7 @@ def test_a_tree_that_arrives_takes_the_place_of_all_that_was_there(store: Store,
 
 
 @pytest.mark.parametrize("has_room", [True, False])
-def test_a_tree_of_perhaps_another_history_sets_the_old_data_aside_if_there_is_room(
+def test_a_tree_of_perhaps_another_history_is_installed_only_once_the_old_data_is_set_aside(
     store: Store, disk: Disk, history: History, has_room: bool, monkeypatch: pytest.MonkeyPatch, caplog
 ) -> None:
     if not has_room:
@@ -207,9 +207,14 @@ def test_a_tree_of_perhaps_another_history_sets_the_old_data_aside_if_there_is_r
         monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
     *parts, end = arriving(history.tree, history.tree.digest)
     disk.submit([Append(history.segments[0]), *parts, end._replace(continues=False)])
-    assert not any(report.error for report in finish(disk, 5)) and store.log.end == (1 << 34, 77)
+    last = finish(disk, 5)[-1]
+    if has_room:
+        assert last.error is None and store.log.end == (1 << 34, 77) and "is set aside in" in caplog.text
+    else:
+        assert "`zkstore reset`" in str(last.error) and not last.is_fatal
+        assert list(store.log.read(0)) == history.segments[:1]
     kept = list(store.directory.root.glob("former-*"))
-    assert len(kept) == has_room and ("is set aside in" if has_room else "is not kept") in caplog.text
+    assert len(kept) == has_room
     for path in kept:
         old = Store.open(path)
         assert old.recover().tree.zxid == history.segments[0].last_zxid

@@ -7,7 +7,8 @@ For each file and each kind of damage, the sweep draws `--each` cases from these
 
 - every bit that LMDB reads of its meta pages, and every other byte of them;
 - every page of every LMDB file, in several ways;
-- every whole file: missing, empty, foreign, truncated, older, or swapped with another;
+- every whole file: missing, empty, foreign, truncated, or swapped with another;
+- every file and folder: of an earlier stop, of earlier in the same run, of a restored copy, or of another owner;
 - every combination of older and missing parts of the directory;
 - every sector zeroed, and the bits that no checksum covers;
 - single bits at random positions;
@@ -15,6 +16,7 @@ For each file and each kind of damage, the sweep draws `--each` cases from these
 
 Each is tried on a stopped server, a running one, and three that have crashed. A start, `backup`, `export` and
 `verify --repair-to` must then have every write, or fail and say why. `verify` must report what a start has noticed.
+A command, or a start that refuses, must change no file, and a start must keep every checkpoint that it does not use.
 Exits with 0 if all trials passed, and 1 otherwise.
 """
 
@@ -94,11 +96,11 @@ def _line(damage: DirectoryDamage, found: TrialResult, state: str) -> str:
 
 def _table(counts: Counter[tuple[str, str, str]]) -> list[str]:
     rows = sorted({(file, kind) for file, kind, _ in counts})
-    lines = [f"{'file':<22} {'damage':<20} {''.join(f'{word:>8}' for word in RIGHT)} {'wrong':>6}"]
+    lines = [f"{'file':<22} {'damage':<24} {''.join(f'{word:>8}' for word in RIGHT)} {'wrong':>6}"]
     for file, kind in rows:
         told = [counts[file, kind, outcome] for outcome in RIGHT]
         other = sum(count for key, count in counts.items() if key[:2] == (file, kind)) - sum(told)
-        lines.append(f"{file:<22} {kind:<20} {''.join(f'{count:>8}' for count in told)} {other:>6}")
+        lines.append(f"{file:<22} {kind:<24} {''.join(f'{count:>8}' for count in told)} {other:>6}")
     return lines
 
 

@@ -81,7 +81,9 @@ class Commands:
 
     def _is_explained(self, text: str) -> bool:
         is_named = str(self._root) in text or bool(_IMAGE.search(text))
-        return is_named and (bool(self._damage.changes) or self._damage.unreadable is not None)
+        return is_named and (
+            bool(self._damage.changes) or self._damage.is_denied or self._damage.unreadable is not None
+        )
 
     def _new_tree(self) -> Tree | None:
         if not (self._new / "format").exists():

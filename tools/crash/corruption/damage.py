@@ -1,7 +1,8 @@
 """Enumerates the corruptions of a small store. Each one is a set of changes to the store's files.
 
 Single files are corrupted bit by bit and page by page. Whole files are missing, empty, foreign, truncated or swapped.
-Parts of the directory are lost, or restored from an older copy as an operator might do, in every combination.
+A file or a folder is older, comes from a restored copy, or belongs to another user. Parts of the directory are lost, or
+restored from an older copy as an operator might do, in every combination.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from zkstore.storage.journal import SECTOR_BYTES
 
 PAGE_BYTES: Final = 4096
 META_BYTES: Final = 168  # the part of a meta page that LMDB reads
-PARTS: Final = ("log/", "tree/", "snapshots/", "clean", "format")
+PARTS: Final = ("log/", "tree/", "snapshots/", "clean", "format", "log-end")
 """The parts of a data directory that an operator might restore separately."""
 
 _NOW, _OLDER, _MISSING = "now", "older", "missing"
@@ -51,6 +52,7 @@ class DirectoryDamage(NamedTuple):
         changes: the changes to the files.
         armed: a failpoint to arm for the start.
         unreadable: a page of `file` that cannot be read.
+        is_denied: `file` belongs to another user, so it cannot be opened.
         may_be_older: nothing left in the directory reveals the newer state, so startup may recover an older one.
         is_read: `verify` must report the corruption, whatever startup does.
     """
@@ -60,6 +62,7 @@ class DirectoryDamage(NamedTuple):
     changes: tuple[FileChange, ...] = ()
     armed: str = ""
     unreadable: int | None = None
+    is_denied: bool = False
     may_be_older: bool = False
     is_read: bool = False
 
@@ -84,6 +87,12 @@ def damages(sample: Sample, random: Random, flips: int) -> Iterator[DirectoryDam
             yield from _page(file, content, page, random)
         if not file.startswith(_SNAPSHOTS):
             yield from _unchecked(file, content)
+    for name in sorted({*PARTS, *sample.files}):
+        for kind, files in sample.versions.items():
+            if _below(files, name) and (changes := tuple(_replaced(sample, name, files))):
+                yield DirectoryDamage(name, kind, changes)
+        if sample.state != RUNNING and _below(sample.files, name):
+            yield DirectoryDamage(name, "another owner", is_denied=True)
     if sample.state in (STOPPED, CRASHED):
         yield from _mixtures(sample)
     names = sorted(sample.files)
@@ -107,7 +116,7 @@ def kind_of_file(damage: DirectoryDamage) -> str:
     """Return the name of the damaged file, without a snapshot's zxid."""
     if damage.kind == "mixture":
         return "several"
-    return _SNAPSHOTS + Path(damage.file).name if damage.file.startswith(_SNAPSHOTS) else damage.file
+    return re.sub("[0-9a-f]{16}/", "", damage.file)
 
 
 def apply(sample: Sample, damage: DirectoryDamage, root: Path) -> None:
@@ -184,8 +193,6 @@ def _whole(sample: Sample, file: str, content: bytes, random: Random) -> Iterato
     for size in {1, len(content) // 2, len(content) - 1, len(content) - PAGE_BYTES, PAGE_BYTES, 2 * PAGE_BYTES}:
         if 0 < size < len(content):
             yield _of(file, "truncated", (FileChange(file, content[:size]),))
-    if sample.older.get(file, content) != content:
-        yield _of(file, "older", (FileChange(file, sample.older[file]),))
     for other, foreign in sample.files.items():
         if other != file and Path(other).name == Path(file).name:
             yield _of(file, "another's", (FileChange(file, foreign),))
@@ -219,26 +226,23 @@ def _mixtures(sample: Sample) -> Iterator[DirectoryDamage]:
     """Yield every mix of current, older and missing parts, except all missing, which is just a new directory."""
     for states in product((_NOW, _OLDER, _MISSING), repeat=len(PARTS)):
         chosen = dict(zip(PARTS, states, strict=True))
-        changes = tuple(change for part, state in chosen.items() for change in _part(sample, part, state))
+        files = {_NOW: sample.files, _OLDER: sample.older, _MISSING: {}}
+        changes = tuple(change for part, state in chosen.items() for change in _replaced(sample, part, files[state]))
         gone = {change.file for change in changes if change.content is None}
-        if changes and not set(sample.files) <= gone:
+        if changes and not set(sample.files) - {"log-end"} <= gone:
             told = ", ".join(f"{part} {state}" for part, state in chosen.items() if state != _NOW)
             yield DirectoryDamage(told, "mixture", changes, may_be_older=_may_be_older(sample, chosen))
 
 
-def _part(sample: Sample, part: str, state: str) -> Iterator[FileChange]:
-    now, older = _below(sample.files, part), _below(sample.older, part)
-    if state == _NOW:
-        return
-    for file in sorted({*now, *older}):
-        content = older.get(file) if state == _OLDER else None
-        if content != now.get(file):
-            yield FileChange(file, content)
+def _replaced(sample: Sample, part: str, files: Mapping[str, bytes]) -> Iterator[FileChange]:
+    """Yield the changes that make a file or a folder as it is in `files`."""
+    now, other = _below(sample.files, part), _below(files, part)
+    return (FileChange(file, other.get(file)) for file in sorted({*now, *other}) if other.get(file) != now.get(file))
 
 
 def _may_be_older(sample: Sample, chosen: Mapping[str, str]) -> bool:
     """Return whether the log is the older one, and no other part reveals that."""
-    tells: Sequence[str] = ("tree/", _SNAPSHOTS, *(("clean",) if "clean" in sample.files else ()))
+    tells: Sequence[str] = ("tree/", _SNAPSHOTS, "log-end", *(("clean",) if "clean" in sample.files else ()))
     return chosen["log/"] == _OLDER and all(chosen[part] != _NOW for part in tells)
 
 

@@ -11,6 +11,7 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CREATE_SESSION, DELETE, SET_DATA, CreateSessionTxn, CreateTxn, DeleteTxn
 from zkstore.model.txns import SetDataTxn as SetData
+from zkstore.offline.backup.new_directory import create_data_directory
 from zkstore.protocol import segment as segments_
 from zkstore.storage import backup_markers
 from zkstore.storage.checked_json import ShutdownMarker
@@ -22,11 +23,15 @@ MAP_BYTES: Final = 1 << 20
 
 STOPPED, CRASHED, RUNNING, RESTORED, MEMBER = "stopped", "crashed", "running", "restored", "member"
 STATES: Final = (STOPPED, CRASHED, RUNNING, RESTORED, MEMBER)
-"""A restored server has one image only, and crashed right after a flush of its journal. The member has crashed too."""
+"""A restored server has one image only, and crashed right after a flush of its journal.
+The member has purged its log, and has crashed too.
+"""
 
+_LAST_STOP: Final = "older, of the last stop"
 _SESSION: Final = 0x1000000000001
 _TIME_MS: Final = 1_700_000_000_000
-_NOT_DATA: Final = ("lock", "lock.mdb", "opening")
+_EPOCHS: Final = Epochs(1, 1)
+_NOT_DATA: Final = ("lock", "lock.mdb", "opening", backup_markers.LAST_BACKUP)
 
 
 class SampleEnd(NamedTuple):
@@ -90,6 +95,7 @@ class Sample:
     Attributes:
         files: the content of each file.
         older: the files after an earlier clean shutdown.
+        versions: other versions of the files, by the name of the corruption that mixes them in.
         ends: the state at the end of each segment, by zxid.
         tree: the tree that startup must recover.
     """
@@ -99,7 +105,7 @@ class Sample:
         live = root / "live"
         store = Store.open(live, map_bytes=MAP_BYTES)
         store.recover()
-        store.log.set_epochs(Epochs(1, 1), enrols=state == MEMBER)
+        store.log.set_epochs(_EPOCHS, enrols=state == MEMBER)
         if state == MEMBER:
             store.log.set_ensemble_id(b"an ensemble's id")
         else:
@@ -113,13 +119,20 @@ class Sample:
             writer.add(store, number)
         checkpoint(writer.tree, store)
         _stop(store, writer.tree)
-        self.older = _content(live)
+        self.older = content_of(live)
+        create_data_directory(
+            root / "copy", writer.tree.records.items(), writer.tree.sessions, writer.tree.zxid, _EPOCHS
+        )
+        self.versions = {"older": self.older, "a restored copy's": content_of(root / "copy")}
+        shutil.rmtree(root / "copy")
         store = Store.open(live, map_bytes=MAP_BYTES)
         writer.tree = store.recover().tree
         for number in range(30, 35):
             writer.add(store, number)
         checkpoint(writer.tree, store)
         store.take_snapshot()  # This snapshot reveals a log that was replaced by the older one.
+        if state == MEMBER:
+            store.log.drop_before(writer.tree.zxid, 100)
         for number in range(35, 40):
             writer.add(store, number)
         checkpoint(writer.tree, store)
@@ -129,7 +142,7 @@ class Sample:
             incoming.finish(ImageMark(tree.zxid, tree.digest, writer.crc, restarts_log=True), dict(tree.sessions))
             store.install(incoming)
         _stop(store, writer.tree)
-        self._before_start = _content(live)
+        self.versions[_LAST_STOP] = content_of(live)
         store, last_writer = self.start(live)
         self.ends, self.tree = writer.ends | last_writer.ends, last_writer.tree
         if state == MEMBER:
@@ -138,18 +151,20 @@ class Sample:
             _stop(store, self.tree)
         else:
             store.abandon()
-        self.files = _content(live)
+        self.files = content_of(live)
         shutil.rmtree(live)
 
     def start(self, root: Path) -> tuple[Store, SampleWriter]:
         """Replay the server's last run in `root`. Its files then equal `files`, except for the journal's key."""
-        lay_out(self._before_start, root)
+        lay_out(self.versions[_LAST_STOP], root)
         store = Store.open(root, map_bytes=MAP_BYTES)
         writer = SampleWriter(store.recover().tree, store.log.end.crc)
         for number in range(40, 50):
             writer.add(store, number)
             if number == 44:  # The table then has txns that no image holds, and the journal has old records.
                 store.log.drop_before(writer.tree.zxid, 0)
+            if number in (41, 46) and (name := f"older, of txn {number}") not in self.versions:
+                self.versions[name] = content_of(root)
         if self.state == RESTORED:
             writer.add(store, 51, bytes(70_000))  # This skips the journal.
         return store, writer
@@ -167,7 +182,8 @@ def _stop(store: Store, tree: Tree) -> None:
     store.close(ShutdownMarker(tree.zxid, tree.digest, _TIME_MS))
 
 
-def _content(path: Path) -> dict[str, bytes]:
+def content_of(path: Path) -> dict[str, bytes]:
+    """Return the content of each file that a start may read."""
     return {
         str(file.relative_to(path)): file.read_bytes()
         for file in sorted(path.rglob("*"))

@@ -2,11 +2,13 @@
 
 Two results are correct: startup recovers exactly the tree that was written, with or without a warning, or it refuses
 with a message that names the location and a repair command. After a recovery, new writes must survive the next start.
+A refusal changes no file, and a member's quarantine keeps them all.
 A server that runs while its files are damaged must repair them, and lose nothing. `commands` judges the rest.
 """
 
 from __future__ import annotations
 
+import ctypes
 import faulthandler
 import json
 import os
@@ -24,7 +26,16 @@ import trio
 from tools.crash.corruption.bad_page import BadPage
 from tools.crash.corruption.commands import Commands, Run
 from tools.crash.corruption.damage import DirectoryDamage, apply
-from tools.crash.corruption.sample_store import MAP_BYTES, RUNNING, Sample, SampleWriter, checkpoint, lay_out
+from tools.crash.corruption.sample_store import (
+    MAP_BYTES,
+    MEMBER,
+    RUNNING,
+    Sample,
+    SampleWriter,
+    checkpoint,
+    content_of,
+    lay_out,
+)
 from zkstore.common import failpoints
 from zkstore.errors import DamageError, FormatTooNewError, StorageError
 from zkstore.model.tree import Tree
@@ -32,17 +43,20 @@ from zkstore.server.health.scrubs import ScrubStatus
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.scrubber import Scrubber
-from zkstore.storage import lmdb_probe
+from zkstore.storage import directory, lmdb_probe, quarantine
 from zkstore.storage.store import Store
 
 SAME, HEALED, LATER, OLDER, REFUSED = "same", "healed", "later", "older", "refused"
 CRASHED, HUNG, TRACEBACK, WRONG = "crashed", "hung", "traceback", "wrong"
 UNNAMED, UNFOUND, NO_REPAIR, MISLED = "unnamed", "unfound", "no way back", "misled"
+DESTROYED: Final = "destroyed"
 RIGHT: Final = (SAME, HEALED, LATER, OLDER, REFUSED)
 
 _BATCH: Final = 100
 _TIMEOUT_S: Final = 120.0
 _STDERR: Final = 2
+_CAPABILITIES_VERSION: Final = 0x20080522
+_OVERRIDING_MODES: Final = 0b110  # CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH
 _ADDED: Final = range(100, 104)
 
 
@@ -150,14 +164,17 @@ def _report(writing: int, sample: Sample, damages: list[DirectoryDamage], scratc
 def _run_trial(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None) -> TrialResult:
     if sample.state == RUNNING:
         return _run_beside_server(sample, damage, scratch, run)
-    with _damaged(sample, damage, scratch):
+    refusal = None
+    with _damaged(sample, damage, scratch) as before:
         failpoints.arm(damage.armed)
         try:
             writer, found = _start(sample, damage, scratch)
         except StorageError as error:
-            writer, found = None, _refused(error, scratch)
+            writer, found, refusal = None, _refused(error, damage, scratch), error
         finally:
             failpoints.arm("")
+    if problem := _destroyed(sample, before, scratch, refusal, is_replaced="checkpoint cannot be used" in found.text):
+        return TrialResult(DESTROYED, f"{problem}; {found.outcome}: {found.text}")
     if writer is not None and not _survives_restart(writer, scratch):
         found = TrialResult(WRONG, "writes after the recovery were lost")
     if run is None or damage.armed or found.outcome not in RIGHT or damage.may_be_older:
@@ -168,15 +185,57 @@ def _run_trial(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run 
             return TrialResult(UNFOUND, f"`verify` reports nothing; {found.outcome}: {found.text}")
         if problem := commands.check_repair(found.text if found.outcome == REFUSED else ""):
             return TrialResult(NO_REPAIR, problem)
-        return TrialResult(MISLED, problem) if (problem := commands.check_copies()) else found
+        if problem := commands.check_copies():
+            return TrialResult(MISLED, problem)
+    return found if content_of(scratch) == before else TrialResult(DESTROYED, "a command has changed its source")
+
+
+def _destroyed(
+    sample: Sample, before: dict[str, bytes], root: Path, refusal: StorageError | None, *, is_replaced: bool
+) -> str:
+    """Return what a start has done to a file that may hold the only copy of a write, or ""."""
+    if refusal is None:
+        needed = [name for name in before if name.startswith(("snapshots/", "tree/") if is_replaced else "snapshots/")]
+    elif changed := {name for name, _ in before.items() ^ content_of(root).items()}:
+        return f"a start that refuses has changed {sorted(changed)}"
+    else:
+        needed = list(before)
+        if sample.state == MEMBER and isinstance(refusal, DamageError):
+            quarantine.begin(directory.locate(root), refusal)
+            quarantine.resume(directory.locate(root))
+    kept = set(content_of(root).values())
+    return next((f"{name} is gone" for name in needed if before[name] not in kept), "")
 
 
 @contextmanager
-def _damaged(sample: Sample, damage: DirectoryDamage, scratch: Path) -> Iterator[None]:
+def _damaged(sample: Sample, damage: DirectoryDamage, scratch: Path) -> Iterator[dict[str, bytes]]:
+    """Lay out the corrupt store, and yield the content of its files."""
     lay_out(sample.files, scratch)
     apply(sample, damage, scratch)
-    with nullcontext() if damage.unreadable is None else BadPage(scratch / damage.file, damage.unreadable):
+    before = content_of(scratch)
+    with (
+        nullcontext() if damage.unreadable is None else BadPage(scratch / damage.file, damage.unreadable),
+        denied(scratch / damage.file) if damage.is_denied else nullcontext(),
+    ):
+        yield before
+
+
+@contextmanager
+def denied(path: Path) -> Iterator[None]:
+    """Treat a file or folder as another user's. Root gives up its right to ignore modes meanwhile."""
+    libc, header, sets = ctypes.CDLL(None), (ctypes.c_uint32 * 2)(_CAPABILITIES_VERSION), (ctypes.c_uint32 * 6)()
+    libc.capget(header, sets)
+    effective, mode = sets[0], path.stat().st_mode
+    path.chmod(0)
+    sets[0] &= ~_OVERRIDING_MODES
+    libc.capset(header, sets)
+    try:
         yield
+    finally:
+        sets[0] = effective
+        libc.capset(header, sets)
+        with suppress(FileNotFoundError):
+            path.chmod(mode)
 
 
 def _run_beside_server(sample: Sample, damage: DirectoryDamage, scratch: Path, run: Run | None) -> TrialResult:
@@ -251,10 +310,13 @@ def _read_history(store: Store, scratch: Path) -> TrialResult:
     return TrialResult(SAME, "")
 
 
-def _refused(error: StorageError, scratch: Path) -> TrialResult:
+def _refused(error: StorageError, damage: DirectoryDamage, scratch: Path) -> TrialResult:
     text = str(error)
     if str(scratch) not in text:
         return TrialResult(UNNAMED, text)
+    if damage.is_denied:  # This is no damage, and a member must not set its data aside for it.
+        is_right = "Permission denied" in text and not isinstance(error, DamageError)
+        return TrialResult(REFUSED if is_right else UNNAMED, text)
     if "NEWDIR`" not in text and not isinstance(error, FormatTooNewError):  # A flipped bit may raise a version.
         return TrialResult(NO_REPAIR, f"it names no command: {text}")
     return TrialResult(REFUSED, text)

@@ -123,7 +123,10 @@ class _Check:
         info = self._source.info
         images = [image for image in (*info.snapshots, info.checkpoint) if image is not None]
         is_begun = info.log_path is not None and bool(info.start.zxid or images)
-        if is_begun and info.checkpoint is None and not info.unfinished:
+        is_reported = any(
+            Path(each.where).is_relative_to(info.path.absolute() / "tree") for each in self._report.findings
+        )
+        if is_begun and info.checkpoint is None and not (info.unfinished or is_reported):
             self._add_message("there is no checkpoint", info.path)
         for image in images:
             self._check_structure(image.path / "data.mdb")

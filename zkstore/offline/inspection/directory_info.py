@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
 from itertools import chain
@@ -20,13 +20,13 @@ from zkstore.offline.inspection.stored_image import EmptyImage, StoredImage, Unf
 from zkstore.offline.inspection.stored_log import JournalAlone, StoredLog
 from zkstore.offline.inspection.view import Opener
 from zkstore.protocol import segment as segments_
-from zkstore.storage import backup_markers, directory, durable_files, history_archive
+from zkstore.storage import backup_markers, directory, durable_files, end_marker, history_archive, recovery
 from zkstore.storage.checked_json import read_shutdown_marker
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.lock import holder_of
-from zkstore.storage.recovery import is_install_unfinished
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.snapshots import Snapshots
+from zkstore.storage.tree_image import ImageMark
 
 SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None, Callable[[], None]]
 
@@ -75,7 +75,7 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         raise
     except StorageError as error:
         report.add(Kind.REDUNDANT, error)
-    _read_markers(layout, info)
+    marked = _read_markers(layout, info)
     applied_zxid = backup_markers.read_committed(layout.root)
     images = _images(layout, info)
     losses: list[StorageError] = []
@@ -85,8 +85,12 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     if table is not None and info.store_id and table.store_id is not None and table.store_id.hex() != info.store_id:
         report.add(Kind.MISSING, "this log belongs to another data directory", layout.log)
     if table is not None:
+        if not losses and (damage := end_marker.check(marked, table, partial(_crc_at, table))):
+            report.add(Kind.MISSING, damage)
+        _use_installed_tree(layout, table, images, info)
         _check_checkpoint_zxid(table, images, info)
-    log = _journal_alone(layout, info) if table is None else _unless_restarted(table, images, info)
+        _check_checkpoint_fits(table, images, info)
+    log = table or _journal_alone(layout, info)
     if log is None and not images:
         reasons = [*map(str, losses), *(finding.message for finding in report.findings)]
         raise DamageError(". ".join(["nothing in this data directory can be read", *reasons]), where=path)
@@ -94,7 +98,8 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         text = f"no checkpoint or snapshot has the writes up to {info.start.zxid:#x}, where the log begins"
         report.add(Kind.DAMAGED, text, layout.tree)
     _measure(layout, log, images, info)
-    _judge_end(info, losses)
+    is_behind = marked is not None and marked.store_id.hex() == info.store_id and marked.zxid > info.end.zxid
+    _judge_end(info, losses, is_behind_marker=is_behind)
     # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
         info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
@@ -123,10 +128,10 @@ def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
 # --- the parts ------------------------------------------------------------------------------------
 
 
-def _judge_end(info: SourceInfo, losses: list[StorageError]) -> None:
+def _judge_end(info: SourceInfo, losses: list[StorageError], *, is_behind_marker: bool) -> None:
     """Report the doubts about the end of the log. After a clean shutdown, the marker says where that is."""
     clean = info.clean
-    is_proved = clean is not None and clean.zxid == info.end.zxid and not info.stranded
+    is_proved = clean is not None and clean.zxid == info.end.zxid and not (info.stranded or is_behind_marker)
     for loss in losses:
         info.report.add(Kind.REDUNDANT if is_proved else Kind.MISSING, loss)
     if clean is not None and clean.zxid > info.end.zxid:
@@ -148,7 +153,7 @@ def _journal_alone(layout: DataDirectory, info: SourceInfo) -> JournalAlone | No
 
 
 def _open_log(layout: DataDirectory, info: SourceInfo, losses: list[StorageError]) -> StoredLog | None:
-    if not (layout.log / "data.mdb").exists():
+    if _is_missing(layout.log / "data.mdb"):
         advice = "If it is kept elsewhere, name that directory with --log-directory"
         losses.append(StorageError("there is no log", where=layout.log, advice=advice))
         return None
@@ -177,12 +182,11 @@ def _open_log(layout: DataDirectory, info: SourceInfo, losses: list[StorageError
 
 def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]:
     images: list[tuple[int, Opener]] = []
-    checkpoint = layout.tree
-    if not checkpoint.exists() and (layout.root / f".{checkpoint.name}.doomed").exists():
-        checkpoint = layout.incoming  # A crash interrupted `Checkpoint.replace_by` between its two renames.
-    places = [(checkpoint, "checkpoint")] if (checkpoint / "data.mdb").exists() else []
-    with suppress(OSError):
+    places = [] if _is_missing(layout.tree / "data.mdb") else [(layout.tree, "checkpoint")]
+    try:
         places += [(snapshot.path, "snapshot") for snapshot in Snapshots(layout.snapshots).all()]
+    except StorageError as error:
+        info.report.add(Kind.REDUNDANT, error)
     for place, kind in places:
         try:
             image_info = _read_image_info(place, kind, info.report, Kind.REDUNDANT)
@@ -192,7 +196,7 @@ def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]
             info.unfinished = str(error)
             continue
         except StorageError as error:
-            if place.exists():  # Otherwise a running server has just purged it.
+            if not _is_missing(place):  # Otherwise a running server has just purged it.
                 info.report.add(Kind.REDUNDANT, error)
             continue
         if kind == "checkpoint":
@@ -205,6 +209,13 @@ def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]
         images.append((image_info.zxid, _opener(place, kind)))
         info.formats["image"] = max(image_info.format_version, info.formats.get("image", 0))
     return images
+
+
+def _is_missing(path: Path) -> bool:
+    """Return whether a file is known not to exist. Any other obstacle is reported by the attempt to read it."""
+    with suppress(OSError):
+        return not path.exists()
+    return False
 
 
 def _read_image_info(path: Path, kind: str, report: Report, if_older: Kind) -> ImageInfo:
@@ -288,29 +299,38 @@ def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], inf
     info.checkpoint, images[0] = stated._replace(zxid=zxid), (zxid, corrected)
 
 
-def _unless_restarted(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> StoredLog | None:
-    """Return the log, or None if the checkpoint has just been installed from elsewhere and so supersedes it."""
+def _use_installed_tree(
+    layout: DataDirectory, log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo
+) -> None:
+    """Take the incoming tree for the checkpoint, as a start does, if the log has already been restarted for it."""
+    with suppress(StorageError):  # Most of the time there is none, or an unfinished one.
+        arrived = _read_image_info(layout.incoming, "checkpoint", Report(), Kind.REDUNDANT)
+        if recovery.is_installed(_mark_of(arrived), log.start, log.end):
+            images[: int(info.checkpoint is not None)] = [(arrived.zxid, _opener(layout.incoming, "checkpoint"))]
+            info.checkpoint = arrived
+
+
+def _check_checkpoint_fits(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
+    """Report a checkpoint that the log does not continue. Like a start, do without it if the log has another base."""
     checkpoint = info.checkpoint
-    if checkpoint is None or log.start == (checkpoint.zxid, checkpoint.crc):
-        return log
-    image = _opened(checkpoint.path, "checkpoint")
-    image.close()
-    if not image.mark.restarts_log:
-        return log
-    if not is_install_unfinished(image.mark, log.start, log.end, partial(_crc_at, log)):
-        info.start = SegmentEnd(checkpoint.zxid, checkpoint.crc)
-        kind = Kind.REDUNDANT if _crc_at(log, checkpoint.zxid) == checkpoint.crc else Kind.MISSING
+    if checkpoint is None or log.start == (checkpoint.zxid, checkpoint.crc) or checkpoint.zxid > log.end.zxid:
+        return
+    mark = _mark_of(checkpoint)
+    is_continued = mark.restarts_log and _crc_at(log, mark.zxid) == mark.crc
+    problem = "" if is_continued else recovery.why_not_continued(mark, log.start, log.end, partial(_crc_at, log))
+    if problem and (not log.start.zxid or any(zxid >= log.start.zxid for zxid, _ in images[1:])):
+        info.report.add(Kind.REDUNDANT, f"the checkpoint cannot be used: {problem}", checkpoint.path)
+        info.checkpoint = None
+        del images[0]
+    elif mark.restarts_log:  # Neither the mark nor the log's start has a checksum.
+        info.start = SegmentEnd(mark.zxid, mark.crc)
+        kind = Kind.REDUNDANT if is_continued else Kind.MISSING
         info.report.add(kind, "the log and the checkpoint name different starts", log.path)
-        return log
-    log.close()
-    info.report.warn(
-        f"the tree came from elsewhere at {checkpoint.zxid:#x}; the log and the snapshots belong to the previous tree,"
-        " and are removed at the next start"
-    )
-    images[:] = [(at, opener) for at, opener in images if at == checkpoint.zxid][:1]
-    info.start = info.end = SegmentEnd(checkpoint.zxid, checkpoint.crc)
-    info.snapshots, info.has_segments, info.committed_zxid = [], False, checkpoint.zxid
-    return None
+
+
+def _mark_of(info: ImageInfo) -> ImageMark:
+    with closing(_opened(info.path, info.kind)) as image:
+        return ImageMark(info.zxid, info.digest, info.crc, image.mark.restarts_log)
 
 
 def _measure(layout: DataDirectory, log: SegmentLog | None, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
@@ -359,10 +379,16 @@ def _first_time_ms(log: SegmentLog) -> int | None:
     return None if segment is None else time_ms_at(log, segment.first_zxid)
 
 
-def _read_markers(layout: DataDirectory, info: SourceInfo) -> None:
+def _read_markers(layout: DataDirectory, info: SourceInfo) -> end_marker.LogEnd | None:
+    """Read the markers before the log, so that they are not ahead of a running server's. Return the end marker."""
     try:
         info.clean = read_shutdown_marker(layout.clean)
     except DamageError as error:
         info.report.add(Kind.REDUNDANT, error)
     info.holder = holder_of(layout.root)
     info.pasts = history_archive.copies(layout)
+    try:
+        return end_marker.read(layout.root)
+    except StorageError as error:
+        info.report.add(Kind.REDUNDANT if isinstance(error, DamageError) else Kind.UNVERIFIED, error)
+        return None

@@ -23,6 +23,7 @@ from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.tables import Table, tables
 from zkstore.storage.log import FORMAT_VERSION, check_metadata
 from zkstore.storage.log_metadata import Epochs, ErasureRecord
+from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.segment_chain import SegmentEnd
 
 _ATTEMPTS: Final = 100
@@ -79,6 +80,7 @@ class StoredLog:
             self.start = SegmentEnd(*metadata.get(b"start", (0, 0)))
             if not all(type(number) is int for number in (*self.epochs, *self.start)):
                 raise TypeError("an epoch or a zxid is no number")
+            self.rewritten = RewrittenRange(*metadata[b"renewed"]) if metadata.get(b"renewed") else None
             self.forgotten = [ErasureRecord(*fields) for fields in metadata.get(b"forgotten", ())]
         except TypeError as error:
             raise self._file.damage(f"the log's metadata cannot be read ({error})") from error

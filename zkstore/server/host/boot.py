@@ -181,11 +181,11 @@ def _history_budget(config: Config) -> int:
 
 
 def _recover(config: Config, store: Store) -> Recovered:
-    recovered = store.recover(committed_only=config.ensemble is not None)
-    if config.ensemble is not None:
-        store.tail(recovered)  # The uncommitted tail may still be committed, so verify it too.
-    lone_start.check(config, store.log, recovered.tree)
-    return recovered
+    def check(recovered: Recovered) -> None:
+        store.tail(recovered)  # A member's uncommitted tail may still be committed, so verify it too.
+        lone_start.check(config, store.log, recovered.tree)
+
+    return store.recover(committed_only=config.ensemble is not None, check=check)
 
 
 def last_crc(store: Store, recovered: Recovered) -> int:

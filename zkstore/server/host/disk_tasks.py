@@ -236,16 +236,12 @@ class Writer:
             return recovered
 
     def _keep_old_data(self, zxid: int) -> None:
-        """Copy the data that a snapshot of perhaps another history replaces. Raises StorageError."""
-        try:
-            kept = self._machine.set_data_aside()
-            outcome = f"The old data is set aside in {kept}; compare it with `zkstore diff`, and then delete it"
-        except DiskFullError as error:
-            outcome = f"The old data is not kept ({error})"
+        """Copy the data that a snapshot of perhaps another history replaces. Without room for that, refuse it."""
         logger.warning(
-            "the leader's snapshot of %#x replaces this server's data up to %#x, and does not provably continue it. %s",
+            "the leader's snapshot of %#x replaces this server's data up to %#x, and does not provably continue it. The"
+            " old data is set aside in %s; compare it with `zkstore diff`, and then delete it",
             zxid,
             self._store.log.end.zxid,
-            outcome,
+            self._machine.set_data_aside(),
         )
         self._store.log.set_epoch_starts(())

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+import shutil
 import time
 from collections import Counter
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -16,10 +18,13 @@ from tools.crash.corruption.damage import PAGE_BYTES, DirectoryDamage, FileChang
 from tools.crash.corruption.sample_store import STATES, Sample
 from tools.crash.corruption.trial import CRASHED, HEALED, LATER, OLDER, REFUSED, RIGHT, SAME, attempt, attempts
 from zkstore.cli.main import main as zkstore
-from zkstore.storage import journal_reader, recovery, tree_image
+from zkstore.storage import end_marker, journal_reader, recovery, tree_image
+from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.lmdb_file import last_commit, structure
 from zkstore.storage.lmdb_file.page_file import TXNID_AT
+from zkstore.storage.log import Log
 from zkstore.storage.recovery import Recovered
+from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 
 NONE = DirectoryDamage("format", "none")
@@ -185,6 +190,7 @@ def test_corruption_that_verify_misses_is_wrong(sample: Sample, tmp_path: Path) 
 def test_a_start_that_trusts_the_older_generation_is_caught(
     sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(end_marker, "check", lambda *_: None)  # It would notice the loss too.
     monkeypatch.setattr(journal_reader, "_generation", lambda slots, sectors: max(slots))
     flips = [flipped(sample, "log/generation", at + 20) for at in (0, PAGE_BYTES)]
     assert {found.outcome for _, found in attempts(sample, flips, tmp_path)} == {HEALED, trial.WRONG}
@@ -199,8 +205,44 @@ def test_a_command_that_drops_a_damaged_journal_in_silence_is_caught(
     def run(arguments: list[str]) -> int:
         with monkeypatch.context() as patch:
             if word in arguments:
+                patch.setattr(end_marker, "check", lambda *_: None)  # It would notice the loss too.
                 patch.setattr(journal_reader, "decode", lambda *given: decode(*given)._replace(segments=[], damage=[]))
             return zkstore(arguments)
 
     found = attempt(sample, flipped(sample, "log/journal", 1_000_000), tmp_path, run)
     assert found.outcome not in RIGHT and "writes are missing" in found.text
+
+
+def of_kind(sample: Sample, word: str, part: str) -> list[DirectoryDamage]:
+    return [each for each in damages(sample, Random(0), 0) if word in each.kind and each.file.startswith(part)]
+
+
+def test_a_start_that_trusts_an_older_log_is_caught(
+    sample: Sample, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    older = of_kind(sample, "older", "log/")
+    assert {found.outcome for _, found in attempts(sample, older, tmp_path)} <= set(RIGHT)
+    monkeypatch.setattr(end_marker, "check", lambda *_: None)
+    wrong = {damage.file for damage, found in attempts(sample, older, tmp_path) if found.outcome == trial.WRONG}
+    assert wrong >= {"log/", "log/journal"}
+
+
+@pytest.mark.parametrize(("state", "outcome"), [("member", trial.WRONG), ("stopped", REFUSED)])
+def test_a_start_that_erases_the_log_for_a_restored_checkpoint_is_caught(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str, outcome: str
+) -> None:
+    sample, recover = Sample(tmp_path, state), recovery.recover
+    (damage,) = of_kind(sample, "restored copy", "tree/data.mdb")
+    assert attempt(sample, damage, tmp_path, zkstore).outcome == HEALED
+
+    def erasing(log: Log, checkpoint: Checkpoint, directory: Any, **options: Any) -> Recovered:
+        mark = checkpoint.mark()
+        log.begin_writing()
+        log.restart(SegmentEnd(mark.zxid, mark.crc))
+        shutil.rmtree(directory.snapshots)
+        (directory.root / end_marker.NAME).unlink()
+        return recover(log, checkpoint, directory, **options)
+
+    monkeypatch.setattr(recovery, "recover", erasing)
+    found = attempt(sample, damage, tmp_path)
+    assert found.outcome == trial.DESTROYED and f"; {outcome}: " in found.text

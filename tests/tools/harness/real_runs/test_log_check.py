@@ -26,6 +26,7 @@ SOUND = Clocks(BEGAN_MS, {}, {})
 
 def write(directory: Path, segments: Sequence[Segment]) -> Path:
     store = Store.open(directory)
+    store.log.begin_writing()
     store.append(segments)
     store.close()
     return directory
@@ -119,6 +120,7 @@ def test_history_that_was_purged_before_it_was_read_is_a_gap_and_not_corruption(
     made, shelf = leader(), CollectedLogs()
     shelf.read_log(1, write(tmp_path, made.segments[:3]))
     store = Store.open(tmp_path)
+    store.recover()
     store.append(made.segments[3:])
     store.log.drop_before(made.segments[4].last_zxid, 100)
     store.close()

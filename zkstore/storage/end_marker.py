@@ -1,0 +1,163 @@
+"""The file `log-end`: records outside the log how far the log has come, so that an older log does not pass for whole.
+
+A chain of segments shows every gap, but not that its end is missing. After a partial restore or a lost write, the log's
+files may be sound and yet lack the newest txns.
+
+The marker is overwritten after each append, and is not synced. So it may be behind the log, but it is never ahead. A
+marker that is missing, blank or of another log says nothing. `zkstore manual formats` has the layout.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from struct import Struct
+from typing import Final, NamedTuple, Protocol
+
+from zkstore.common import system
+from zkstore.common.checksum import crc32
+from zkstore.errors import DamageError
+from zkstore.storage.durable_files import owner_only_opener, storage_errors, unreadable
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.rechaining import RewrittenRange
+from zkstore.storage.segment_chain import ADVICE, SegmentEnd
+
+NAME: Final = "log-end"
+
+_MAGIC: Final = b"zkE1"
+_FIELDS: Final = Struct(">4s16sqqqI")
+_BLANK: Final = bytes(_FIELDS.size + 4)
+_PAUSE_S: Final = 0.005
+
+
+class LogEnd(NamedTuple):
+    """The content of the marker: the log's id, a member's epochs, and the end of the newest segment."""
+
+    store_id: bytes
+    accepted_epoch: int
+    current_epoch: int
+    zxid: int
+    crc: int
+
+
+class MarkedLog(Protocol):
+    """What `check` reads of a log."""
+
+    path: Path
+    start: SegmentEnd
+    end: SegmentEnd
+    rewritten: RewrittenRange | None
+
+    @property
+    def store_id(self) -> bytes | None: ...
+    @property
+    def ensemble_id(self) -> bytes | None: ...
+    @property
+    def epochs(self) -> Epochs: ...
+
+
+def read(root: Path) -> LogEnd | None:
+    """Return the marker of a data directory, if it has one. Raises DamageError, and StorageError without access."""
+    try:
+        content = (root / NAME).read_bytes()[: len(_BLANK)]
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise unreadable(error, DamageError(f"cannot be read ({error.strerror})", where=root / NAME)) from error
+    if not any(content):
+        return None
+    if not content.startswith(_MAGIC) or content[_FIELDS.size :] != crc32(content[: _FIELDS.size]).to_bytes(4):
+        raise DamageError("this marker of the log's end does not match its checksum", where=root / NAME)
+    return LogEnd(*_FIELDS.unpack_from(content)[1:])
+
+
+def check(marked: LogEnd | None, log: MarkedLog, crc_at: Callable[[int], int | None]) -> DamageError | None:
+    """Return the damage if the log lacks something that it had when the marker was written."""
+    if marked is None or marked.store_id != log.store_id:
+        return None
+    problem, is_rewritten = "", log.rewritten is not None and log.rewritten.contains(marked.zxid)
+    if log.end.zxid < marked.zxid:
+        problem = f"ends at {log.end.zxid:#x}, but had reached {marked.zxid:#x}, so acknowledged writes are missing"
+    elif log.epochs.accepted < marked.accepted_epoch or log.epochs.current < marked.current_epoch:
+        problem = f"has forgotten this member's part in the election of epoch {marked.accepted_epoch:#x}"
+    # An older release leaves the marker as it is, also when it truncates a member's log or rewrites segments.
+    elif log.ensemble_id is None and marked.zxid > log.start.zxid and not is_rewritten:
+        with suppress(DamageError):  # A replay finds the damage that matters.
+            if crc_at(marked.zxid) != marked.crc:
+                problem = f"does not have the txn {marked.zxid:#x} that this server wrote"
+    text = f"the log {problem}. One of its files was replaced by an older or a foreign one, or the disk lost a write"
+    return DamageError(text, where=log.path, advice=ADVICE) if problem else None
+
+
+class EndMarker:
+    """Writes the marker in `root` for the log in `log_path`, once it is opened by `reopen`.
+
+    Only `clear` raises, because a marker that lags does no harm.
+    """
+
+    def __init__(self, root: Path, log_path: Path, store_id: bytes) -> None:
+        self._path = root / NAME
+        self._store_id = store_id
+        self._content = _BLANK
+        self._descriptor = -1
+        self._lock = threading.Lock()
+        self._changed: threading.Event | None = None
+        self._is_closed = False
+        if root.stat().st_dev != log_path.stat().st_dev:  # A log has its own disk so that it waits for no other.
+            self._changed = threading.Event()
+            threading.Thread(target=self._run, args=(self._changed,), name="end marker", daemon=True).start()
+
+    def write(self, epochs: Epochs, end: SegmentEnd) -> None:
+        """Record what the log durably holds."""
+        fields = _FIELDS.pack(_MAGIC, self._store_id, *epochs, *end)
+        self._content = fields + crc32(fields).to_bytes(4)
+        if self._changed is None:
+            self._store()
+        elif not self._changed.is_set():
+            self._changed.set()
+
+    def clear(self) -> None:
+        """Blank the marker durably, before the log goes back. Raises StorageError."""
+        with self._lock, storage_errors(self._path), suppress(FileNotFoundError):
+            self._content = _BLANK
+            with self._path.open("r+b", buffering=0) as file:
+                file.write(_BLANK)
+                system.sync_data(file.fileno())
+
+    def reopen(self) -> None:
+        """Open the file, and create it if it is gone. A server must be able to start on a full disk without it."""
+        with self._lock, suppress(OSError):
+            descriptor = owner_only_opener(str(self._path), os.O_WRONLY | os.O_CREAT)
+            self._close_file()
+            self._descriptor = descriptor
+
+    def close(self) -> None:
+        """Write what is pending, and close the file. Closing twice is harmless."""
+        with self._lock:
+            self._is_closed = True
+            if self._changed is not None:
+                self._store()
+                self._changed.set()
+            self._close_file()
+
+    def _run(self, changed: threading.Event) -> None:
+        while not self._is_closed and changed.wait():
+            changed.clear()
+            with self._lock:
+                self._store()
+            time.sleep(_PAUSE_S)
+
+    def _store(self) -> None:
+        try:
+            os.pwrite(self._descriptor, self._content, 0)
+        except OSError:
+            return
+
+    def _close_file(self) -> None:
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._descriptor = -1
