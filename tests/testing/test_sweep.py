@@ -127,6 +127,38 @@ def test_known(is_hit, capsys):
     print("mine")
     assert capsys.readouterr().out != "mine\\n" or not is_hit
 """
+_SHARING_TESTS = """
+import unittest, pytest
+from zkstore.client import connect_blocking
+
+pytestmark = pytest.mark.zk_sweep(faults="request-lost")
+
+@pytest.fixture(autouse=True)
+def work(zk_proxy):
+    with connect_blocking(zk_proxy.address) as client:
+        client.retry(client.exists, "/")
+
+@pytest.fixture(scope="module")
+def errors():
+    yield (found := [])
+    assert not found
+
+def test_fixture(errors):
+    errors.append("in a fixture")
+
+class Old(unittest.TestCase):
+    errors = []
+
+    @classmethod
+    def tearDownClass(cls):
+        assert not cls.errors
+
+    def test_class(self):
+        self.errors.append("in a class")
+
+def test_last():
+    pass
+"""
 _PLUGIN = """
 import pytest
 
@@ -313,6 +345,14 @@ def test_whatever_fails_a_test_without_the_marker_fails_a_run(tmp_path: Path) ->
     output = python(tmp_path, "pytest", "--basetemp=tmp", "-rN").stdout
     assert "6 failed, 1 passed, 1 xfailed" in output and "test_right: 2 runs, 0 failed" in output, output
     assert output.count("repeat it with --zk-fault 'request-lost at exists / #1'") == 6
+
+
+@pytest.mark.thorough
+def test_a_shared_fixture_judges_one_run_of_a_swept_test(tmp_path: Path) -> None:
+    (tmp_path / "test_app.py").write_text(_SHARING_TESTS)
+    output = python(tmp_path, "pytest", "--basetemp=tmp", "-rN").stdout
+    assert "3 passed, 2 errors" in output, output
+    assert "assert not ['in a fixture']" in output and "assert not ['in a class']" in output, output
 
 
 @pytest.mark.thorough

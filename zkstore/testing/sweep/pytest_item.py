@@ -1,8 +1,9 @@
 """Sweeps a pytest item.
 
 For pytest and its plugins it stays one test. Its setup makes only the fixtures that it shares with other tests. The
-sweep comes before its call, which only raises the verdict. Each forked run goes through pytest's own setup, call and
-teardown with all their hooks, and fails if any report of theirs does.
+sweep comes before its call. Each forked run goes through pytest's own setup, call and teardown with all their hooks,
+and fails if any report of theirs does. If one has failed, the call only raises that verdict. Otherwise the test runs
+once more in this process, because the shared fixtures have seen none of the forked runs.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ _WORDING: Final = report.Wording(
 
 def prepare(item: pytest.Function, marker: pytest.Mark) -> None:
     """Replace the item's setup and teardown."""
-    if _ATTACH in item.stash:  # This is a run.
+    if _ATTACH in item.stash:  # This is a forked run, or one for the debugger.
         return
     try:
         plan = _plan_of(item, marker)
@@ -57,7 +58,7 @@ def prepare(item: pytest.Function, marker: pytest.Mark) -> None:
 
 
 def sweep_before_call(item: pytest.Function) -> None:
-    """Sweep a prepared item, and replace its call with the verdict."""
+    """Sweep a prepared item. Then replace its call with the verdict, or set it up for an ordinary run."""
     if _ATTACH in item.stash:
         return
     plan = item.stash[_PLAN]
@@ -67,12 +68,25 @@ def sweep_before_call(item: pytest.Function) -> None:
         coverage.merge()
     if results.is_interrupted:
         raise KeyboardInterrupt
-    vars(item).update(runtest=partial(_judge, item, plan, results))
+    if (verdict := _verdict(item, plan, results)) or plan.only is not None:
+        vars(item).update(runtest=verdict or (lambda: None))
+        return
+    _restore_methods(item)
+    item.addfinalizer(item.teardown)
+    item.setup()
 
 
 def attach(item: pytest.Item, proxy: Proxy) -> None:
     """Order the faults of the current run."""
-    item.stash[_ATTACH](proxy)
+    if _ATTACH in item.stash:
+        item.stash[_ATTACH](proxy)
+    else:
+        _inject(item.stash[_PLAN], proxy)
+
+
+def _restore_methods(item: pytest.Function) -> None:
+    for name in ("setup", "teardown", "runtest"):
+        vars(item).pop(name, None)
 
 
 def _inject(plan: Plan, proxy: Proxy) -> None:
@@ -112,14 +126,16 @@ def _set_up_shared(item: pytest.Function) -> None:
             item._request.getfixturevalue(name)
 
 
-def _judge(item: pytest.Function, plan: Plan, results: Results) -> None:
+def _verdict(item: pytest.Function, plan: Plan, results: Results) -> Callable[[], object] | None:
+    """Return a call that skips or fails the test, or None if the sweep has passed."""
     if results.runs and results.runs[0].skip_reason and not results.failed:
-        pytest.skip(results.runs[0].skip_reason)
+        return partial(pytest.skip, results.runs[0].skip_reason)
     item.user_properties.append(("zk_sweep", report.summary(results)))
     if problem := report.failures(results, _WORDING) or report.why_void(results, plan, _WORDING):
         if plan.jobs > 1 and any(not run.is_reached for run in results.failed):
             problem += "\n\nRuns overlap. If they share files, ports or a database, use zk_sweep(jobs=1)."
-        pytest.fail(problem, pytrace=False)
+        return partial(pytest.fail, problem, pytrace=False)
+    return None
 
 
 def _run(item: pytest.Function, coverage: _Coverage, trial: Trial) -> None:
@@ -130,8 +146,7 @@ def _run(item: pytest.Function, coverage: _Coverage, trial: Trial) -> None:
     if config.getoption("zk_fault"):
         logging.getLogger().addHandler(logging.StreamHandler())
     item._request.getfixturevalue("tmp_path_factory")._basetemp = trial.folder.resolve()
-    for name in ("setup", "teardown", "runtest"):
-        vars(item).pop(name, None)
+    _restore_methods(item)
     state = item.session._setupstate
     del state.stack[item]
     for finalizers, _ in state.stack.values():
