@@ -26,7 +26,8 @@ from zkstore.model import paths as paths_
 from zkstore.model import record as records_
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.quota_paths import QUOTA_ROOT, STATS_NAME
-from zkstore.model.stat import Stat, wrap32
+from zkstore.model.stat import Stat
+from zkstore.native.primitives import with_children
 from zkstore.offline.inspection.overlay import partial_tree
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.protocol import segment as segments_
@@ -188,12 +189,11 @@ class ChildCreationIndex:
                     continue
                 left -= len(births)
                 first, end = bisect_right(births, base.zxid), bisect_right(births, zxid)
-                past_stat = stat._replace(
-                    cversion=start.cversion + end - first,
-                    num_children=start.num_children + end - first,
-                    pzxid=births[end - 1] if end > first else start.pzxid,
-                )
-                found[path] = records_.with_stat(today, past_stat)
+                # Go back to the children of `base`, and add those that were created up to `zxid`.
+                past = stat._replace(cversion=start.cversion, num_children=start.num_children, pzxid=start.pzxid)
+                found[path] = record = records_.with_stat(today, past)
+                if born := end - first:
+                    found[path] = with_children(record, records_.image_end(record), born, born, births[end - 1])
         return found
 
     def _child_czxids(self, path: bytes, stat: Stat, zxid: int, now: TreeAt, left: int) -> array[int] | None:
@@ -388,15 +388,7 @@ class Incarnation:
         moves = bisect_right(self._child_zxids, zxid)
         if not moves:
             return start
-        stat = records_.stat_of(start)
-        return records_.with_stat(
-            start,
-            stat._replace(
-                cversion=wrap32(stat.cversion + moves),
-                num_children=stat.num_children + self._counts[moves],
-                pzxid=self._child_zxids[moves - 1],
-            ),
-        )
+        return with_children(start, records_.image_end(start), moves, self._counts[moves], self._child_zxids[moves - 1])
 
     def changed_children(self, zxid: int) -> dict[bytes, bool]:
         """Map the name of each child created or deleted up to `zxid` to whether it existed at `zxid`."""
