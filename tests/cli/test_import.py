@@ -4,6 +4,7 @@ import gzip
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 import tarfile
@@ -19,11 +20,12 @@ from tools.harness.fake_apache.server import Server
 from zkstore.cli import import_, main
 from zkstore.cli.common.start_advice import start_advice
 from zkstore.errors import StorageError
-from zkstore.offline.apache import importing, recovery
+from zkstore.offline.apache import importing
+from zkstore.offline.apache.importing import Recovery
 from zkstore.offline.apache.layout import ApacheFiles
-from zkstore.offline.apache.recovery import Progress, Recovery
 from zkstore.offline.inspection.backup_file import MAGIC
 from zkstore.storage.store import Store
+from zkstore.storage.tree_image import Progress
 
 SESSION = 0x0100000000000001
 
@@ -54,7 +56,6 @@ def test_the_summary_lists_the_source_and_what_was_imported_or_skipped(
     assert shown.out.splitlines() == [
         f"imported into {tmp_path}/new: 6 znodes, 1 session, as of zxid 0x4",
         "from snapshot.0, log.1, 4 txns replayed",
-        f"note: snapshot.2 is left out: {cut}",
         "left out: ephemerals of sessions that are gone: /orphan",
         "left out: myid; put it there yourself if the new server is to have this number",
         *start_advice("imported", "--data-dir", f"{tmp_path}/new").splitlines(),
@@ -85,10 +86,11 @@ def test_a_member_of_an_ensemble_comes_with_its_epochs_and_a_warning(
     store.close()
 
 
-def test_a_source_without_logs_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    root = formats.place(tmp_path / "apache", {"snapshot.0": formats.snapshot()})
-    assert import_.main([str(root), str(tmp_path / "new")]) == 0
-    assert "if the server had a dataLogDir, import again with --log-directory" in capsys.readouterr().out
+def test_a_source_without_logs_is_imported_only_on_request(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    root = formats.place(tmp_path / "apache", {"snapshot.9": formats.snapshot()})
+    assert import_.main([str(root), str(tmp_path / "new")]) == 1
+    assert re.search("If there is a dataLogDir, give --log-directory.* --up-to 0x9 ", capsys.readouterr().err)
+    assert import_.main([str(root), str(tmp_path / "new"), "--up-to", "0x9"]) == 0
 
 
 def test_logs_are_read_from_the_given_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -168,23 +170,23 @@ def test_compressed_logs_are_read_and_unexpected_names_are_reported(
     }
     root = formats.place(tmp_path / "apache", files)
     assert import_.main([str(root), str(tmp_path / "new")]) == 1
-    assert "log.5.zst is newer than all that was read" in capsys.readouterr().err
+    assert "log.5.zst may be newer than all that was read" in capsys.readouterr().err
     assert import_.main([str(root), str(tmp_path / "new"), "--up-to", "4"]) == 0
     shown = capsys.readouterr().out
     assert "from snapshot.0, log.1, log.3.gz, 4 txns replayed" in shown
     assert "left out: log.5.zst: ZooKeeper writes no files with such names" in shown
     (root / "version-2" / "log.3.gz").write_bytes(files["log.3.gz"][:-9])
     assert import_.main([str(root), str(tmp_path / "newer")]) == 1
-    assert "log.3.gz: the gzip data cannot be decompressed" in capsys.readouterr().err
+    assert "log.3.gz: this is a gzip archive that cannot be read to its end" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     ("spoil", "complaint"),
     [
-        ({"log.1": b"ZKSN" + bytes(60)}, "log.1: this does not begin as a transaction log does"),
+        ({"log.1": b"ZKSN" + formats.log(bodies())[4:]}, "log.1 has a damaged header"),
         ({"snapshot.0": b"ZKLG" + bytes(60)}, "snapshot.0: this does not begin as a snapshot does"),
         ({"snapshot.0": b""}, "snapshot.0: the file is truncated"),
-        ({"log.1": formats.log([*bodies()[:2], *bodies()[3:]])}, "log.1: the txns 0x3 to 0x3 are missing before this"),
+        ({"log.1": formats.log([*bodies()[:2], *bodies()[3:]])}, "lacks the changes of the txns between 0x2 and 0x4"),
         ({"acceptedEpoch": b"?"}, "acceptedEpoch: this should hold the number of an epoch"),
     ],
 )
@@ -211,14 +213,14 @@ def test_existing_data_is_never_overwritten(tmp_path: Path, capsys: pytest.Captu
 
 def test_a_server_that_writes_meanwhile_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     root = source(tmp_path / "apache")
-    recover = recovery.recover
+    recover = importing.recover
 
     def busy(files: ApacheFiles, progress: Progress, **options: Any) -> Recovery:
         found = recover(files, progress, **options)
         formats.place(root, {"log.5": b""})
         return found
 
-    monkeypatch.setattr(recovery, "recover", busy)
+    monkeypatch.setattr(importing, "recover", busy)
     with pytest.raises(StorageError, match="the files changed while they were read"):
         importing.import_directory(root, tmp_path / "new")
     assert not (tmp_path / "new").exists()

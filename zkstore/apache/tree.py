@@ -254,6 +254,11 @@ class ApacheTree:
         """Return the stored owner of each znode that has one."""
         return {path: int.from_bytes(owner, signed=True) for owner, paths in self._owned.items() for path in paths}
 
+    def missing_acl_keys(self) -> set[int]:
+        """Return the keys that znodes refer to, but that `acls` lacks. The replay of a fuzzy snapshot removes them."""
+        fields = {self.nodes[path][-16:-8] for path in self.odd}
+        return {int.from_bytes(each, signed=True) for each in fields if not each.endswith(_NO_KEY)} - self.acls.keys()
+
     def newest_zxid(self) -> int:
         """Return the highest zxid in any Stat, except below /zookeeper, which servers write without txns."""
         counted = (raw for path, raw in self.nodes.items() if not path.startswith(UNCOUNTED))

@@ -18,7 +18,6 @@ from zkstore.errors import StorageError
 from zkstore.model.escaping import quoted
 from zkstore.model.integers import parse_long
 from zkstore.offline.apache import importing
-from zkstore.offline.apache.importing import ImportResult
 from zkstore.offline.backup import jsonlines_reader, new_directory
 from zkstore.offline.inspection.report import Report
 from zkstore.storage.tree_image import Progress, gc_paused
@@ -80,9 +79,10 @@ def _import_apache(kind: ImportKind, options: argparse.Namespace, report: Report
         run = partial(importing.import_snapshot)
     else:
         run = partial(importing.import_directory, log_directory=options.log_directory, up_to_zxid=options.up_to)
-    imported = run(options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress)
-    report.include(imported.recovery.report)
-    return {**tree_fields(imported.landed), **_origin(imported)}
+    landed, recovery = run(options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress)
+    report.include(recovery.report)
+    origin = {"from": [file.name for file in recovery.used], "txns": recovery.past.txns}
+    return {**tree_fields(landed), **origin, "notes": recovery.notes, "left_out": recovery.left_out}
 
 
 def _import_lines(options: argparse.Namespace, report: Report, progress: Progress) -> dict[str, Any]:
@@ -107,25 +107,6 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
             gives_up_later=True,  # The exporting server may have committed more txns since.
         )
     return {**tree_fields(landed), "from": [options.source.name], "notes": [], "left_out": []}
-
-
-def _origin(imported: ImportResult) -> dict[str, Any]:
-    recovery = imported.recovery
-    files = [] if recovery.snapshot is None else [recovery.snapshot]
-    notes = list(recovery.notes)
-    if imported.files.snapshots and not imported.files.logs:
-        notes.append("there is no transaction log: if the server had a dataLogDir, import again with --log-directory")
-    if imported.files.current_epoch:  # The export of a standalone server has epoch 0.
-        notes.append(
-            "the server was a member of an ensemble: its last txns may not have been committed; take the member with"
-            " the highest zxid"
-        )
-    return {
-        "from": [file.path.name for file in [*files, *recovery.logs]],
-        "txns": recovery.txns,
-        "notes": notes,
-        "left_out": imported.left_out,
-    }
 
 
 def _as_text(value: dict[str, Any], start: list[str]) -> str:

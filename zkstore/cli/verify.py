@@ -30,7 +30,7 @@ from zkstore.storage.segment_chain import MEMBER_ADVICE
 _EPILOG = """\
 SOURCE is a data directory that no server is using, a folder below its snapshots/, or a backup. It is never changed.
 It may also be Apache ZooKeeper's data directory, snapshot or txn log, or a tar or zip archive of any of these.
-For Apache's directory, the command says whether Apache starts on it, and if not, why, and what cures that.
+For Apache's directory, it names the obstacles to Apache's start that the files show, and what cures them.
 To compare the members of an ensemble, use `zkstore diff --members`.
 Exit code 0: all is well; 1: damage was found, or SOURCE is in use or cannot be read.
 
@@ -80,6 +80,8 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     value = {name: getattr(checked, name) for name in ("segments", "txns", "images", "awaiting")} | apache
     value["last_write_ms"] = checked.last_write and checked.last_write.time_ms
     claim = f"all is well: {walked}" + (f"; {checked.last_write}" if checked.last_write else "")
+    if apache:
+        claim += "; Apache's settings and machine were not checked"
     return Result(advice, value if options.json else None, claim, done=f"checked {walked}", lists_findings=True)
 
 

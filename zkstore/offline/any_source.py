@@ -14,14 +14,14 @@ from typing import Final, NamedTuple
 
 from zkstore.common.system import peak_resident_bytes
 from zkstore.errors import DirectoryUnusableError, StorageError
-from zkstore.offline.apache import by_content, past_trees, snapshot_reader, startup
-from zkstore.offline.apache.layout import VERSION_DIRECTORY
+from zkstore.offline.apache import layout, snapshot_reader, startup
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.archives import Unpacker, head_of, is_archive
 from zkstore.offline.inspection import backup_file, checking
 from zkstore.offline.inspection.source import Source, open_source
 from zkstore.offline.inspection.source_kind import recognise
 from zkstore.storage.directory import locate
+from zkstore.storage.durable_files import reject_dangling_link
 from zkstore.storage.tree_image import Progress
 
 _LMDB_MAGIC: Final = 0xBEEFC0DE.to_bytes(4, sys.byteorder)
@@ -81,7 +81,7 @@ def is_own(path: Path, log_directory: Path | None = None) -> bool:
         recognise(path, backup_file.MAGIC, log_directory)
     except DirectoryUnusableError:
         return False
-    return not (path.is_file() and by_content.kind_of(path))
+    return not (path.is_file() and layout.kind_of(path))
 
 
 def check(source: Source, progress: Progress, maxbuffer_bytes: int | None = None) -> checking.CheckResult:
@@ -101,27 +101,25 @@ def _opener(
     files = _files(path, unpacker)
     if path.is_file() and (own := _own_opener(path, files, log_directory, unpacker)):
         return own
-    if log_directory is None:
-        found = by_content.find(path, files, None)
-    else:
-        log_home = log_directory / VERSION_DIRECTORY if log_directory.is_dir() else None
-        found = by_content.find(path, files, _files(log_directory, unpacker), log_home)
+    log_files = None if log_directory is None else _files(log_directory, unpacker)
+    found = layout.classify(path, files, log_files, log_directory)
     snapshots += found.snapshots
     try:
         if found.snapshots or found.logs:
-            logs = [file for log in found.logs for file in _files(log, unpacker)]
+            logs = list(map(unpacker.plain, found.logs))
             source = ApacheSource(path, found._replace(logs=logs), progress)
             return lambda: source
-        if messages := [finding.message for finding in unpacker.report.findings] or [
-            by_content.unread_text(file) for file in found.unread if found.homes is not None
-        ]:
+        if found.unopened and found.homes is not None:
+            raise DirectoryUnusableError(found.unread[found.unopened[0]], advice="Check its owner and mode")
+        messages = [finding.message for finding in unpacker.report.findings]
+        if messages := messages or [text for text in found.unread.values() if found.homes is not None]:
             raise DirectoryUnusableError(
                 messages[0], advice="Take another copy of it: nothing can be saved from this one"
             )
         if found.homes is not None:
             raise DirectoryUnusableError("there is no snapshot and no log, so Apache would start empty", where=path)
     except StorageError as error:
-        for problem in startup.predict(found.homes, past_trees.read_state).problems if found.homes else ():
+        for problem in startup.predict(found.homes, {}).problems if found.homes and not found.unopened else ():
             needs_repair = "--repair-to" in problem.cure  # A repair cannot open these files either.
             error.add_note(problem.text if needs_repair else f"{problem.text}. Cure: {problem.cure}")
         raise
@@ -143,19 +141,13 @@ def _opener(
 def _files(path: Path, unpacker: Unpacker) -> list[Path]:
     """Return the files that a path stands for. A directory is not searched in depth, since it may be a whole disk."""
     if is_archive(path):
-        files = _unpacked(path, unpacker)
-        return _unpacked(files[0], unpacker) if len(files) == 1 and is_archive(files[0]) else files
+        files = unpacker.files(path)
+        return unpacker.files(files[0]) if len(files) == 1 and is_archive(files[0]) else files
     if not path.is_dir():
+        reject_dangling_link(path)
         path.stat()  # A missing log directory must not pass for an empty one.
         return [path] if path.is_file() else []
-    homes = [*path.glob(VERSION_DIRECTORY), *path.glob(f"*/{VERSION_DIRECTORY}")] or [path]
-    if len(homes) > 1 and any(path.glob(f"{VERSION_DIRECTORY}/log.*")):
-        homes = homes[:1]  # It is whole, so the others are copies.
-    return sorted(file for home in homes for file in home.iterdir() if file.is_file())
-
-
-def _unpacked(archive: Path, unpacker: Unpacker) -> list[Path]:
-    return sorted(file for file in unpacker.unpack(archive).rglob("*") if file.is_file())
+    return layout.files_in(path, looks_below=True)
 
 
 def _own_opener(
@@ -170,7 +162,7 @@ def _own_opener(
     places = roots or [file for file in files if head_of(file).startswith(backup_file.MAGIC)] or images
     if not places:
         return None
-    by_content.require_one(path, places)
+    layout.require_one(path, places)
     (place,) = places
     if place in images and place.name != "data.mdb":
         folder = unpacker.new_folder()

@@ -18,7 +18,6 @@ from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
 
 from zkstore.errors import DirectoryUnusableError
-from zkstore.offline.apache.by_content import zxid_in_name
 from zkstore.offline.inspection import source_kind
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.storage.tree_image import Progress
@@ -109,6 +108,14 @@ class Unpacker:
             self.report.add(Kind.MISSING, f"this is {kind} that cannot be read to its end ({error})", archive)
         return folder
 
+    def files(self, archive: Path) -> list[Path]:
+        """Unpack an archive, and return its files."""
+        return sorted(file for file in self.unpack(archive).rglob("*") if file.is_file())
+
+    def plain(self, file: Path) -> Path:
+        """Return the file, or an uncompressed copy of it."""
+        return next(iter(self.files(file)), file) if is_archive(file) else file
+
     def _unzip(self, archive: Path, folder: Path) -> None:
         with zipfile.ZipFile(archive) as zipped:
             self._check_room(archive, sum(member.file_size for member in zipped.infolist()))
@@ -134,7 +141,7 @@ class Unpacker:
                 elif not member.isdir():
                     text = f"{archive}: {member.name!r} is a link or a device, and is left out"
                     self.report.warn(text)
-                    if zxid_in_name(target) is not None:
+                    if target.name.startswith(("snapshot", "log", "version-2")):
                         self.report.add(Kind.MISSING, text)
             # tarfile takes a cut header for the end. This read also reaches the checksum of a compressed stream.
             if not content.read(_PIECE_BYTES):

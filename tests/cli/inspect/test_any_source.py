@@ -34,7 +34,7 @@ from zkstore.model import record as records_
 from zkstore.offline import archives
 from zkstore.offline.any_source import open_any
 from zkstore.offline.apache import layout
-from zkstore.offline.apache.log_reader import LogSequence
+from zkstore.offline.apache.log_index import LogIndex
 from zkstore.testing.servers import Server
 
 SAMPLES = CHECKOUT / "data/samples/apache-3.8.0"
@@ -93,8 +93,8 @@ def test_a_sample_shows_what_its_clients_saw(name: str) -> None:
             if path != "/zookeeper/config"
         }
         assert view.counts == view.count()
-        entries = LogSequence(layout.find(root).logs, 0, None).entries()
-        assert list(source.txns()) == [(entry.header.zxid, translate(entry.body).txn) for _, entry in entries]
+        entries = LogIndex(layout.find(root).logs, lambda _: None).bodies(0, view.zxid)
+        assert list(source.txns()) == [(zxid, translate(body).txn) for zxid, body in entries]
         assert not (source.report.findings or source.report.warnings)
     assert verify.main([str(root)]) == 0
 

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import gzip
+import re
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
+
 from tools.harness.fake_apache import formats as f
 from tools.harness.servers.under_test import CHECKOUT
+from zkstore.offline.inspection.report import UnprovedError
 
 SAMPLES = CHECKOUT / "data/samples/apache-3.8.0"
 EPOCH = 2 << 32
@@ -36,6 +41,15 @@ def member(root: Path) -> Path:
     f.place(root, {OLD_SNAPSHOT: tree(0), SNAPSHOT: tree(4), **logs, "currentEpoch": b"2", "acceptedEpoch": b"2"})
     (root / "myid").write_text("1\n")
     return root
+
+
+@contextmanager
+def refused(pattern: str) -> Iterator[None]:
+    """Expect an import to refuse, with findings and advice that match `pattern`."""
+    with pytest.raises(UnprovedError) as caught:
+        yield
+    report = caught.value.report
+    assert re.search(pattern, ". ".join([*(each.message for each in report.failures), report.advice]))
 
 
 Change = bytes | None | Callable[[bytes], bytes]
@@ -91,6 +105,33 @@ def last_log(*bodies: bytes) -> dict[str, Change]:
     return {f"log.{EPOCH + 13:x}": f.log(bodies)}
 
 
+def private(name: str) -> f.Acl:
+    return ((31, "digest", f"{name}:x"),)
+
+
+def fuzzy(key: int, *records: tuple[int, bytes]) -> dict[str, Change]:
+    """Return a snapshot in which /job has an ACL key that its table lacks, and the txns after it."""
+    nodes = [*f.RESERVED, f.node("/old", key=1), f.node("/job", key=key, persisted=f.stat(EPOCH + 13))]
+    return {f"snapshot.{EPOCH + 12:x}": f.snapshot(nodes, acls={1: private("old")}), **later(*records)}
+
+
+def later(*records: tuple[int, bytes]) -> dict[str, Change]:
+    return last_log(*(f.body(EPOCH + number, *record) for number, record in enumerate(records, 13)))
+
+
+def create(path: str, acl: f.Acl = f.OPEN) -> tuple[int, bytes]:
+    return f.CREATE, f.create(path, b"", acl, 20)
+
+
+def usage(data: bytes | None) -> dict[str, Change]:
+    """Return txns that give /n1 a quota, overwrite its usage, and write below it."""
+    home = "/zookeeper/quota/n1"
+    quota = [create(home), create(f"{home}/zookeeper_limits"), create(f"{home}/zookeeper_stats")]
+    return later(*quota, (f.SET_DATA, f.set_data(f"{home}/zookeeper_stats", data, 1)), create("/n1/a"))
+
+
+_JOB, _SET_JOB = create("/job", private("job")), (f.SET_DATA, f.set_data("/job", b"new", 1))
+_ROOT_LIMITS = "/zookeeper/quota/zookeeper_limits"
 _SECOND = 16 + len(f.entry(txn(5)))  # the offset of the second entry in LOG
 _EOF, _CRC, _MAGIC, _NO_SNAPSHOT = "EOFException", "CRC check failed", "invalid magic number", "No snapshot found"
 _NEXT = f"log.{EPOCH + 13:x}"
@@ -176,6 +217,25 @@ INCIDENTS = {
     "a check was logged outside a multi": Incident(
         last_log(f.body(EPOCH + 13, f.CHECK, f.check("/n1", 0)), txn(14)), "Unsupported Txn", EPOCH + 14
     ),
+    # intact txns
+    "the replay numbers a missing ACL as before": Incident(fuzzy(2, _JOB, _SET_JOB), "", EPOCH + 14),
+    "a write needs a missing ACL": Incident(fuzzy(3, _JOB, _SET_JOB), "", EPOCH + 14),
+    "a create needs its parent's missing ACL": Incident(fuzzy(9, _JOB, create("/job/a")), "", EPOCH + 14),
+    "a delete needs a missing ACL": Incident(fuzzy(3, _JOB, (f.DELETE, f.delete("/job"))), "", EPOCH + 14),
+    "a write needs a missing ACL that is set later": Incident(
+        fuzzy(3, _SET_JOB, (f.SET_ACL, f.set_acl("/job", private("job"), 1))), "", EPOCH + 14
+    ),
+    "a missing ACL gets the number of another": Incident(
+        fuzzy(3, _JOB, create("/other", private("other")), _SET_JOB), "", EPOCH + 15
+    ),
+    "a quota was set on the root": Incident(later(create(_ROOT_LIMITS)), "Invalid path", EPOCH + 13),
+    "a snapshot has a quota on the root": Incident(
+        {f"snapshot.{EPOCH + 12:x}": f.snapshot([*f.RESERVED, f.node(_ROOT_LIMITS)])}, "Invalid path"
+    ),
+    "a quota's usage was set": Incident(usage(b"count=1,bytes=2;"), "", EPOCH + 17),
+    "a quota's usage is a word": Incident(usage(b"reset"), "ArrayIndexOutOfBounds", EPOCH + 17),
+    "a quota's usage has no number": Incident(usage(b"count=many"), "NumberFormat", EPOCH + 17),
+    "a quota's usage is null": Incident(usage(None), "NullPointer", EPOCH + 17),
     # folders
     "dataLogDir was set, but the logs were not moved": Incident({}, "has log files", in_log_directory="nothing"),
     "dataDir and dataLogDir are swapped": Incident({}, "has snapshot files", in_log_directory="snapshot.*"),

@@ -39,8 +39,8 @@ def test_a_tree_comes_back_from_a_written_snapshot(
     out = tmp_path_factory.mktemp("out") / "new"
     wrote = snapshot_writer.write(TreeContent(ours), Epochs(0, 0), out, lambda _: None)
     files = layout.find(out)
-    assert (files.current_epoch, files.accepted_epoch, files.logs) == (0, 0, [])
-    assert files.snapshots[0] == (count, wrote.snapshot)
+    assert (layout.epochs_in(wrote.snapshot.parent), files.logs) == ((0, 0), [])
+    assert files.snapshots == [wrote.snapshot] == [out / f"version-2/snapshot.{count:x}"]
     read = snapshot_reader.read(files.snapshots[0], lambda _: None)
     assert comparable_znodes(read.tree) == comparable_znodes(tree)
     assert read.tree.sessions == tree.sessions
@@ -60,8 +60,7 @@ def test_a_closing_session_is_exported_as_expired_and_without_its_tombstone(tmp_
 def test_an_export_has_epochs_that_let_an_ensemble_go_on(tmp_path: Path) -> None:
     tree = loaded(Tree.new().records, {}, 0x500000003)
     snapshot_writer.write(TreeContent(tree), Epochs(7, 4), tmp_path, lambda _: None)
-    files = layout.find(tmp_path)
-    assert (files.accepted_epoch, files.current_epoch) == (7, 5)
+    assert layout.epochs_in(tmp_path / "version-2") == (7, 5)
     with pytest.raises(DirectoryUnusableError, match="not empty"):
         snapshot_writer.write(TreeContent(tree), Epochs(7, 4), tmp_path, lambda _: None)
 

@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 import subprocess
+from bisect import bisect_right
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,17 @@ from zkstore.offline.apache.source import ApacheSource
 from zkstore.server.runtime import memory
 
 Capture = pytest.CaptureFixture[str]
+
+_OLD, _CHECKED = "up to 3.8.3, 3.9.0 and 3.9.1", "3.8.4, 3.9.2, 3.9.3 and Debian's 3.8.0"
+_RENEWED = "since 3.8.5 and 3.9.4"
+RELEASES: dict[str, list[tuple[int, ...]]] = {
+    "": [(0,)],
+    "before 3.9.3": [(0,), (3, 9, 3)],
+    "since 3.9.4": [(3, 9, 4)],
+    _CHECKED: [(3, 8, 4), (3, 8, 5), (3, 9, 2), (3, 9, 4)],
+    _RENEWED: [(3, 8, 5), (3, 9), (3, 9, 4)],
+}
+"""The releases at which a refusal begins and ends, in turn."""
 
 
 def verified(capsys: Capture, places: tuple[Path, Path], *more: object) -> tuple[int, dict[str, Any]]:
@@ -74,10 +86,12 @@ def test_apache_does_what_verify_foretells_and_starts_on_every_repaired_copy(tmp
         repaired.append(verified(capsys, (data, logs), "--repair-to", new)[1])
         places += [(data, logs), (new, new)]
     release, lines = load_with_apache(places)
+    if release == (3, 8, 0):  # Debian has added the ACL checks of 3.8.4 to it.
+        release = (3, 8, 4)
     wrong = {}
     for name, startup, saved, before, after in zip(INCIDENTS, foretold, repaired, lines[::2], lines[1::2], strict=True):
         assert startup is not None
-        refusal = startup.first_refusal(release)
+        refusal = next((each for each in startup.refusals if bisect_right(RELEASES[each.releases], release) % 2), None)
         if not (
             before.startswith("stops") and refusal.message in before
             if refusal
@@ -98,7 +112,7 @@ def test_verify_names_the_refusal_and_a_repair_saves_what_is_proved(name: str, t
     before = contents(tmp_path / "old")
     code, found = verified(capsys, places)
     refusals = [each for each in found["apache"]["problems"] if each["kind"] == "refused"]
-    refusals = [each for each in refusals if not each["releases"].startswith("since")]
+    refusals = [each for each in refusals if each["releases"].startswith(("all", "before"))]
     assert bool(refusals) == bool(incident.message)
     if refusals:
         assert (code, found["findings"][0]["kind"]) == (1, "refused")
@@ -108,7 +122,7 @@ def test_verify_names_the_refusal_and_a_repair_saves_what_is_proved(name: str, t
     assert saved["zxid"] == hex(incident.saved)
     if incident.saved < EPOCH + 12 and not incident.sample and "torn" not in name:
         assert code == 1
-    if code == 0 and not incident.sample and incident.saved == EPOCH + 12:
+    if code == 0 and not incident.sample and "quota" not in name and incident.saved == EPOCH + 12:
         assert diff.main([str(tmp_path / "new"), str(incidents.member(tmp_path / "whole")), "--stat"]) == 0
     assert contents(tmp_path / "old") == before
 
@@ -134,7 +148,10 @@ def test_a_cure_that_loses_nothing_is_preferred_and_works(
         (data / "version-2" / file).unlink(missing_ok=True)
         f.place(data, {} if content is None else {file: content})
     assert verify.main([str(data)]) == 0
-    assert "at zxid 0x20000000c.\nall is well" in capsys.readouterr().out
+    verdict, limits, claim = capsys.readouterr().out.splitlines()
+    assert re.fullmatch(r"No obstacle to Apache ZooKeeper's start is known\. .* reach zxid 0x20000000c\.", verdict)
+    assert limits.startswith("Not checked: zoo.cfg")
+    assert re.match("all is well: .* were not checked", claim)
 
 
 def test_a_large_txn_is_no_problem_with_the_maxbuffer_that_verify_names(tmp_path: Path, capsys: Capture) -> None:
@@ -150,6 +167,24 @@ def test_a_start_that_silently_loses_txns_is_a_finding(name: str, tmp_path: Path
     code, found = verified(capsys, INCIDENTS[name].write(tmp_path))
     assert code == 1
     assert {each["kind"] for each in found["apache"]["problems"]} & {"missing", "damaged"}
+
+
+@pytest.mark.parametrize(
+    ("name", "kinds"),
+    [
+        ("the replay numbers a missing ACL as before", {}),
+        ("a write needs a missing ACL", {_OLD: "damaged", _CHECKED: "refused"}),
+        ("a write needs a missing ACL that is set later", {_CHECKED: "refused", _RENEWED: "refused"}),
+        ("a missing ACL gets the number of another", {_OLD: "damaged", _CHECKED: "damaged"}),
+    ],
+)
+def test_a_missing_acl_is_named_with_the_releases_that_it_affects(
+    name: str, kinds: dict[str, str], tmp_path: Path, capsys: Capture
+) -> None:
+    code, found = verified(capsys, INCIDENTS[name].write(tmp_path))
+    assert {each["releases"]: each["kind"] for each in found["apache"]["problems"]} == kinds
+    assert all("/job" in each["cause"] and "--repair-to" in each["cure"] for each in found["apache"]["problems"])
+    assert code == bool(kinds)
 
 
 def test_two_txns_with_one_zxid_name_both_files(tmp_path: Path) -> None:

@@ -14,7 +14,6 @@ from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.server import Server, comparable_znodes
 from zkstore.errors import DamageError
 from zkstore.offline.apache import snapshot_reader, streams
-from zkstore.offline.apache.layout import ApacheFile
 from zkstore.offline.apache.streams import StreamWindow
 
 
@@ -66,6 +65,6 @@ def test_a_snapshot_may_come_in_pieces_of_any_size(
         return iter(lambda: file.read(piece_bytes), b"")
 
     monkeypatch.setattr(snapshot_reader, "pieces", small)
-    read = snapshot_reader.read(ApacheFile(40, tmp_path / "snapshot.28"), lambda _: None)
+    read = snapshot_reader.read(tmp_path / "snapshot.28", lambda _: None)
     assert comparable_znodes(read.tree) == comparable_znodes(server.trees[-1])
     assert read.digest == (40, server.trees[-1].wrapped_digest)

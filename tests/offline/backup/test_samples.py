@@ -32,11 +32,9 @@ SAMPLES = Path(__file__).parents[3] / "data" / "samples" / "apache-3.8.0"
 def test_a_sample_is_imported_as_its_clients_saw_it(
     tmp_path: Path, name: str, files: list[str], epochs: Epochs
 ) -> None:
-    imported = importing.import_directory(SAMPLES / name / "data", tmp_path)
-    recovery = imported.recovery
-    assert recovery.snapshot is not None
-    assert [recovery.snapshot.path.name, *(log.path.name for log in recovery.logs)] == files
-    assert recovery.notes == []
+    _, recovery = importing.import_directory(SAMPLES / name / "data", tmp_path)
+    assert [file.name for file in recovery.used] == files
+    assert (recovery.report.findings, recovery.report.warnings) == ([], [])
     store = Store.open(tmp_path)
     tree = store.recover().tree
     assert store.log.epochs == epochs

@@ -11,10 +11,10 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from zkstore.apache.txns import Header
+from zkstore.apache.txns import Header, header_of
 from zkstore.model.zxid import epoch_of
 from zkstore.offline.apache import layout
-from zkstore.offline.apache.log_reader import LogReader
+from zkstore.offline.apache.log_index import LogIndex
 from zkstore.testing import environment
 
 _MAJORITY: Final = 2
@@ -68,8 +68,11 @@ def committed(data_dirs: Sequence[Path]) -> CommittedHistory:
     held: Counter[Txn] = Counter()
     epoch_changes: set[tuple[int, int]] = set()
     for directory in data_dirs:
-        logs = [log for each in (directory, *directory.glob(f"{_ASIDE}*")) for log in layout.find(each).logs]
-        txns = {_txn(entry.header) for log in logs for entry in LogReader(log).entries()}
+        txns: set[Txn] = set()
+        for each in (directory, *directory.glob(f"{_ASIDE}*")):
+            index = LogIndex(layout.find(each).logs, lambda _: None)
+            index.report.require()
+            txns.update(_txn(header_of(body)) for _, body in index.bodies(0, index.last_zxid()))
         held.update(txns)
         epoch_changes.update(_epoch_changes(txns))
     return CommittedHistory(sorted(txn for txn, servers in held.items() if servers >= _MAJORITY), epoch_changes)

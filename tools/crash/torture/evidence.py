@@ -18,7 +18,7 @@ from zkstore.model import txns
 from zkstore.model.acl import Acl
 from zkstore.model.zxid import epoch_of
 from zkstore.offline.apache import layout
-from zkstore.offline.apache.log_reader import LogReader
+from zkstore.offline.apache.log_index import LogIndex
 from zkstore.protocol import segment as segments
 from zkstore.storage.directory import locate
 from zkstore.storage.log import Log
@@ -140,11 +140,13 @@ class ServerLog:
 
     def read_apache(self, directory: Path) -> None:
         """Read the logs of a stopped Apache server."""
-        entries = {one.header.zxid: one for log in layout.find(directory).logs for one in LogReader(log).entries()}
-        for zxid, entry in sorted(entries.items()):
+        index = LogIndex(layout.find(directory).logs, lambda _: None)
+        index.report.require()
+        for zxid, body in index.bodies(0, index.last_zxid()):
+            header = apache_txns.header_of(body)
             self.has_gap |= zxid not in (self._zxid + 1, (epoch_of(zxid) << 32) + 1)
-            self._zxid, self._session_id = zxid, entry.header.session_id
-            apache_txns.apply(self, entry.header, entry.body)
+            self._zxid, self._session_id = zxid, header.session_id
+            apache_txns.apply(self, header, body)
 
     def create(
         self,

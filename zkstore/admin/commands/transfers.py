@@ -39,7 +39,6 @@ from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.http.routes import Route
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.offline.apache import snapshot_reader
-from zkstore.offline.apache.layout import ApacheFile
 from zkstore.offline.inspection.report import Kind
 from zkstore.server.host import transfer_files
 from zkstore.server.http_rights import HttpRights
@@ -349,7 +348,7 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
             raise _NoSpaceError(str(error)) from None
 
     check_memory(2 * temp_path.stat().st_size)
-    tree = snapshot_reader.read(ApacheFile(0, temp_path), lambda _: check_memory()).tree
+    tree = snapshot_reader.read(temp_path, lambda _: check_memory()).tree
     check_memory(2 * memory.estimate_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
     conversion.clean_up(tree, 0)
     wanted = subtrees.relocated(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]

@@ -1,4 +1,4 @@
-"""What `verify` prints about Apache's files: whether Apache starts on them, the cures, and what a repair has saved."""
+"""What `verify` prints about Apache's files: the obstacles to its start, the cures, and what a repair has saved."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from zkstore.model.paths import text_of
 from zkstore.offline.apache.repair import ApacheRepair, repair
 from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
 from zkstore.offline.apache.source import ApacheSource
-from zkstore.offline.apache.startup import Startup
+from zkstore.offline.apache.startup import NOT_CHECKED, Startup
 from zkstore.offline.inspection.source import Source
 from zkstore.storage.tree_image import Progress
 
@@ -25,14 +25,17 @@ _MEMBER_ADVICE: Final = (
 
 def startup_text(source: Source) -> str:
     """Return the verdict, and a cure for each finding by its number. Only Apache's directories have one."""
-    if not isinstance(source, ApacheSource) or (startup := source.startup) is None:
+    if not isinstance(source, ApacheSource) or source.homes is None:
         return ""
+    if (startup := source.startup) is None:
+        return "Apache's start was not checked, because not every file can be read."
     numbers = {finding.message: number for number, finding in enumerate(source.report.findings, 1)}
     cures: dict[str, list[int]] = {}
     for problem in sorted(startup.problems, key=lambda each: numbers[each.text]):
         cures.setdefault(problem.cure, []).append(numbers[problem.text])
     lines = [_verdict(startup)]
     lines += [f"  cure for {', '.join(map(str, sorted(set(some))))}: {cure}." for cure, some in cures.items()]
+    lines.append(f"Not checked: {', '.join(NOT_CHECKED)}.")
     if startup.problems and source.info.is_member:
         lines.append(_MEMBER_ADVICE)
     return "\n".join(lines)
@@ -57,6 +60,7 @@ def startup_fields(source: Source) -> dict[str, Any]:
         "zxid": None if startup.refusals else f"{startup.zxid:#x}",
         "is_member": source.info.is_member,
         "problems": problems,
+        "not_checked": NOT_CHECKED,
     }
     return {"apache": value}
 
@@ -66,10 +70,13 @@ def _verdict(startup: Startup) -> str:
     if "" in releases:
         return "Apache ZooKeeper does not start on these files."
     base = "an empty tree" if startup.snapshot is None else startup.snapshot.name
-    reached = f"from {base}, at zxid {startup.zxid:#x}"
+    reached = f"would load {base}, and reach zxid {startup.zxid:#x}"
     if releases:
-        return f"Apache ZooKeeper {' and '.join(releases)} does not start on these files. Other releases do, {reached}."
-    return f"Apache ZooKeeper starts on these files, {reached}."
+        names = "; ".join(releases)
+        return (
+            f"Apache ZooKeeper {names} does not start on these files. No obstacle is known for others, which {reached}."
+        )
+    return f"No obstacle to Apache ZooKeeper's start is known. It {reached}."
 
 
 def apache_repair_result(source: ApacheSource, options: argparse.Namespace, words: str, progress: Progress) -> Result:

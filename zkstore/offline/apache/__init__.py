@@ -3,7 +3,7 @@
 This package covers the files: snapshots, transaction logs and epoch files, and Apache's recovery from them.
 `zkstore.apache` interprets their records, and `offline.backup.new_directory` writes zkstore's own directory.
 
-Read in this order: `layout`, `streams`, `snappy`; `snapshot_reader`, `log_reader`, `recovery`; then `snapshot_writer`.
-Inspection is more lenient than an import: `by_content`, `log_index`, `translated_log`, `past_trees`, `source`.
-`startup` says whether Apache would start on a directory, and `repair` writes one on which it does.
+Each format has one reader, which yields what is intact and reports the rest: `layout` finds the files,
+`snapshot_reader` and `log_index` read them, and `past_trees` replays. `source` shows the result, and `importing`
+refuses any finding. `startup` looks for obstacles to Apache's own start, and `repair` writes a copy without them.
 """

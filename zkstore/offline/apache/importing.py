@@ -1,28 +1,41 @@
-"""Turns an Apache server's directory into a zkstore data directory. Everything is read before anything is written."""
+"""Turns an Apache server's directory into a zkstore data directory. Everything is read before anything is written.
+
+An import reads the newest intact snapshot and the logs since, and refuses any finding, because the files are never read
+again. With `up_to_zxid`, it accepts those that cannot affect the tree at that zxid. The last txns in a member's log may
+never have been committed. They are applied anyway, as in Apache.
+"""
 
 from __future__ import annotations
 
+import re
+from contextlib import closing
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkstore.apache import conversion
-from zkstore.errors import StorageError
-from zkstore.offline.apache import layout, recovery
-from zkstore.offline.apache.by_content import zxid_in_name
-from zkstore.offline.apache.layout import ApacheFiles
-from zkstore.offline.apache.recovery import Recovery
+from zkstore.errors import DirectoryUnusableError, StorageError
+from zkstore.offline.apache import layout, past_trees, snapshot_reader
+from zkstore.offline.apache.layout import VERSION_DIRECTORY, ApacheFiles
+from zkstore.offline.apache.log_index import LAST_ZXID, LogIndex, follows, zxid_in_name
+from zkstore.offline.apache.past_trees import PastTree
+from zkstore.offline.archives import Unpacker
 from zkstore.offline.backup.new_directory import NewDirectory, create_data_directory, require_empty
-from zkstore.offline.inspection.report import Kind
+from zkstore.offline.inspection.report import Kind, Report
+from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.tree_image import Progress, gc_paused
 
+_SERVERS_NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]{1,15})(\.gz|\.snappy)?")
+_OTHER_COPY: Final = "Name the directory of another server of the ensemble, or a backup"
 
-class ImportResult(NamedTuple):
-    """The result of an import: the new directory, and what it was built from. `recovery.tree` has been consumed."""
 
-    landed: NewDirectory
-    files: ApacheFiles
-    recovery: Recovery
+class Recovery(NamedTuple):
+    """A tree to import, the files that it came from, and messages about those that were not used."""
+
+    past: PastTree
+    used: list[Path]
+    report: Report
+    notes: list[str]
     left_out: list[str]
 
 
@@ -34,80 +47,187 @@ def import_directory(
     up_to_zxid: int | None = None,
     ignores_digests: bool = False,
     progress: Progress = lambda _: None,
-) -> ImportResult:
+) -> tuple[NewDirectory, Recovery]:
     """Create the data directory `target` from an Apache server's data in `source`.
 
     Raises StorageError, and writes nothing, if the source is missing or damaged, or if its server is still writing.
     """
     require_empty(target)
-    files = layout.find(source, log_directory)
-    before = files.fingerprint()
-    recovered = recovery.recover(files, progress, up_to_zxid=up_to_zxid, ignores_digests=ignores_digests)
-    again = layout.find(source, log_directory)
-    if again[:2] != files[:2] or again.fingerprint() != before:
-        raise StorageError(
-            "the files changed while they were read",
-            where=source,
-            advice="Stop the server that uses this directory, or name a copy of it",
+    try:
+        before = _fingerprint(files := layout.find(source, log_directory))
+        if files.homes is None or not before:
+            raise _not_apaches(source)
+        recovery = recover(files, progress, up_to_zxid=up_to_zxid, ignores_digests=ignores_digests)
+        epochs = layout.epochs_in(files.homes.snapshots) or Epochs(0, 0)
+        if _fingerprint(layout.find(source, log_directory)) != before:
+            advice = "Stop the server that uses this directory, or name a copy of it"
+            raise StorageError("the files changed while they were read", where=source, advice=advice)
+    except FileNotFoundError as error:
+        raise DirectoryUnusableError("there is no such file or directory", where=error.filename) from error
+    except OSError as error:
+        raise to_storage_error(error, Path(error.filename or source)) from error
+    if epochs.current:  # The export of a standalone server has epoch 0.
+        recovery.notes.append(
+            "the server was a member of an ensemble: its last txns may not have been committed; take the member with"
+            " the highest zxid"
         )
-    report = recovered.report
-    for name in files.unread:
-        if (zxid_in_name(Path(name)) or 0) > recovered.zxid:
-            report.add(Kind.MISSING, f"{name} is newer than all that was read, but ZooKeeper writes no such name")
-    # A server that dies during a snapshot leaves an unreadable one, and the logs have made up for it.
-    report.accepted = {Kind.REDUNDANT} if up_to_zxid is None else {Kind.REDUNDANT, Kind.MISSING}
-    report.advice = f"Name a complete copy, or give --up-to {recovered.zxid:#x} to do without what came after"
-    return _land(files, recovered, target, progress, gives_up_later=up_to_zxid is not None)
+    landed = _land(recovery, epochs, target, progress, gives_up_later=up_to_zxid is not None)
+    if (files.homes.snapshots.parent / "myid").is_file():
+        recovery.left_out.append("myid; put it there yourself if the new server is to have this number")
+    return landed, recovery
 
 
 def import_snapshot(
     file: Path, target: Path, *, ignores_digests: bool = False, progress: Progress = lambda _: None
-) -> ImportResult:
+) -> tuple[NewDirectory, Recovery]:
     """Like `import_directory`, for a single snapshot without logs. Raises StorageError."""
     require_empty(target)
-    recovered = recovery.recover_snapshot(file, progress, ignores_digests=ignores_digests)
-    recovered.notes.append("what the server has written since this snapshot is not in it")
-    files = ApacheFiles([], [], None, None, has_server_id=False, unread=[])
-    return _land(files, recovered, target, progress, gives_up_later=True)
+    tree, digest = snapshot_reader.read(file, progress)
+    past, report = PastTree(file.name, tree, 0, digest), Report(file)
+    past.zxid = past.held_zxid
+    if past.fails_digest:
+        report.add(Kind.UNVERIFIED, "somebody wrote while this snapshot was taken, so it fails its digest", file)
+    report.accepted = {Kind.UNVERIFIED} if ignores_digests else set()
+    report.advice = (
+        "Name the directory of its server, with the logs since then; or give --ignore-digests to take it as it is, as"
+        " Apache's command `restore` does"
+    )
+    report.require()
+    recovery = Recovery(past, [file], report, ["what the server has written since this snapshot is not in it"], [])
+    return _land(recovery, Epochs(0, 0), target, progress, gives_up_later=True), recovery
+
+
+def recover(
+    files: ApacheFiles, progress: Progress, *, up_to_zxid: int | None = None, ignores_digests: bool = False
+) -> Recovery:
+    """Return the tree that the server would have after a restart, or that at `up_to_zxid`. Raises StorageError."""
+    limit_zxid = LAST_ZXID if up_to_zxid is None else up_to_zxid
+    snapshots, logs = _by_zxid(files, "snapshot"), _by_zxid(files, "log")
+    report, unfinished = Report(), Report()
+    readable = {zxid: file for zxid, file in snapshots.items() if file not in files.unopened}
+    with closing(Unpacker(progress)) as unpacker, gc_paused():
+        past, skipped = _load_snapshot(readable, limit_zxid, progress)
+        base_zxid, digest = past.zxid, past.digest
+        # A follower that was sent some txns twice may have the missing ones in an earlier log.
+        for first_zxid in (max((zxid for zxid in logs if zxid <= base_zxid + 1), default=0), 0):
+            needed = [file for zxid, file in logs.items() if zxid >= first_zxid]
+            plain = {unpacker.plain(file): file for file in needed if file not in files.unread}
+            index = LogIndex(list(plain), progress, {file: files.unread[file] for file in files.unread.keys() & needed})
+            if not index.gaps(base_zxid, min(index.last_zxid(), limit_zxid)):
+                break
+        end_zxid = max(base_zxid, index.last_zxid(limit_zxid))
+        if not readable and not files.unopened and not past_trees.is_whole_history(index):
+            raise StorageError(
+                "there are transaction logs and no snapshot, and the logs do not begin with a server's first txn",
+                advice="Name the directory with the snapshots, and the one with the logs by --log-directory",
+            )
+        index.snapshot_zxids = list(snapshots)
+        past.replay(index, end_zxid, progress)
+    for part in (index.report, unpacker.report, unfinished):
+        report.include(part)
+    for zxid, damage in skipped.items():
+        is_covered = follows(end_zxid, zxid + 1)
+        # A server that is stopped during a snapshot leaves it unfinished, which is no reason to refuse.
+        part = report if snapshot_reader.is_sealed(snapshots[zxid]) else unfinished
+        text = damage if is_covered else f"{damage}. And the logs end before it, at {end_zxid:#x}"
+        part.add(Kind.REDUNDANT if is_covered else Kind.MISSING, text, snapshots[zxid])
+    unfinished.accepted.add(Kind.REDUNDANT)
+    for file in files.unopened:
+        report.add(Kind.MISSING, files.unread[file])
+    if (lost := files.missing_logs(index.last_zxid(), base_zxid)) and not files.is_unused_export(digest):
+        report.add(Kind.MISSING, lost)
+    left_out = []
+    for file in sorted({*files.snapshots, *files.logs, *files.unread} - {*snapshots.values(), *logs.values()}):
+        left_out.append(f"{file.name}: ZooKeeper writes no files with such names; unpack or rename it if you need it")
+        if (named := zxid_in_name(file)) is None or named > end_zxid:
+            report.add(Kind.MISSING, f"{file} may be newer than all that was read, but ZooKeeper writes no such name")
+    _judge(past, report, index.first_flaw(base_zxid, limit_zxid), up_to_zxid, ignores_digests=ignores_digests)
+    if files.unopened:  # Nothing may be lost yet, so nobody is told to give up txns.
+        report.advice = "Run this as a user who may read the server's files, and check their links and their disk"
+    report.require()
+    notes = [f"there is nothing between {end_zxid:#x} and {limit_zxid:#x}"] if end_zxid < (up_to_zxid or 0) else []
+    replayed = dict.fromkeys(plain[index.blocks[number].file] for number in index.between(base_zxid, end_zxid))
+    return Recovery(past, [*filter(None, [readable.get(base_zxid)]), *replayed], report, notes, left_out)
+
+
+def _judge(
+    past: PastTree, report: Report, flaw_zxid: int | None, up_to_zxid: int | None, *, ignores_digests: bool
+) -> None:
+    """Add the tree's doubts, accept what the user allows, and advise. The log is damaged after `flaw_zxid`."""
+    report.include(tree_report := Report())
+    for doubt in past.doubts():
+        tree_report.add(Kind.DAMAGED if past.lacks else Kind.UNVERIFIED, doubt)
+    if ignores_digests:
+        tree_report.accepted.add(Kind.UNVERIFIED)
+    if up_to_zxid is not None and flaw_zxid is None and not tree_report.failures:
+        report.accepted = set(Kind)
+    ends = [past.zxid, flaw_zxid, past.mismatch_zxid and past.mismatch_zxid - 1, *(zxid for zxid, _ in past.holes)]
+    valid_zxid = min(zxid for zxid in ends if zxid is not None)
+    report.advice = f"{_OTHER_COPY}; or give --up-to {valid_zxid:#x} to do without any later txns"
+    if tree_report.has(Kind.UNVERIFIED) and not ignores_digests:
+        report.advice += ", or --ignore-digests to take the tree as it is"
+
+
+def _by_zxid(files: ApacheFiles, kind: str) -> dict[int, Path]:
+    """Return the snapshots or logs that have a server's names, oldest first. A plain one beats its compressed copy."""
+    found: dict[int, Path] = {}
+    for file in sorted([*files.snapshots, *files.logs, *files.unread], key=lambda each: each.name):
+        if (match := _SERVERS_NAME.fullmatch(file.name)) and match[1] == kind:
+            found.setdefault(int(match[2], 16), file)
+    return dict(sorted(found.items()))
+
+
+def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progress) -> tuple[PastTree, dict[int, str]]:
+    """Load the newest intact snapshot that has nothing after `limit_zxid`. Also return the damage of newer ones."""
+    skipped: dict[int, str] = {}
+    for zxid, file in reversed(snapshots.items()):
+        if zxid <= limit_zxid:
+            past = past_trees.from_snapshot(file, zxid, progress)
+            if past.damage:
+                skipped[zxid] = past.damage
+            elif limit_zxid == LAST_ZXID or past.held_zxid <= limit_zxid:
+                return past, skipped
+    for zxid, damage in skipped.items():
+        raise StorageError(
+            f"none of the snapshots can be read; of the newest, {snapshots[zxid]}: {damage}", advice=_OTHER_COPY
+        )
+    if snapshots:
+        raise StorageError(f"no snapshot is as old as {limit_zxid:#x}", advice="Give a higher zxid")
+    return PastTree("the empty tree", past_trees.first_tree(), 0), {}  # 3.4 writes no snapshot until one is due.
+
+
+def _fingerprint(files: ApacheFiles) -> dict[Path, tuple[int, int]]:
+    """Return the files' sizes and modification times, which change if a server writes to them."""
+    states = {file: file.stat() for file in {*files.snapshots, *files.logs, *files.unread} - {*files.unopened}}
+    return dict.fromkeys(files.unopened, (0, 0)) | {file: (it.st_size, it.st_mtime_ns) for file, it in states.items()}
+
+
+def _not_apaches(root: Path) -> DirectoryUnusableError:
+    what = "this is not the data directory of an Apache ZooKeeper server: no snapshot.* and no log.* in it"
+    advice = f"Name its dataDir, the directory with {VERSION_DIRECTORY}/ in it"
+    if (root / "format").is_file():
+        what, advice = "this is a data directory of zkstore already", "Start it as it is: `zkstore serve`"
+    elif name := next((name for name in ("zoo.cfg", "zookeeper.properties") if (root / name).is_file()), ""):
+        advice = f"Name the {name} in it, which says where the data is"
+    return DirectoryUnusableError(what, where=root, advice=advice)
 
 
 def _land(
-    files: ApacheFiles, recovered: Recovery, target: Path, progress: Progress, *, gives_up_later: bool
-) -> ImportResult:
-    recovered.report.accepted.add(Kind.UNVERIFIED)  # Unless digests are ignored, recovery has raised for that.
-    recovered.report.require()
-    settled = conversion.clean_up(recovered.tree, recovered.zxid)
-    epochs = Epochs(files.accepted_epoch or 0, files.current_epoch or 0)
-    sessions = conversion.sessions(recovered.tree)
-    with gc_paused():
-        landed = create_data_directory(
-            target,
-            conversion.records(recovered.tree, lambda _: None),
-            sessions,
-            recovered.zxid,
-            epochs,
-            progress,
-            expected=len(recovered.tree.nodes),
-            gives_up_later=gives_up_later,
-        )
-    return ImportResult(landed, files, recovered, _left_out(files, settled))
-
-
-def _left_out(files: ApacheFiles, settled: conversion.CleanUpResult) -> list[str]:
-    left_out = []
-    if files.unread:
-        left_out.append(
-            f"{', '.join(files.unread)}: ZooKeeper writes no files with such names; unpack or rename them"
-            " if you need them"
-        )
-    if settled.orphans:
-        names = ", ".join(path.decode(errors="replace") for path in settled.orphans[:3])
-        more = f" and {len(settled.orphans) - 3} more" if len(settled.orphans) > 3 else ""
-        left_out.append(f"ephemerals of sessions that are gone: {names}{more}")
-    if settled.old_members:
-        left_out.append(
+    recovery: Recovery, epochs: Epochs, target: Path, progress: Progress, *, gives_up_later: bool
+) -> NewDirectory:
+    """Write the new directory, which consumes the tree."""
+    tree, zxid = recovery.past.tree, recovery.past.zxid
+    orphans, old_members = conversion.clean_up(tree, zxid)
+    if orphans:
+        names = ", ".join(path.decode(errors="replace") for path in orphans[:3])
+        more = f" and {len(orphans) - 3} more" if len(orphans) > 3 else ""
+        recovery.left_out.append(f"ephemerals of sessions that are gone: {names}{more}")
+    if old_members:
+        recovery.left_out.append(
             "the members of the old ensemble in /zookeeper/config; the new server's configuration names its own"
         )
-    if files.has_server_id:
-        left_out.append("myid; put it there yourself if the new server is to have this number")
-    return left_out
+    records, sessions = conversion.records(tree, lambda _: None), conversion.sessions(tree)
+    with gc_paused():
+        return create_data_directory(
+            target, records, sessions, zxid, epochs, progress, expected=len(tree.nodes), gives_up_later=gives_up_later
+        )

@@ -1,164 +1,201 @@
-"""Finds the files in the data directory of an Apache ZooKeeper server.
+"""Finds the files of an Apache ZooKeeper server by their content, and notes those that it cannot read.
 
     dataDir/version-2/snapshot.<zxid>[.gz|.snappy]     the last zxid when the snapshot began, in hex
     dataDir/version-2/acceptedEpoch, currentEpoch      only on ensemble members
     dataLogDir/version-2/log.<zxid>                    the zxid of the first txn in the file
 
-Operators often gzip old logs, so `log.<zxid>.gz` is read too. Apache accepts any name with these prefixes, including
-`snapshot.1f.bak`. Here a name must match exactly, and other names are reported.
+Apache takes any name that begins like these for a snapshot or a log, including `snapshot.1f.bak`.
 """
 
 from __future__ import annotations
 
+import os
 import re
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError, DirectoryUnusableError
-from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
+from zkstore.model.zxid import epoch_of
+from zkstore.offline.apache import snappy
+from zkstore.offline.apache.log_index import holds_txns, zxid_in_name
+from zkstore.offline.apache.snapshot_reader import SnapshotDigest
+from zkstore.offline.apache.streams import pieces
+from zkstore.storage.durable_files import reject_dangling_link
+from zkstore.storage.log_metadata import Epochs
 
 VERSION_DIRECTORY: Final = "version-2"
+EPOCH_FILES: Final = ("acceptedEpoch", "currentEpoch")
 
-_CONFIGURATIONS: Final = ("zoo.cfg", "zookeeper.properties")
-
-_SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(\.gz|\.snappy)?")
-_LOG: Final = re.compile(r"log\.([0-9a-f]{1,16})(\.gz)?")
-_DATA_PREFIX: Final = re.compile(r"(?:snapshot|log)\..+")
-_OTHER_VERSION: Final = re.compile(r"version-[0-9]+")
-_EPOCH: Final = re.compile(r"[0-9]{1,10}")
+_KINDS: Final = {b"ZKSN": "snapshot", b"ZKLG": "log"}
+_LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")
 
 
-class ApacheFile(NamedTuple):
-    """A snapshot or a log file: the zxid in its name, and its path."""
+class Homes(NamedTuple):
+    """The version-2 folders of a server's dataDir and dataLogDir. Without a dataLogDir they are the same."""
 
-    zxid: int
-    path: Path
+    snapshots: Path
+    logs: Path
 
 
 class ApacheFiles(NamedTuple):
-    """The files of one Apache server.
+    """The files of one server.
 
     Attributes:
-        snapshots, logs: oldest first.
-        accepted_epoch, current_epoch: None if the file does not exist, as on a standalone server.
-        has_server_id: whether there is a `myid` file.
-        unread: files that are ignored, because only the prefix of their name matches.
+        unread: a message for each file that should be a snapshot or a log, or may be one, but is of no use.
+        unopened: those of them that the system does not let this user read.
+        homes: where Apache would look for the files, or None if they are no data directory.
+        log_directory: the dataLogDir, if the user has named one apart from the dataDir.
     """
 
-    snapshots: list[ApacheFile]
-    logs: list[ApacheFile]
-    accepted_epoch: int | None
-    current_epoch: int | None
-    has_server_id: bool
-    unread: list[str]
+    snapshots: list[Path]
+    logs: list[Path]
+    unread: dict[Path, str]
+    unopened: list[Path]
+    homes: Homes | None
+    log_directory: Path | None
 
-    def fingerprint(self) -> list[tuple[Path, int, int]]:
-        """Return the files' sizes and modification times, which change if a server writes to them."""
-        try:
-            states = [(file.path, file.path.stat()) for file in [*self.snapshots, *self.logs]]
-        except OSError as error:
-            raise to_storage_error(error, Path(error.filename or ".")) from error
-        return [(path, state.st_size, state.st_mtime_ns) for path, state in states]
+    def missing_logs(self, logged_zxid: int, snapshot_zxid: int) -> str:
+        """Say what shows that the newest logs are missing, or return "". The zxids are the newest of each kind."""
+        what = "there is no log"
+        if self.logs or logged_zxid:
+            # A member may have been sent its snapshot, but a standalone server logs each txn first.
+            if not 0 < logged_zxid < snapshot_zxid or epoch_of(snapshot_zxid):
+                return ""
+            what = f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}"
+        if self.log_directory is not None:
+            return f"{self.log_directory}: {what}, so any later writes are missing. Is the right volume mounted there?"
+        return f"{what}, so any later writes are missing. If there is a dataLogDir, give --log-directory"
+
+    def is_unused_export(self, digest: SnapshotDigest | None) -> bool:
+        """Return whether this is as an export or a repair writes it. `digest` is that of the newest snapshot.
+
+        They write the epoch files, and one snapshot with the digest of its own zxid. Apache keeps several snapshots,
+        and the one that it writes at a start has no digest until a txn is replayed.
+        """
+        if self.logs or self.log_directory is not None or len(self.snapshots) != 1 or digest is None:
+            return False
+        return digest.zxid == zxid_in_name(self.snapshots[0]) and epochs_in(self.snapshots[0].parent) is not None
 
 
 def find(root: Path, log_directory: Path | None = None) -> ApacheFiles:
-    """Find the files in `root`, a dataDir or its version-2. The logs are in `log_directory`, if that is given.
+    """Find the files of a dataDir, or of its version-2, and of a dataLogDir. Raises OSError and StorageError."""
+    return classify(root, files_in(root), None if log_directory is None else files_in(log_directory), log_directory)
 
-    Raises DirectoryUnusableError if there is nothing to read, and DamageError for a corrupt epoch file.
-    """
-    if not root.is_dir() and not root.is_symlink():
-        raise DirectoryUnusableError(
-            "there is no such directory", where=root, advice="Name the dataDir of an Apache ZooKeeper server"
-        )
-    home = _version_directory(root)
-    log_home = home if log_directory is None else _version_directory(log_directory)
-    try:
-        snapshots = _matching(home, _SNAPSHOT)
-        logs = _matching(log_home, _LOG)
-    except OSError as error:
-        raise DirectoryUnusableError(
-            f"cannot be read: {error.strerror or error}",
-            where=error.filename or root,
-            advice="Run this as a user who may read the server's files",
-        ) from error
-    if not snapshots and not logs and (root / "format").is_file():
-        raise DirectoryUnusableError(
-            "this is a data directory of zkstore already", where=root, advice="Start it as it is: `zkstore serve`"
-        )
-    if not snapshots and not logs:
-        configuration = next((name for name in _CONFIGURATIONS if (root / name).is_file()), "")
-        raise DirectoryUnusableError(
-            "this is not the data directory of an Apache ZooKeeper server: no snapshot.* and no log.* in it",
-            where=root,
-            advice=f"Name the {configuration} in it, which says where the data is"
-            if configuration
-            else f"Name its dataDir, the directory with {VERSION_DIRECTORY}/ in it",
-        )
-    return ApacheFiles(
-        snapshots,
-        logs,
-        epoch_in(home / "acceptedEpoch"),
-        epoch_in(home / "currentEpoch"),
-        (home.parent / "myid").is_file(),
-        _unread([*snapshots, *logs], {home, log_home}),
-    )
+
+def files_in(directory: Path, *, looks_below: bool = False) -> list[Path]:
+    """List a directory's version-2, or else itself. `looks_below` adds the version-2 of its subdirectories."""
+    home = directory / VERSION_DIRECTORY
+    for place in (directory, home):  # Either may be a symlink to another disk.
+        reject_dangling_link(place)
+    entries = sorted(directory.iterdir())
+    homes = [home] if home in entries else []
+    if looks_below and not any(home.glob("log.*")):  # Otherwise it is whole, so the others are copies.
+        homes += directory.glob(f"*/{VERSION_DIRECTORY}")
+    files = sorted(file for each in homes for file in each.iterdir()) if homes else entries
+    return [file for file in files if _is_expected(file) or file.is_file()]
+
+
+def classify(where: Path, files: list[Path], log_files: list[Path] | None, log_directory: Path | None) -> ApacheFiles:
+    """Sort the files of `where`, and those of `log_directory`, by kind. Raises StorageError."""
+    kinds: dict[Path, str] = {}
+    errors: dict[Path, str] = {}
+    for file in [*files, *(log_files or ())]:
+        try:
+            kinds[file] = kind_of(file)
+            is_log = file.name.startswith("log") and _is_expected(file) and files != [where]
+            if not kinds[file] and is_log and holds_txns(file):
+                kinds[file] = "log"
+        except OSError as error:
+            link = f" (a link to {file.readlink()})" if os.path.islink(file) else ""  # noqa: PTH114 - It cannot raise.
+            kinds[file], errors[file] = "", f"{file}{link} cannot be read: {error.strerror or error}"
+    unread = {
+        file: f"{file} is {'neither a snapshot nor a log' if file.stat().st_size else 'empty'}, and is left out"
+        for file, kind in kinds.items()
+        if not kind and file not in errors and _is_expected(file) and file.name not in EPOCH_FILES
+    }
+    snapshots = [file for file in files if kinds[file] == "snapshot"]
+    logs = [file for file in (files if log_files is None else log_files) if kinds[file] == "log"]
+    for some in (snapshots, logs):
+        require_one(where, {file.parent for file in some})
+    homes = _homes(where, files, log_files, log_directory)
+    if homes is not None and log_files is not None:  # Files lie in the wrong one after a change of dataLogDir.
+        snapshots, logs = ([file for file in kinds if kinds[file] == kind] for kind in ("snapshot", "log"))
+    if homes is not None and homes.snapshots == homes.logs:
+        log_directory = None
+    return ApacheFiles(snapshots, logs, errors | unread, list(errors), homes, log_directory)
+
+
+def _is_expected(file: Path) -> bool:
+    """Return whether a name says that the file is Apache's. Outside version-2, `log.txt` is somebody else's."""
+    is_alike = file.parent.name == VERSION_DIRECTORY and file.name.startswith(("snapshot.", "log."))
+    return is_alike or file.name in EPOCH_FILES or zxid_in_name(file) is not None
+
+
+def _homes(where: Path, files: list[Path], log_files: list[Path] | None, log_directory: Path | None) -> Homes | None:
+    def folder(some: list[Path], *prefixes: str) -> Path | None:
+        named = list(filter(_is_expected, some))
+        return next((file.parent for prefix in prefixes for file in named if file.name.startswith(prefix)), None)
+
+    home = folder(files, "snapshot", "currentEpoch", "log")
+    if home is None or not (where.is_dir() or (files != [where] and home.name == VERSION_DIRECTORY)):
+        return None
+    empty = log_directory / VERSION_DIRECTORY if log_directory is not None and log_directory.is_dir() else None
+    logs = folder(files, "log") or home if log_files is None else folder(log_files, "log", "snapshot") or empty
+    return None if logs is None else Homes(home, home if logs.resolve() == home.resolve() else logs)
+
+
+def require_one(where: Path, places: Collection[Path]) -> None:
+    """Raise DirectoryUnusableError if there is data in several places, whose histories must not be mixed."""
+    if len(places) > 1:
+        common = os.path.commonpath(list(places))
+        names = ", ".join(sorted(str(place.relative_to(common)) for place in places)[:5])
+        advice = "Name one of them" if where.is_dir() else "Unpack it, and name one of them"
+        raise DirectoryUnusableError(f"there is data in {len(places)} places: {names}", where=where, advice=advice)
+
+
+def kind_of(file: Path) -> str:
+    """Return "snapshot", "log" or "", whether the file is compressed or not. Raises OSError."""
+    if file.exists() and not file.is_file():  # Opening a pipe would block.
+        raise OSError("it is no ordinary file")
+    with file.open("rb") as content:
+        if content.read(len(snappy.MAGIC)) == snappy.MAGIC:
+            return "snapshot"
+        content.seek(0)
+        try:
+            return _KINDS.get(next(pieces(content, file), b"")[:4], "")
+        except DamageError:
+            return ""
 
 
 def is_lone_snapshot(file: Path) -> bool:
     """Return whether a snapshot is outside any server's directory, or a copy of one, so that no logs follow it."""
     home = file.absolute().parent
-    return home.name != VERSION_DIRECTORY and not any(_LOG.fullmatch(entry.name) for entry in home.glob("log.*"))
+    return home.name != VERSION_DIRECTORY and all(zxid_in_name(log) is None for log in home.glob("log.*"))
 
 
-def _version_directory(root: Path) -> Path:
-    home = root / VERSION_DIRECTORY
-    for place in (root, home):  # Either may be a symlink to another disk.
-        reject_dangling_link(place)
-    if home.is_dir():
-        return home
-    if not root.is_dir():
-        raise DirectoryUnusableError(
-            "there is no such directory", where=root, advice="Name the dataLogDir of the Apache ZooKeeper server"
-        )
-    strays = sorted(entry.name for entry in root.iterdir() if _OTHER_VERSION.fullmatch(entry.name))
-    if strays:
-        raise DirectoryUnusableError(
-            f"the files are in {', '.join(strays)}/; only {VERSION_DIRECTORY}/ is known, which Apache ZooKeeper 3.0 to"
-            " 3.9 write",
-            where=root,
-            advice="Use files from ZooKeeper 3.9 or earlier, or a newer zkstore",
-        )
-    return root
+def first_line(file: Path) -> bytes | None:
+    """Return the first line of an epoch file or of myid, or None if it is empty. Raises OSError."""
+    with file.open("rb") as content:
+        return next(iter(content.read(64).splitlines()), None)
 
 
-def _matching(home: Path, pattern: re.Pattern[str]) -> list[ApacheFile]:
-    """Return one file per zxid, sorted. An uncompressed file is preferred to its compressed copy."""
-    by_zxid: dict[int, ApacheFile] = {}
-    for entry in sorted(home.iterdir()):
-        match = pattern.fullmatch(entry.name)
-        if match is not None and int(match[1], 16) >> 63 == 0:
-            by_zxid.setdefault(int(match[1], 16), ApacheFile(int(match[1], 16), entry))
-    return sorted(by_zxid.values())
+def number_in(file: Path) -> int | None:
+    """Return the number in an epoch file or in myid as Java parses it, or None if there is none. Raises OSError."""
+    line = first_line(file) if file.is_file() else None
+    return int(line) if line is not None and _LONG.fullmatch(line) else None
 
 
-def _unread(read: list[ApacheFile], homes: set[Path]) -> list[str]:
-    names = {entry.name for home in homes for entry in home.iterdir() if _DATA_PREFIX.fullmatch(entry.name)}
-    twice = {f"{file.path.name}{suffix}" for file in read for suffix in (".gz", ".snappy")}
-    return sorted(names - {file.path.name for file in read} - twice)
-
-
-def epoch_in(path: Path) -> int | None:
-    """Read an epoch file, or return None if there is none. Raises StorageError."""
-    try:
-        text = path.read_text(errors="replace").strip()
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise to_storage_error(error, path) from error
-    if not _EPOCH.fullmatch(text):
-        raise DamageError(
-            f"this should hold the number of an epoch, and holds {text[:20]!r}",
-            where=path,
-            advice="Put the number in it that the other servers of the ensemble have, or remove it",
-        )
-    return int(text)
+def epochs_in(home: Path) -> Epochs | None:
+    """Return a member's epochs, or None if it has no epoch file. Raises OSError and DamageError."""
+    files = [home / name for name in EPOCH_FILES]
+    accepted, current = numbers = [number_in(file) for file in files]
+    for file, number in zip(files, numbers, strict=True):
+        if file.is_file() and (number is None or not 0 <= number < 1 << 32):
+            text = (first_line(file) or b"").decode(errors="replace")
+            raise DamageError(
+                f"this should hold the number of an epoch, and holds {text[:20]!r}",
+                where=file,
+                advice="Put the number in it that the other servers of the ensemble have, or remove it",
+            )
+    return None if accepted is None and current is None else Epochs(accepted or 0, current or 0)

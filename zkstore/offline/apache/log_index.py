@@ -1,13 +1,20 @@
-"""An index of the intact txns in Apache's logs, so that they can be read from any zxid. `log_reader` has the format.
+"""Reads Apache's transaction logs into an index of their intact txns, and reports what it has to skip.
 
-An import stops at the first damage. This looks for the next intact entry instead, and says what it has skipped.
+    magic "ZKLG", int version, long dbid
+    entries, each: long checksum of the body (Adler-32), int length, body, the letter B
+    zeros, because a server preallocates the file
+
+A log ends at the zeros, or at an incomplete entry, which was never acknowledged. A complete entry with a wrong checksum
+is corruption. So is an apparent end with more entries after it, because a restarted server always begins a new file.
+Logs may overlap: a follower that loses its connection while it catches up logs the same txns again.
 """
 
 from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import pairwise
 from operator import attrgetter
 from pathlib import Path
 from struct import Struct
@@ -17,14 +24,18 @@ from zlib import adler32
 from zkstore.apache.txns import ERROR, HEADER_BYTES, header_of
 from zkstore.errors import DamageError
 from zkstore.model.zxid import counter_of, epoch_of
-from zkstore.offline.apache.log_reader import MAGIC, REPEATED
 from zkstore.offline.apache.snapshot_reader import FORMAT_VERSION, check_version, may_be_newer
 from zkstore.offline.apache.streams import FIELD_BYTES_MAX
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.tree_image import Progress
 
-_FILE_HEADER_BYTES: Final = 16
+MAGIC: Final = 0x5A4B4C47
+FILE_HEADER_BYTES: Final = 16
+LAST_ZXID: Final = (1 << 63) - 1
+REPEATED: Final = "the server has logged some txns more than once, as after a lost connection; each counts once"
+
+_NAME: Final = re.compile(r"(?:snapshot|log)\.([0-9a-fA-F]{1,16})(?:\..*)?")
 _ENTRY: Final = Struct(">qi12xq")  # checksum, length, zxid
 _BODY_AT: Final = 12
 _TRAILER: Final = ord("B")
@@ -68,6 +79,38 @@ class Conflict(NamedTuple):
         return f"{files} two different txns with the zxid {self.zxid:#x}"
 
 
+class Stop(NamedTuple):
+    """What a log has in place of an entry: the checksum and length, and the byte where the entry would end."""
+
+    head: bytes
+    trailer: bytes
+
+    @classmethod
+    def read(cls, content: BinaryIO, at: int) -> Stop:
+        content.seek(at)
+        head = content.read(_BODY_AT)
+        content.seek(at + _BODY_AT + int.from_bytes(head[8:]))
+        return cls(head, content.read(1))
+
+    @property
+    def length(self) -> int:
+        return int.from_bytes(self.head[8:], signed=True) if len(self.head) == _BODY_AT else 0
+
+
+def zxid_in_name(file: Path) -> int | None:
+    """Return the zxid that Apache reads from the name of a snapshot or log, or None for any other name."""
+    match = _NAME.fullmatch(file.name)
+    return None if match is None or int(match[1], 16) > LAST_ZXID else int(match[1], 16)
+
+
+def read_blocks(file: Path, content: BinaryIO, at: int) -> Iterator[tuple[Block, list[bytes]]]:
+    """Yield the blocks from an offset up to the first flaw or the end, each with its txns. Raises OSError."""
+    while (entries := _entries_at(content, at, _BLOCK_BYTES))[0]:
+        bodies, last_zxid, size = entries
+        yield Block(last_zxid - len(bodies) + 1, last_zxid, file, at, size), bodies
+        at += size
+
+
 def holds_txns(file: Path) -> bool:
     """Return whether there is an intact entry anywhere in a file. Raises OSError."""
     with file.open("rb") as content:
@@ -88,17 +131,22 @@ class LogIndex:
     Attributes:
         report: names corrupt entries and cut files, and warns of torn and repeated entries.
         conflicts: where the files contradict each other. The index has the txn of the file that begins first.
-        flaws: the file and offset of each place at which txns may be missing.
+        late_zxids: the txns that a file has after those of a later epoch, and that are no repetition.
         snapshot_zxids: set it to the zxids of the server's snapshots, which reveal gaps at the end of an epoch.
     """
 
-    def __init__(self, files: list[Path], progress: Progress) -> None:
+    def __init__(self, files: list[Path], progress: Progress, unread: Mapping[Path, str] = {}) -> None:
+        """`unread` has a message for each further log that is of no use."""
         self.blocks: list[Block] = []
         self.report = Report()
         self.conflicts: list[Conflict] = []
-        self.flaws: list[tuple[Path, int]] = []
+        self.late_zxids: list[int] = []
         self.snapshot_zxids: list[int] = []
         self._odd_versions: set[int] = set()
+        self._flaws: list[int] = []  # the zxids after which txns may be missing
+        self._names = {zxid_in_name(file) for file in files}
+        for file, text in unread.items():
+            self._add_flaw((zxid_in_name(file) or LAST_ZXID) - 1, text)
         found: list[Block] = []
         done, total = 0, sum(file.stat().st_size for file in files)
         for file in files:
@@ -106,12 +154,16 @@ class LogIndex:
                 found.append(block)
                 progress(f"{done + block.offset >> 10:,} of {total >> 10:,} KiB of the logs checked")
             done += file.stat().st_size
+        late = {
+            new for old, new in pairwise(found) if old.file == new.file and old.last_zxid >> 32 > new.last_zxid >> 32
+        }
         last_zxid = 0
         for block in sorted(found, key=attrgetter("first_zxid")):
             if block.first_zxid <= last_zxid:
                 self._compare(block)
             if block.last_zxid > last_zxid:
                 self.blocks.append(block._replace(first_zxid=max(block.first_zxid, last_zxid + 1)))
+                self.late_zxids += [self.blocks[-1].first_zxid] if block in late else []
                 last_zxid = block.last_zxid
 
     def between(self, after_zxid: int, up_to_zxid: int) -> range:
@@ -120,6 +172,15 @@ class LogIndex:
             bisect_left(self.blocks, after_zxid + 1, key=attrgetter("last_zxid")),
             bisect_left(self.blocks, up_to_zxid + 1, key=attrgetter("first_zxid")),
         )
+
+    def last_zxid(self, up_to_zxid: int = LAST_ZXID) -> int:
+        """Return the zxid of the last txn up to this one, or 0."""
+        return max((min(self.blocks[at].last_zxid, up_to_zxid) for at in self.between(0, up_to_zxid)[-1:]), default=0)
+
+    def first_flaw(self, after_zxid: int, up_to_zxid: int = LAST_ZXID) -> int | None:
+        """Return the zxid before the first damage that may have cost a txn in this range, or None."""
+        intact_zxid = self.last_zxid(after_zxid + 1)
+        return min((max(zxid, after_zxid) for zxid in self._flaws if intact_zxid <= zxid < up_to_zxid), default=None)
 
     def bodies(self, after_zxid: int, up_to_zxid: int) -> Iterator[tuple[int, bytes]]:
         """Yield (zxid, body) for the txns after `after_zxid` up to `up_to_zxid`."""
@@ -158,21 +219,29 @@ class LogIndex:
             return
 
     def _scan(self, file: Path) -> Iterator[Block]:
-        with file.open("rb") as content:
-            header = content.read(_FILE_HEADER_BYTES)
-            if len(header) < _FILE_HEADER_BYTES:
-                self.report.warn(f"{file.name} is cut short within its header")
-                return
-            if int.from_bytes(header[:4]) == MAGIC:
-                self._check_version(int.from_bytes(header[4:8]), file, content)
-            else:
-                self.report.add(Kind.REDUNDANT, f"{file.name} has a damaged header")
-            at: int | None = _FILE_HEADER_BYTES
-            while at is not None:
-                bodies, last_zxid, size = _entries_at(content, at, _BLOCK_BYTES)
-                if bodies:
-                    yield Block(last_zxid - len(bodies) + 1, last_zxid, file, at, size)
-                at = at + size if bodies else self._skip(file, content, at)
+        zxid = (zxid_in_name(file) or 1) - 1
+        try:
+            with file.open("rb") as content:
+                header = content.read(FILE_HEADER_BYTES)
+                if len(header) < FILE_HEADER_BYTES:
+                    self.report.warn(f"{file.name} is cut short within its header")
+                    return
+                if int.from_bytes(header[:4]) == MAGIC:
+                    self._check_version(int.from_bytes(header[4:8]), file, content)
+                else:
+                    self.report.add(Kind.REDUNDANT, f"{file.name} has a damaged header")
+                at: int | None = FILE_HEADER_BYTES
+                while at is not None:
+                    for block, _ in read_blocks(file, content, at):
+                        yield block
+                        at, zxid = block.offset + block.size_bytes, block.last_zxid
+                    at = self._skip(file, content, at, zxid)
+        except OSError as error:
+            self._add_flaw(zxid, f"{file} cannot be read after the txn {zxid:#x}: {error.strerror}")
+
+    def _add_flaw(self, after_zxid: int, text: str) -> None:
+        self._flaws.append(after_zxid)
+        self.report.add(Kind.MISSING, text)
 
     def _check_version(self, version: int, file: Path, content: BinaryIO) -> None:
         """Apache ignores the version. It is a newer format only if two logs agree on it, or the entries are foreign."""
@@ -188,21 +257,21 @@ class LogIndex:
             f"{file.name} has a damaged header: file format {version} instead of {FORMAT_VERSION}. Apache ignores that",
         )
 
-    def _skip(self, file: Path, content: BinaryIO, at: int) -> int | None:
-        """Note why there is no entry at `at`, and return where the next one is."""
-        content.seek(at)
-        head = content.read(_BODY_AT)
-        content.seek(at + _BODY_AT + int.from_bytes(head[8:]))
-        trailer = content.read(1)
+    def _skip(self, file: Path, content: BinaryIO, at: int, zxid: int) -> int | None:
+        """Note why there is no entry at `at`, after the txn `zxid`, and return where the next one is."""
+        head, trailer = Stop.read(content, at)
         following = _next_entry(content, at)
         if _entries_at(content, at, _BODY_AT)[0]:  # A running server has written on.
             return None
-        if following is not None or (any(head) and any(trailer)):
+        is_filled = any(head) and any(trailer)
+        if not is_filled and at > FILE_HEADER_BYTES and zxid + 1 in self._names:
+            if any(head) or following is not None:  # The server has restarted here, so none of this was acknowledged.
+                self.report.warn(f"{file.name} is torn at byte {at}, and the next log continues it")
+            return None
+        if following is not None or is_filled:
             until = "its end" if following is None else f"byte {following}"
-            self.flaws.append((file, at))
-            self.report.add(
-                Kind.MISSING, f"{file.name} is corrupt from byte {at} to {until}; the txns there are left out"
-            )
+            text = f"{file.name} is corrupt from byte {at} to {until}; the txns there are left out"
+            self._add_flaw(zxid, text)
         elif any(head):
             text = (
                 f"{file.name} is {'torn' if trailer else 'cut short'} within the entry at byte {at};"
@@ -211,8 +280,7 @@ class LogIndex:
             if trailer:  # A crash leaves preallocated zeros there.
                 self.report.warn(text)
             else:
-                self.flaws.append((file, at))
-                self.report.add(Kind.MISSING, text)
+                self._add_flaw(zxid, text)
         return following
 
 

@@ -1,7 +1,4 @@
-"""Rebuilds an Apache server's tree at any zxid, to look at it.
-
-Unlike `recovery`, this cleans nothing up, and takes whatever can be read. Each tree says what is uncertain about it.
-"""
+"""Rebuilds an Apache server's tree at any zxid, from whatever can be read. Each tree says what is in doubt."""
 
 from __future__ import annotations
 
@@ -14,23 +11,23 @@ from typing import Final
 
 from zkstore.apache import conversion, txns
 from zkstore.apache.tree import ApacheTree, split
-from zkstore.errors import DamageError, FormatTooNewError, ProtocolError
+from zkstore.errors import DamageError, ProtocolError
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
 from zkstore.model.paths import ROOT, ancestors
-from zkstore.model.record import IMAGE_OVERHEAD
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, paths_of
-from zkstore.model.zxid import txns_between
-from zkstore.offline.apache import recovery, snapshot_reader
-from zkstore.offline.apache.layout import ApacheFile
-from zkstore.offline.apache.log_index import LogIndex
+from zkstore.model.zxid import epoch_of, txns_between
+from zkstore.offline.apache import snapshot_reader
+from zkstore.offline.apache.log_index import LogIndex, follows
 from zkstore.offline.apache.snapshot_reader import SnapshotDigest
-from zkstore.offline.apache.startup import SnapshotState
 from zkstore.offline.apache.translated_log import readable_parts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.tree_image import ImageMark, Progress, TreeCounts
+
+TXN_ERRORS: Final = (DamageError, ProtocolError, StructError)
+"""What applying a txn that cannot be read raises. StructError means a number that is too large to store."""
 
 _PROGRESS_TXNS: Final = 8192
 _ZNODES_PER_LEAF: Final = 16
@@ -51,6 +48,7 @@ class PastTree:
         damage: why its snapshot could not be read whole, or "".
         holes: the zxids on both sides of each place where txns are missing or in doubt.
         has_conflict: whether the logs have another txn for one of its zxids.
+        mismatch_zxid: the txn since which the tree has failed the digests in the log, or None.
     """
 
     name: str
@@ -63,6 +61,7 @@ class PastTree:
     damage: str = ""
     holes: list[tuple[int, int]] = field(default_factory=list)
     has_conflict: bool = False
+    mismatch_zxid: int | None = None
 
     @property
     def held_zxid(self) -> int:
@@ -105,8 +104,9 @@ class PastTree:
                 f"{self.name} is fuzzy: clients wrote while it was taken, up to {self.held_zxid:#x}, and it has only"
                 f" some of those writes. The znodes that they changed may be older or newer than {self.zxid:#x}"
             ]
-        if self.fails_digest:
-            return [f"the tree at {self.zxid:#x} fails the digest in the log, so some znodes differ from the server's"]
+        if self.fails_digest or self.mismatch_zxid:
+            zxid = self.mismatch_zxid or self.zxid
+            return [f"the tree at {zxid:#x} fails the digest in the log, so some znodes differ from the server's"]
         return []
 
     def replay(self, index: LogIndex, up_to_zxid: int, progress: Progress) -> None:
@@ -116,11 +116,11 @@ class PastTree:
             f"the tree at {up_to_zxid:#x} lacks the changes of the txns between {before:#x} and {after:#x}"
             for before, after in self.holes
         ]
-        for conflict in index.conflicts:
-            if self.zxid < conflict.zxid <= up_to_zxid:
+        for zxid in (*(conflict.zxid for conflict in index.conflicts), *index.late_zxids):
+            if self.zxid < zxid <= up_to_zxid:
                 self.has_conflict = True
-                self.holes.append((conflict.zxid - 1, conflict.zxid + 1))
-                self.lacks.append(f"the tree at {up_to_zxid:#x} may mix two histories, from {conflict.zxid:#x} on")
+                self.holes.append((zxid - 1, zxid + 1))
+                self.lacks.append(f"the tree at {up_to_zxid:#x} may mix two histories, from {zxid:#x} on")
         blocks = [index.blocks[number] for number in index.between(self.zxid, up_to_zxid)]
         total = sum(block.last_zxid - block.first_zxid + 1 for block in blocks)
         fuzzy_zxid = self.digest.zxid if self.digest else 0
@@ -129,14 +129,18 @@ class PastTree:
             self.zxid, self.txns = zxid, self.txns + 1
             try:
                 digest = txns.apply(self.tree, header, body)
-            except (DamageError, ProtocolError, StructError) as error:
+            except TXN_ERRORS as error:
                 self.lacks.append(f"the tree lacks the txn {zxid:#x}, which cannot be read ({error})")
                 self.holes.append((zxid - 1, zxid + 1))
                 continue
             if zxid > fuzzy_zxid and header.kind != txns.ERROR:
                 self.digest = None if digest is None else SnapshotDigest(zxid, digest)
+                if digest is not None:
+                    self.mismatch_zxid = None if digest == self.tree.wrapped_digest else self.mismatch_zxid or zxid
             if self.txns % _PROGRESS_TXNS == 0:
                 progress(f"{self.txns:,} of {total:,} txns replayed")
+        if self.tree.missing_acl_keys() and not self.doubts():
+            self.lacks.append(f"neither {self.name} nor the log has the ACLs that some znodes refer to")
 
     def make_presentable(self) -> None:
         """Fill in the parents and ACLs that a doubtful tree may refer to without having them."""
@@ -146,7 +150,7 @@ class PastTree:
             self.lacks.append(
                 f"{parent.decode(errors='replace')} is missing, and shown as null for its children's sake"
             )
-        if keys := {split(tree.nodes[path])[1].acl_key for path in tree.odd} - tree.acls.keys():
+        if keys := tree.missing_acl_keys():
             tree.acls.update(dict.fromkeys(keys, _UNKNOWN_ACL))
             self.lacks.append(f"{self.name} lacks the ACLs of some znodes, which are shown as `unknown`")
 
@@ -155,30 +159,41 @@ def from_snapshot(file: Path, zxid: int, progress: Progress) -> PastTree:
     """Load what can be read of a snapshot, which may be nothing. Raises StorageError for other trouble than damage."""
     past = PastTree(file.name, ApacheTree(), zxid)
     try:
-        past.digest = snapshot_reader.read(ApacheFile(zxid, file), progress, past.tree).digest
+        past.digest = snapshot_reader.read(file, progress, past.tree).digest
     except DamageError as error:
         past.damage, count = error.problem.removeprefix(f"{file}: "), len(past.tree.nodes)
         past.lacks.append(f"{file.name}: {past.damage}. Znodes may be missing or wrong; {count:,} could be read")
     return past
 
 
-def state_of(past: PastTree) -> SnapshotState:
-    """Return what decides whether Apache loads the snapshot that `past` was just read from."""
-    longest = max(map(len, past.tree.nodes.values()), default=0)
-    return SnapshotState(past.damage, longest - IMAGE_OVERHEAD)
+def first_tree() -> ApacheTree:
+    """Return the tree of a server that has never been written to."""
+    tree = ApacheTree()
+    for path in (b"", b"/zookeeper", b"/zookeeper/quota"):
+        tree.load(path, b"\0\0\0\0" + b"\xff" * 8 + bytes(60))
+    return tree
 
 
-def read_state(file: Path) -> SnapshotState:
-    """Like `state_of`, for a file."""
-    try:
-        return state_of(from_snapshot(file, 0, lambda _: None))
-    except FormatTooNewError as error:
-        return SnapshotState(error.problem, 0)
+def is_whole_history(index: LogIndex) -> bool:
+    """Return whether the logs begin with a server's first txn.
+
+    An ensemble may have had several leaders before its first write, so the epoch alone does not tell. The first create
+    does, because it records how many children its parent has ever had.
+    """
+    if not index.blocks or not follows(0, first_zxid := index.blocks[0].first_zxid):
+        return False
+    write_zxid = next((zxid for zxid, part in readable_parts(index) if any(paths_of(part))), None)
+    if epoch_of(first_zxid) <= 1 or write_zxid is None:
+        return True
+    past = PastTree("", first_tree(), 0)
+    count = len(past.tree.nodes)
+    past.replay(index, write_zxid, lambda _: None)
+    return 0 < len(past.tree.nodes) - count == sum(split(raw)[1].created for raw in past.tree.nodes.values())
 
 
 def from_log_alone(index: LogIndex, zxid: int, progress: Progress) -> PastTree:
     """Return the znodes that must have existed before the logs begin, because their txns use them."""
-    tree = recovery.first_tree()
+    tree = first_tree()
     known = {ROOT}
     for at, part in readable_parts(index):
         for path in paths_of(part):

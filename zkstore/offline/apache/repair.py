@@ -10,15 +10,16 @@ from collections import Counter
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.apache.replay_failures import ROOT_LIMITS
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.model.integers import hex_text
 from zkstore.model.txns import paths_of
-from zkstore.offline.apache import snapshot_writer, startup
+from zkstore.offline.apache import layout, snapshot_writer, startup
 from zkstore.offline.apache.log_index import follows
 from zkstore.offline.apache.past_trees import ConvertedImage, PastTree
 from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
 from zkstore.offline.apache.snapshot_writer import SnapshotSummary
-from zkstore.offline.apache.source import NO_LOG, ApacheSource
+from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.backup.new_directory import require_empty
 from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.view import View
@@ -71,16 +72,21 @@ def repair(
         is_proved, doubts, is_ahead = past.is_proved, past.doubts(), past.held_zxid > past.zxid
         if doubts:
             past.make_presentable()
+        if has_root_quota := ROOT_LIMITS in past.tree.nodes:
+            past.tree.remove(ROOT_LIMITS)
         image = ConvertedImage(past)
-    written = snapshot_writer.write(View([lambda: image], None, past.zxid), _epochs(source), out, progress)
-    if source.homes is not None and (server_id := _server_id(source.homes.snapshots.parent / "myid")):
-        try:
+    try:
+        epochs, server_id = _epochs(source), source.homes and _server_id(source.homes.snapshots.parent / "myid")
+        written = snapshot_writer.write(View([lambda: image], None, past.zxid), epochs, out, progress)
+        if server_id:
             replace_file(out / "myid", server_id + b"\n")
-        except OSError as error:
-            raise to_storage_error(error, out) from error
+    except OSError as error:
+        raise to_storage_error(error, Path(error.filename or out)) from error
 
     field_bytes_max = startup.field_bytes_max(maxbuffer_bytes)
     report, notes = source.report, _notes(written, image, field_bytes_max)
+    if has_root_quota:
+        notes.append(f"{ROOT_LIMITS.decode()} is left out, because Apache cannot load a quota on the root")
     end_zxid = max(source.info.end.zxid, source.held_zxid)
     if not is_proved:
         for doubt in dict.fromkeys([*doubts, *past.lacks]):
@@ -93,8 +99,8 @@ def repair(
         report.add(
             Kind.MISSING, f"the txns after {past.zxid:#x} up to {end_zxid:#x} are {'partly ' * is_ahead}left out"
         )
-    if not source.info.log_file_bytes:
-        report.add(Kind.MISSING, NO_LOG)
+    if source.missing_logs or not source.info.log_file_bytes:
+        report.add(Kind.MISSING, source.missing_logs or "there is no log, so any later writes are missing")
     if not doubts:
         source.accept_damage_before(past.base_zxid)
     if written.data_bytes_max > field_bytes_max:
@@ -140,7 +146,7 @@ def _epochs(source: ApacheSource) -> Epochs:
     if source.homes is None:
         return Epochs(0, 0)
     home = source.homes.snapshots
-    accepted, current = (max(startup.number_in(home / name) or 0, 0) for name in ("acceptedEpoch", "currentEpoch"))
+    accepted, current = (max(layout.number_in(home / name) or 0, 0) for name in layout.EPOCH_FILES)
     return Epochs(max(accepted, source.info.end.zxid >> 32), current)
 
 

@@ -22,14 +22,14 @@ from zkstore.apache.tree import ApacheTree
 from zkstore.apache.txns import DIGEST_VERSION
 from zkstore.errors import DamageError, FormatTooNewError, ProtocolError
 from zkstore.model.acl import Acl
-from zkstore.offline.apache.layout import ApacheFile
 from zkstore.offline.apache.streams import FIELD_BYTES_MAX, StreamWindow, pieces
 from zkstore.offline.backup.compressed_files import read_so_far
-from zkstore.storage.durable_files import to_storage_error
+from zkstore.storage.durable_files import unreadable
 from zkstore.storage.tree_image import gc_paused
 
 MAGIC: Final = 0x5A4B534E
 FORMAT_VERSION: Final = 2
+SEAL_END: Final = b"\0\0\0\1/"
 JUTE_MAXBUFFER: Final = 0xFFFFF
 """Apache's default for jute.maxbuffer, the limit for one field. When it reads a file, it allows twice as much."""
 
@@ -66,7 +66,7 @@ class LoadedSnapshot(NamedTuple):
     digest: SnapshotDigest | None
 
 
-def read(file: ApacheFile, progress: Callable[[str], None], into: ApacheTree | None = None) -> LoadedSnapshot:
+def read(file: Path, progress: Callable[[str], None], into: ApacheTree | None = None) -> LoadedSnapshot:
     """Read a snapshot, and report to `progress` periodically.
 
     Raises DamageError if the file is corrupt, and FormatTooNewError. The empty tree `into` then has what was read.
@@ -80,7 +80,7 @@ def read(file: ApacheFile, progress: Callable[[str], None], into: ApacheTree | N
             _read(file, progress, tree, _with_known_version)
         except DamageError:
             raise refusal from None
-        raise DamageError("the version in its header is damaged", where=file.path) from None
+        raise DamageError("the version in its header is damaged", where=file) from None
 
 
 def _with_known_version(stream: Iterator[bytes]) -> Iterator[bytes]:
@@ -90,23 +90,23 @@ def _with_known_version(stream: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _read(
-    file: ApacheFile,
+    file: Path,
     progress: Callable[[str], None],
     tree: ApacheTree,
     amend: Callable[[Iterator[bytes]], Iterator[bytes]],
 ) -> LoadedSnapshot:
     try:
-        with file.path.open("rb") as content, gc_paused():
-            stream = amend(pieces(content, file.path))
-            window = StreamWindow(stream, file.path, lambda: progress(f"{file.path.name}: {read_so_far(content)}"))
+        with file.open("rb") as content, gc_paused():
+            stream = amend(pieces(content, file))
+            window = StreamWindow(stream, file, lambda: progress(f"{file.name}: {read_so_far(content)}"))
             _read_header(window)
             _feed(window, snapshot_records.read(window, tree, FIELD_BYTES_MAX))
             _check_seal(window)
             return LoadedSnapshot(tree, _read_ending(window))
     except OSError as error:
-        raise to_storage_error(error, file.path) from error
+        raise unreadable(error, DamageError(f"cannot be read: {error.strerror}", where=file)) from error
     except ProtocolError as error:
-        raise DamageError(f"a record cannot be read ({error})", where=file.path) from error
+        raise DamageError(f"a record cannot be read ({error})", where=file) from error
 
 
 def acls(path: Path) -> Iterator[tuple[Acl, ...]]:
@@ -117,6 +117,15 @@ def acls(path: Path) -> Iterator[tuple[Acl, ...]]:
         _read_header(window)
         _feed(window, snapshot_records.read_up_to_znodes(window, tree, FIELD_BYTES_MAX))
     yield from tree.acls.values()
+
+
+def is_sealed(path: Path) -> bool:
+    """Return whether a snapshot, which may be damaged, was written to its end. Raises OSError."""
+    end = b""
+    with path.open("rb") as content, suppress(DamageError):
+        for piece in pieces(content, path):
+            end = (end + piece)[-len(SEAL_END) :]
+    return end == SEAL_END
 
 
 def needed_bytes(path: Path) -> int:

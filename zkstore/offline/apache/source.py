@@ -13,12 +13,12 @@ from zkstore.errors import DamageError, ProtocolError, StorageError
 from zkstore.model.paths import text_of
 from zkstore.model.txns import Txn
 from zkstore.model.zxid import epoch_of
-from zkstore.offline.apache import as_logged, layout, past_trees, recovery, snapshot_reader, startup
-from zkstore.offline.apache.by_content import FoundFiles, unread_text, zxid_in_name
-from zkstore.offline.apache.log_index import Block, LogIndex, follows
+from zkstore.offline.apache import as_logged, layout, past_trees, snapshot_reader, startup
+from zkstore.offline.apache.layout import ApacheFiles, Homes
+from zkstore.offline.apache.log_index import Block, LogIndex, follows, zxid_in_name
 from zkstore.offline.apache.past_trees import ConvertedImage, PastTree
 from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
-from zkstore.offline.apache.startup import Homes, SnapshotState, Startup
+from zkstore.offline.apache.startup import SnapshotState, Startup
 from zkstore.offline.apache.translated_log import TranslatedLog
 from zkstore.offline.inspection.checking import CheckResult
 from zkstore.offline.inspection.last_write import LastWrite
@@ -29,11 +29,8 @@ from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.offline.inspection.view import View
 from zkstore.storage.durable_files import to_storage_error
-from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.tree_image import Progress, gc_paused
-
-NO_LOG: Final = "there is no log, so any later writes are missing. If there is a dataLogDir, give --log-directory"
 
 _FIRST_ZXIDS: Final = (0x1, 0x100000001)
 """The first txn of a new server, and of a new ensemble. Before 3.5 no snapshot precedes it."""
@@ -57,12 +54,13 @@ class ApacheSource(Source):
 
     Attributes:
         homes: where Apache would look for the files, or None if they are no data directory.
-        startup: after `check`, whether Apache starts on that directory.
+        startup: after `check`, the obstacles to Apache's start on that directory, if all of it can be read.
+        missing_logs: what shows that the newest logs of a data directory are missing, or "".
         held_zxid: the newest txn that has left a trace in a fuzzy snapshot that was read.
         is_as_loaded: set it to get the trees that the server would load, even if an older snapshot gives a better one.
     """
 
-    def __init__(self, path: Path, files: FoundFiles, progress: Progress) -> None:
+    def __init__(self, path: Path, files: ApacheFiles, progress: Progress) -> None:
         count = len(files.snapshots) + len(files.logs)
         kind = "data directory" if path.is_dir() or count > 1 else "log" if files.logs else "snapshot"
         info = SourceInfo(path, f"Apache {kind}", formats={"apache": snapshot_reader.FORMAT_VERSION})
@@ -77,7 +75,9 @@ class ApacheSource(Source):
 
         self._progress = guarded
         self._states: dict[Path, SnapshotState] = {}
-        self._index = index = LogIndex(files.logs, progress)
+        self._files = files
+        lost_logs = {file: text for file, text in files.unread.items() if file.name.startswith("log")}
+        self._index = index = LogIndex(files.logs, progress, lost_logs)
         self._bodies = lru_cache(1)(Block.bodies)
         index.report.where = path
         info.report.include(index.report)
@@ -97,16 +97,21 @@ class ApacheSource(Source):
                 "there is no snapshot here, and no txn",
                 *(each.message for each in index.report.findings),
                 *index.report.warnings,
+                *(text for file, text in files.unread.items() if file not in lost_logs),
             ]
             raise StorageError(". ".join(reasons), where=path)
         info.start = SegmentEnd(min(base.zxid for base in bases + starts), 0)
-        info.end = SegmentEnd(max([self._bases[-1].zxid, *(block.last_zxid for block in index.blocks[-1:])]), 0)
+        info.end = SegmentEnd(max(self._bases[-1].zxid, index.last_zxid()), 0)
         self._txn_log = TranslatedLog(index, info.start.zxid, self._first_owners) if index.blocks else None
         super().__init__(info, [], self._txn_log, lambda: None)
         self._describe_files(files)
         self._describe_history()
-        if kind == "data directory" and not files.logs:
-            self.report.warn(NO_LOG)
+        is_directory = kind == "data directory" or files.homes is not None
+        self.missing_logs = files.missing_logs(index.last_zxid(), self._bases[-1].zxid) if is_directory else ""
+        if self.missing_logs and files.log_directory is not None:
+            self.report.add(Kind.MISSING, self.missing_logs)
+        elif self.missing_logs:
+            self.report.warn(self.missing_logs)
 
     def view(self, zxid: int | None = None) -> View:
         """See `Source.view`. What is uncertain about the tree goes to the report."""
@@ -149,7 +154,7 @@ class ApacheSource(Source):
             yield each
 
     def check(self, maxbuffer_bytes: int = JUTE_MAXBUFFER) -> CheckResult:
-        """Check all checksums, txns and digests, and whether Apache starts with this jute.maxbuffer."""
+        """Check all checksums, txns and digests, and look for obstacles to Apache's start with this jute.maxbuffer."""
         info, index = self.info, self._index
         znodes = 0
         txns = sum(1 for _ in self._counted(self.txns()))
@@ -163,8 +168,10 @@ class ApacheSource(Source):
             self._report_doubts(past)
             if base is self._bases[-1]:
                 self._warn_of(past)
+                if self.missing_logs and not self._files.is_unused_export(past.digest):
+                    self.report.add(Kind.MISSING, self.missing_logs)
             del past
-        if self.homes is not None:
+        if self.homes is not None and not self._files.unopened:
             self._predict_startup(self.homes, maxbuffer_bytes)
         written = None if self.report.findings or info.last_time_ms is None else LastWrite(info.last_time_ms)
         return CheckResult(0, len(info.snapshot_files), znodes, len(index.blocks), txns, 0, self.report, written)
@@ -173,7 +180,7 @@ class ApacheSource(Source):
         try:
             self.startup = startup.predict(
                 homes,
-                lambda file: self._states.get(file) or past_trees.read_state(file),
+                self._states,
                 end_zxid=self.info.end.zxid,
                 conflicts=self._index.conflicts,
                 maxbuffer_bytes=maxbuffer_bytes,
@@ -185,12 +192,8 @@ class ApacheSource(Source):
 
     def accept_damage_before(self, zxid: int) -> None:
         """Let the damage in the logs be no failure, if all of it lies before the txn after `zxid`."""
-        index = self._index
-        for number in index.between(0, zxid + 1)[-1:]:
-            block = index.blocks[number]
-            start = zxid_in_name(block.file) or 0, block.offset
-            if all((zxid_in_name(file) or 1 << 63, at) < start for file, at in index.flaws):
-                index.report.accepted.add(Kind.MISSING)
+        if self._index.first_flaw(zxid) is None:
+            self._index.report.accepted.add(Kind.MISSING)
 
     # --- opening ------------------------------------------------------------------------------------
 
@@ -208,32 +211,26 @@ class ApacheSource(Source):
         self._loaded[base] = past
         return base
 
-    def _describe_files(self, files: FoundFiles) -> None:
+    def _describe_files(self, files: ApacheFiles) -> None:
         info, index = self.info, self._index
-        for file in files.unread:
-            if file.name.startswith("log"):
-                index.flaws.append((file, 0))
-                index.report.add(Kind.MISSING, unread_text(file))
-            else:
-                is_covered = info.has_whole_tree and follows(info.end.zxid, (zxid_in_name(file) or 0) + 1)
-                self.report.add(Kind.REDUNDANT if is_covered else Kind.MISSING, unread_text(file))
+        for file, text in files.unread.items():
+            if not file.name.startswith("log"):
+                zxid = zxid_in_name(file)
+                is_covered = zxid is not None and info.has_whole_tree and follows(info.end.zxid, zxid + 1)
+                self.report.add(Kind.REDUNDANT if is_covered else Kind.MISSING, text)
         if files.homes is not None:
-            self.report.warn(
-                *(problem.text for problem in startup.epoch_problems(files.homes.snapshots, info.end.zxid))
-            )
             info.is_member = bool(epoch_of(info.end.zxid))
             info.committed_zxid = self._bases[-1].zxid
         info.snapshot_files = [(zxid, file.name, file.stat().st_size) for zxid, file in self._bases if file]
         info.log_file_bytes = sum(file.stat().st_size for file in files.logs)
         info.log_used_bytes = sum(block.size_bytes for block in index.blocks)
         info.total_bytes = info.log_file_bytes + sum(size for _, _, size in info.snapshot_files)
-        for file in files.snapshots[:1] if files.logs else ():
+        if files.homes is not None and not any(file.name in layout.EPOCH_FILES for file in files.unopened):
+            home = files.homes.snapshots
+            self.report.warn(*(problem.text for problem in startup.epoch_problems(home, info.end.zxid)))
             try:
-                accepted, current = (
-                    layout.epoch_in(file.with_name(name)) for name in ("acceptedEpoch", "currentEpoch")
-                )
-                info.epochs = None if accepted is None or current is None else Epochs(accepted, current)
-            except StorageError as error:
+                info.epochs = layout.epochs_in(home)
+            except DamageError as error:
                 self.report.add(Kind.REDUNDANT, error.problem)
 
     def _describe_history(self) -> None:
@@ -255,9 +252,8 @@ class ApacheSource(Source):
                     )
             if epoch_of(info.end.zxid):
                 # Apache does not log commits. But a leader commits all earlier epochs before its first proposal.
-                earlier = index.between(0, epoch_of(info.end.zxid) << 32)
                 info.is_member = True
-                info.committed_zxid = max([self._bases[-1].zxid, *(index.blocks[at].last_zxid for at in earlier[-1:])])
+                info.committed_zxid = max(self._bases[-1].zxid, index.last_zxid(epoch_of(info.end.zxid) << 32))
 
     # --- trees --------------------------------------------------------------------------------------
 
@@ -351,11 +347,11 @@ class ApacheSource(Source):
         if base.file is not None:
             past = self._loaded.pop(base, None) or past_trees.from_snapshot(base.file, base.zxid, self._progress)
             if past.damage or is_checking:  # It takes a pass over all znodes.
-                self._states[base.file] = past_trees.state_of(past)
+                self._states[base.file] = SnapshotState.of(past)
             for lack in past.lacks:
                 self.report.add(Kind.REDUNDANT, lack)
         elif self.info.has_whole_tree:
-            past = PastTree("the empty tree", recovery.first_tree(), 0)
+            past = PastTree("the empty tree", past_trees.first_tree(), 0)
         else:
             past = past_trees.from_log_alone(self._index, base.zxid, self._progress)
         past.replay(self._index, zxid, self._progress)

@@ -1,4 +1,4 @@
-"""Works out whether Apache ZooKeeper starts on a data directory, and with which txns.
+"""Looks for obstacles to Apache ZooKeeper's start on a data directory, and works out which txns it would load.
 
 This follows the steps of Apache's loader, which differs from the other readers here. It goes by the names of files, it
 takes any `log.<zxid>.*` for a log, and it stops at some damage that costs no data, while it overlooks other damage that
@@ -7,50 +7,79 @@ does. Apache stops at the first problem. This goes on, so that one run names the
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterator, Sequence
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import dropwhile
 from pathlib import Path
-from struct import Struct
 from typing import BinaryIO, Final, NamedTuple
-from zlib import adler32
 
 from zkstore.apache import txns
+from zkstore.apache.replay_failures import ROOT_LIMITS, WatchedTree
+from zkstore.errors import FormatTooNewError
 from zkstore.model.integers import hex_text
+from zkstore.model.paths import text_of
+from zkstore.model.quota_paths import QUOTA_ROOT
+from zkstore.model.record import IMAGE_OVERHEAD
 from zkstore.model.zxid import epoch_of
-from zkstore.offline.apache import snappy
-from zkstore.offline.apache.layout import ApacheFile
-from zkstore.offline.apache.log_index import Conflict, follows, holds_txns
-from zkstore.offline.apache.log_reader import MAGIC
-from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
+from zkstore.offline.apache import past_trees, snappy, snapshot_reader
+from zkstore.offline.apache.layout import Homes, first_line, number_in
+from zkstore.offline.apache.log_index import (
+    FILE_HEADER_BYTES,
+    MAGIC,
+    Block,
+    Conflict,
+    Stop,
+    follows,
+    holds_txns,
+    read_blocks,
+    zxid_in_name,
+)  # fmt: skip
+from zkstore.offline.apache.past_trees import PastTree
+from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER, SEAL_END
 from zkstore.offline.inspection.report import Kind
 
-Release = tuple[int, ...]
+NOT_CHECKED: Final = (
+    "zoo.cfg", "whether myid exists", "system properties", "the heap and stack", "free disk space", "ports",
+    "the permissions of the server's user", "the other members",
+)  # fmt: skip
+"""What can also keep Apache from starting."""
 
-_FIRST: Final[Release] = (0,)
-_LAST: Final[Release] = (99,)
-_NAME: Final = re.compile(r"[a-z]+\.([0-9a-fA-F]{1,16})(?:\..*)?")
-_LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")
-_ENTRY_HEADER: Final = Struct(">qi")
-_ZXID_AND_KIND: Final = Struct(">12xq8xi")
-_FILE_HEADER_BYTES: Final = 16
-_SEAL_END: Final = b"\0\0\0\1/"
 _COMPRESSIONS: Final = {".gz": b"\x1f\x8b", ".snappy": snappy.MAGIC}
 _EXTRA_BYTES_MIN: Final = 1024
 _REPAIR: Final = "write a repaired copy with `zkstore verify --repair-to NEWDIR`, which lists what is lost"
 
+# The second group of releases looks up ACLs as it replays. The third also renews the ACL of a znode that exists.
+_OLD_ACLS: Final = "up to 3.8.3, 3.9.0 and 3.9.1"
+_CHECKED_ACLS: Final = "3.8.4, 3.9.2, 3.9.3 and Debian's 3.8.0"
+_RENEWED_ACLS: Final = "since 3.8.5 and 3.9.4"
 
-class Homes(NamedTuple):
-    """The version-2 folders of a server's dataDir and dataLogDir. Without a dataLogDir they are the same."""
 
-    snapshots: Path
-    logs: Path
+class ApacheFile(NamedTuple):
+    """A snapshot or a log file: the zxid in its name, and its path."""
+
+    zxid: int
+    path: Path
 
 
 class SnapshotState(NamedTuple):
-    """What reading a snapshot has shown: why it cannot be loaded, or "", and the size of its largest value."""
+    """What reading a snapshot has shown.
+
+    Attributes:
+        damage: why it cannot be loaded, or "".
+        is_suspect: whether an intact txn may fail on it; see `replay_failures`.
+    """
 
     damage: str
-    data_bytes_max: int
+    data_bytes_max: int = 0
+    is_suspect: bool = False
+
+    @classmethod
+    def of(cls, past: PastTree) -> SnapshotState:
+        """Return the state of the snapshot that `past` was just read from."""
+        longest = max(map(len, past.tree.nodes.values()), default=0)
+        is_suspect = ROOT_LIMITS in past.tree.nodes or bool(past.tree.missing_acl_keys())
+        return cls(past.damage, longest - IMAGE_OVERHEAD, is_suspect)
 
 
 class Problem(NamedTuple):
@@ -59,7 +88,7 @@ class Problem(NamedTuple):
     Attributes:
         message: what Apache prints, or "" if it prints nothing.
         kind: what it means for the data. `Kind.REFUSED` if Apache stops.
-        since, before: the releases that it concerns.
+        releases: those that it concerns, in words, or "" for all.
     """
 
     file: Path
@@ -67,15 +96,7 @@ class Problem(NamedTuple):
     cause: str
     cure: str
     kind: Kind = Kind.REFUSED
-    since: Release = _FIRST
-    before: Release = _LAST
-
-    @property
-    def releases(self) -> str:
-        """The releases in words, or "" for all."""
-        if self.since != _FIRST:
-            return f"since {'.'.join(map(str, self.since))}"
-        return "" if self.before == _LAST else f"before {'.'.join(map(str, self.before))}"
+    releases: str = ""
 
     @property
     def text(self) -> str:
@@ -100,23 +121,22 @@ class Startup(NamedTuple):
         """The problems that stop at least some releases."""
         return [problem for problem in self.problems if problem.kind is Kind.REFUSED]
 
-    def first_refusal(self, release: Release) -> Problem | None:
-        """Return the problem at which this release stops, or None if it starts."""
-        return next((each for each in self.refusals if each.since <= release < each.before), None)
-
 
 def predict(
     homes: Homes,
-    read: Callable[[Path], SnapshotState],
+    states: Mapping[Path, SnapshotState],
     *,
     end_zxid: int = 0,
     conflicts: Sequence[Conflict] = (),
     maxbuffer_bytes: int = JUTE_MAXBUFFER,
 ) -> Startup:
-    """Follow a start on these folders. `end_zxid` is the last zxid that their files show. Raises OSError."""
+    """Follow a start on these folders. Raises OSError.
+
+    `states` has the snapshots that were read already, and `end_zxid` is the last zxid that the files show.
+    """
     loader = _Loader(homes, maxbuffer_bytes)
     loader.check_places()
-    loader.load_snapshot(read)
+    loader.load_snapshot(states)
     loader.replay_logs(end_zxid, conflicts)
     problems = [*_id_problems(homes.snapshots.parent / "myid"), *loader.problems]
     problems += epoch_problems(homes.snapshots, loader.zxid)
@@ -125,9 +145,15 @@ def predict(
 
 def _named(home: Path, prefix: str) -> list[ApacheFile]:
     """Return the files that Apache takes for a "snapshot" or a "log", oldest first."""
-    matches = filter(None, (_NAME.fullmatch(file.name) for file in home.glob(f"{prefix}.*")))
-    files = (ApacheFile(int(match[1], 16), home / match[0]) for match in matches)
-    return sorted(file for file in files if file.zxid >> 63 == 0)
+    files = (file for file in home.iterdir() if file.name.startswith(prefix)) if home.exists() else ()
+    return sorted(ApacheFile(zxid, file) for file in files if (zxid := zxid_in_name(file)) is not None)
+
+
+def _read_state(file: Path) -> SnapshotState:
+    try:
+        return SnapshotState.of(past_trees.from_snapshot(file, 0, lambda _: None))
+    except FormatTooNewError as error:
+        return SnapshotState(error.problem)
 
 
 def field_bytes_max(maxbuffer_bytes: int) -> int:
@@ -154,6 +180,8 @@ class _Loader:
         self._last_zxid = 0  # of the txn that was replayed last, which need not be the highest
         self._is_continuous = True  # False after a problem, behind which a gap is no news
         self._disorder = ""
+        self._is_suspect = False
+        self._blocks: list[Block] = []  # those that it reads
         self._large: list[tuple[int, int]] = []  # for each txn above the limit: its problem's index, and its size
 
     def _add(self, file: Path, message: str, cause: str, cure: str, kind: Kind = Kind.REFUSED) -> None:
@@ -172,7 +200,7 @@ class _Loader:
 
     # --- the snapshot -----------------------------------------------------------------------------
 
-    def load_snapshot(self, read: Callable[[Path], SnapshotState]) -> None:
+    def load_snapshot(self, states: Mapping[Path, SnapshotState]) -> None:
         skipped: list[Problem] = []
         has_candidates = False
         for zxid, file in reversed(self._snapshots):
@@ -182,7 +210,7 @@ class _Loader:
                 skipped.append(Problem(file, message, f"{file.name} {flaw}, and is skipped", cure, Kind.REDUNDANT))
                 continue
             has_candidates = True
-            damage, data_bytes = read(file)
+            damage, data_bytes, self._is_suspect = states.get(file) or _read_state(file)
             if not damage and data_bytes <= self._field_bytes_max:
                 self.snapshot, self._snapshot_zxid, self.zxid = file, zxid, zxid
                 self.problems += skipped
@@ -224,6 +252,8 @@ class _Loader:
         if self._large:
             at, cure = self._large[0][0], maxbuffer_cure(max(size for _, size in self._large))
             self.problems[at] = self.problems[at]._replace(cure=cure)
+        if self.snapshot is not None and self._is_suspect:
+            self._apply_txns(self.snapshot)
         replayed = [conflict for conflict in conflicts if conflict.zxid > self._snapshot_zxid]
         for conflict in replayed:
             cure = (
@@ -242,17 +272,17 @@ class _Loader:
             self._add(self._homes.logs, "", cause, _REPAIR, Kind.MISSING)
 
     def _read_header(self, log: ApacheFile, content: BinaryIO) -> bool:
-        file, header = log.path, content.read(_FILE_HEADER_BYTES)
+        file, header = log.path, content.read(FILE_HEADER_BYTES)
         magic = int.from_bytes(header[:4], signed=True)
-        if len(header) == _FILE_HEADER_BYTES and magic == MAGIC:
+        if len(header) == FILE_HEADER_BYTES and magic == MAGIC:
             return True
         removal = f"move {file.name} out of {file.parent.name}. It holds no txn"
-        if len(header) < _FILE_HEADER_BYTES:
+        if len(header) < FILE_HEADER_BYTES:
             cause = (
                 f"{file.name} {'ends within its header' if header else 'is empty'}, as after a crash or on a full disk"
             )
-            before = (3, 9, 3) if not header and log == self._logs[-1] else _LAST  # Later ones delete it.
-            self.problems.append(Problem(file, "java.io.EOFException", cause, removal, before=before))
+            releases = "before 3.9.3" if not header and log == self._logs[-1] else ""  # Later ones delete it.
+            self.problems.append(Problem(file, "java.io.EOFException", cause, removal, releases=releases))
             return True
         cause, cure = f"the header of {file.name} is damaged", self._log_cure(log)
         if header.startswith(_COMPRESSIONS[".gz"]):
@@ -266,33 +296,31 @@ class _Loader:
 
     def _read_entries(self, log: ApacheFile, content: BinaryIO) -> bool:
         """Replay a log's entries, and return False if Apache stops at one, behind which it cannot be followed."""
-        read, size = content.read, log.path.stat().st_size
-        while len(head := read(_ENTRY_HEADER.size)) == _ENTRY_HEADER.size:
-            checksum, length = _ENTRY_HEADER.unpack(head)
-            body = read(length) if 0 < length < size else b""
-            is_complete = bool(body) and read(1) == b"B"
-            if is_complete and length >= txns.HEADER_BYTES and adler32(body) == checksum:
+        at = FILE_HEADER_BYTES
+        for block, bodies in read_blocks(log.path, content, at):
+            self._blocks.append(block)
+            at += block.size_bytes
+            for body in bodies:
                 self._replay(log, body)
-                continue
-            if not 0 <= length <= self._field_bytes_max:
-                message = "java.lang.NullPointerException" if length == -1 else f"Unreasonable length = {length}"
-                what = "has a damaged length, so a larger jute.maxbuffer does not help"
-            elif is_complete and adler32(body) != checksum:
-                message, what = "CRC check failed", "fails its checksum"
-            else:
-                break  # Apache takes this for the end of the file.
-            cause = f"an entry of {log.path.name} {what}"
-            self._add(log.path, message, cause, self._log_cure(log))
-            return False
-        return True
+        stop = Stop.read(content, at)
+        if not 0 <= stop.length <= self._field_bytes_max:
+            message = "java.lang.NullPointerException" if stop.length == -1 else f"Unreasonable length = {stop.length}"
+            what = "has a damaged length, so a larger jute.maxbuffer does not help"
+        elif stop.length and stop.trailer == b"B":
+            message, what = "CRC check failed", "fails its checksum"
+        else:
+            return True  # Apache takes this for the end of the file.
+        self._add(log.path, message, f"an entry of {log.path.name} {what}", self._log_cure(log))
+        return False
 
     def _replay(self, log: ApacheFile, body: bytes) -> None:
-        zxid, kind = _ZXID_AND_KIND.unpack_from(body)
+        session_id, _, zxid, _, kind = txns.HEADER.unpack_from(body)
+        self._is_suspect = self._is_suspect or QUOTA_ROOT in body
         if len(body) > self._field_bytes_max:
             if not self._large:
                 what = "the end of" if kind == txns.CLOSE_SESSION else "a write of"
                 cause = (
-                    f"the txn {zxid:#x} in {log.path.name}, {what} session {hex_text(txns.header_of(body).session_id)},"
+                    f"the txn {zxid:#x} in {log.path.name}, {what} session {hex_text(session_id)},"
                     f" is intact, but its {len(body):,} bytes are too many for jute.maxbuffer"
                 )
                 self._add(log.path, f"Unreasonable length = {len(body)}", cause, "")
@@ -308,6 +336,28 @@ class _Loader:
             if zxid > self.zxid:
                 self.zxid = zxid
 
+    def _apply_txns(self, snapshot: Path) -> None:
+        """Load the snapshot once more, and look for intact txns at which Apache's replay fails."""
+        snapshot_reader.read(snapshot, lambda _: None, tree := WatchedTree())
+        tree.begin()
+        bodies = (body for block in self._blocks for body in block.bodies())
+        for body in dropwhile(lambda each: txns.header_of(each).zxid <= self._snapshot_zxid, bodies):
+            with suppress(*past_trees.TXN_ERRORS):  # The check of the txns has reported it.
+                txns.apply(tree, txns.header_of(body), body)
+        if failure := tree.quota_failure:
+            cause = f"a client has written {text_of(failure.path)}, and the quota accounting fails on it"
+            self._add(snapshot, failure.message, cause, _REPAIR)
+        lack = f"{snapshot.name} was written while ACLs were added, and lacks some"
+        old, new = tree.caches
+        for cache, releases in ((old, _OLD_ACLS), (old, _CHECKED_ACLS), (new, _RENEWED_ACLS)):
+            if (failure := cache.failure) and releases != _OLD_ACLS:
+                cause = f"{lack}. A txn needs that of {text_of(failure.path or b'/')}"
+                self.problems.append(Problem(snapshot, failure.message, cause, _REPAIR, releases=releases))
+            elif paths := cache.wrong_paths(tree):
+                more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
+                cause = f"{lack}. It starts with a wrong ACL, or none, for {text_of(paths[0] or b'/')}{more}"
+                self.problems.append(Problem(snapshot, "", cause, _REPAIR, Kind.DAMAGED, releases))
+
     def _note_jump(self, file: Path, zxid: int, kind: int) -> None:
         if zxid < self.zxid:
             self._disorder = self._disorder or f"{self.zxid}(highestZxid) > {zxid}(next log) for type {kind}"
@@ -318,8 +368,8 @@ class _Loader:
         silent = Problem(file, "", f"{cause}, and it starts without them", cure, Kind.MISSING)
         if self._last_zxid and epoch_of(zxid) == epoch_of(self.zxid):
             message = f"Committed proposal cached out of order: {zxid:#x} is not the next proposal of {self.zxid:#x}"
-            self.problems.append(Problem(file, message, cause, cure, since=(3, 9, 4)))
-            silent = silent._replace(before=(3, 9, 4))
+            self.problems.append(Problem(file, message, cause, cure, releases="since 3.9.4"))
+            silent = silent._replace(releases="before 3.9.4")
         self.problems.append(silent)
 
     def _log_cure(self, log: ApacheFile) -> str:
@@ -341,10 +391,10 @@ def _outward_flaw(file: Path) -> str:
         return "is empty"
     with file.open("rb") as content:
         head = content.read(len(snappy.MAGIC))
-        content.seek(max(size - len(_SEAL_END), 0))
+        content.seek(max(size - len(SEAL_END), 0))
         end = content.read()
     magic = _COMPRESSIONS.get(file.suffix.lower())
-    if head.startswith(magic) if magic else end == _SEAL_END:
+    if head.startswith(magic) if magic else end == SEAL_END:
         return ""
     if magic or head.startswith(tuple(_COMPRESSIONS.values())):
         return "is not compressed as its name says"
@@ -352,12 +402,6 @@ def _outward_flaw(file: Path) -> str:
 
 
 # --- the small files ----------------------------------------------------------------------------------
-
-
-def number_in(file: Path) -> int | None:
-    """Return the number in an epoch file or in myid as Java parses it, or None if there is none."""
-    line = _first_line(file) if file.is_file() else None
-    return int(line) if line is not None and _LONG.fullmatch(line) else None
 
 
 def epoch_problems(home: Path, zxid: int) -> Iterator[Problem]:
@@ -401,20 +445,17 @@ def _epoch_cure(file: Path, epoch: int) -> str:
 
 
 def _id_problems(file: Path) -> Iterator[Problem]:
+    cure = "write the N of its line server.N into myid, and nothing else"
     if file.is_file() and number_in(file) is None:
-        cure = "write the N of its line server.N into myid, and nothing else"
         yield Problem(file, f"serverid {_shown(file)} is not a number", _no_number(file), cure)
-
-
-def _first_line(file: Path) -> bytes | None:
-    with file.open("rb") as content:
-        return next(iter(content.read(64).splitlines()), None)
+    elif os.path.lexists(file) and not file.is_file():
+        yield Problem(file, "myid file is missing", "myid is a broken link or a folder, which stops a member", cure)
 
 
 def _shown(file: Path) -> str:
-    line = _first_line(file)
+    line = first_line(file)
     return "null" if line is None else repr(line)[2:-1]
 
 
 def _no_number(file: Path) -> str:
-    return f"{file.name} " + ("is empty" if _first_line(file) is None else f"holds '{_shown(file)}', not just a number")
+    return f"{file.name} " + ("is empty" if first_line(file) is None else f"holds '{_shown(file)}', not just a number")

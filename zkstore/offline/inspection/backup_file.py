@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import pairwise
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -42,9 +42,7 @@ def open_backup(path: Path) -> tuple[SourceInfo, list[tuple[int, Opener]], Segme
     with _open(path) as file:
         index = backup_format.read_index(file, path)
         version = backup_format.format_of(file)
-    images: list[tuple[int, Opener]] = []
-    for place in index.images:
-        images.append((place.zxid, _opener(path, place)))
+    images: list[tuple[int, Opener]] = [(place.zxid, partial(BackupImage, path, place)) for place in index.images]
     log = None if index.log is None or not index.log.blocks else BackupLog(path, index, index.log)
     return _source_info(path, index, version, log), images, log
 
@@ -144,7 +142,7 @@ class BackupLog:
         if number < 0:
             return None
         block = self._block(blocks[number][1])
-        return block[bisect_right(block, zxid, key=_zxid_of) - 1]
+        return block[bisect_right(block, zxid, key=attrgetter("first_zxid")) - 1]
 
     def close(self) -> None:
         self._block.cache_clear()
@@ -152,14 +150,6 @@ class BackupLog:
 
     def _read_block(self, at: int) -> list[Segment]:
         return [segments_.decode(data) for data in backup_format.read(self._file, at, SEGMENTS, self._path)]
-
-
-def _zxid_of(segment: Segment) -> int:
-    return segment.first_zxid
-
-
-def _opener(path: Path, place: ImageEntry) -> Opener:
-    return lambda: BackupImage(path, place)
 
 
 def _open(path: Path) -> BinaryIO:

@@ -91,14 +91,17 @@ def pack_end(index_at: int) -> bytes:
 
 def read(file: BinaryIO, at: int, kind: int, where: Path) -> Any:
     """Return the content of the block at offset `at`, which must be of this kind. Raises DamageError."""
-    file.seek(at)
-    head = file.read(_HEAD.size)
-    if len(head) < _HEAD.size:
-        raise _damage(f"there is no block at byte {at}", where)
-    block_kind, length, crc = _HEAD.unpack(head)
-    if block_kind != kind or length > _CONTENT_BYTES_MAX:
-        raise _damage(f"there is no block of kind {kind} at byte {at}", where)
-    packed = file.read(length)
+    try:
+        file.seek(at)
+        head = file.read(_HEAD.size)
+        if len(head) < _HEAD.size:
+            raise _damage(f"there is no block at byte {at}", where)
+        block_kind, length, crc = _HEAD.unpack(head)
+        if block_kind != kind or length > _CONTENT_BYTES_MAX:
+            raise _damage(f"there is no block of kind {kind} at byte {at}", where)
+        packed = file.read(length)
+    except OSError as error:
+        raise _damage(f"the block at byte {at} cannot be read ({error.strerror})", where) from error
     if crc32(packed, crc32(bytes((kind,)))) != crc:
         raise _damage(f"the checksum of the block at byte {at} does not match its content", where)
     try:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from struct import error as StructError
 from typing import Final, NamedTuple
 
@@ -107,8 +107,10 @@ def _read(source: Source, image: ImageInfo) -> tuple[Records, dict[int, SessionR
         by_name = tables(file, file.newest())
         records, gaps = _read_table(file, by_name[b"znodes"].root.page, source.damage)
         for value in _read_table(file, by_name[b"long"].root.page, source.damage)[0].values():
-            with suppress(StructError):
+            try:
                 records.update([tree_image.long_item(value)])
+            except StructError:
+                source.damage.append(DamageError("a znode with a long path cannot be read", where=image.path))
     return records, sessions, gaps
 
 

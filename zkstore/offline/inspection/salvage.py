@@ -44,10 +44,7 @@ class LostTxns(NamedTuple):
 
 def candidates(source: Source) -> list[int]:
     """Return the zxids at which the tree may be intact, newest first."""
-    zxids_reached = set()
-    for reach in source.info.reach:
-        for zxid in {reach.first_zxid, reach.last_zxid}:
-            zxids_reached.add(zxid)
+    zxids_reached = {zxid for reach in source.info.reach for zxid in reach}
     images = [image for image in (*source.info.snapshots, source.info.checkpoint) if image is not None]
     begins = {image.zxid for image in images} | (
         {0} if source.info.start.zxid == 0 and source.info.has_segments else set()
@@ -59,7 +56,7 @@ def candidates(source: Source) -> list[int]:
         try:
             zxids_reached.add(source.replay(begin, source.info.end.zxid).zxid)
         except (StorageError, StopIteration):
-            continue  # The image is unreadable.
+            continue  # The image is unreadable, which `views` reports.
     return sorted(zxids_reached, reverse=True)
 
 

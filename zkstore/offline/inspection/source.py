@@ -62,12 +62,9 @@ def open_source(path: Path, *, log_directory: Path | None = None) -> Source:
     """Open a data directory, a snapshot or a backup. For anything else, raise a StorageError that says what it is."""
     try:
         return _open(path, log_directory)
-    except PermissionError as error:
-        raise StorageError(
-            "cannot be read: Permission denied",
-            where=error.filename or path,
-            advice="Run this as the server's user, or as root",
-        ) from None
+    except OSError as error:
+        advice = "Run this as the server's user, or as root" if isinstance(error, PermissionError) else None
+        raise StorageError(f"cannot be read: {error.strerror}", where=error.filename or path, advice=advice) from None
 
 
 def _open(path: Path, log_directory: Path | None) -> Source:

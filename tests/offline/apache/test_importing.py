@@ -8,20 +8,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.offline.apache.incidents import refused
 from tests.trials import trials
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.server import Server, comparable_znodes
 from zkstore.apache import conversion
-from zkstore.errors import DamageError, FormatTooNewError, StorageError
+from zkstore.errors import FormatTooNewError, StorageError
 from zkstore.model.record import stat_of
-from zkstore.offline.apache import layout, recovery
-from zkstore.offline.apache.recovery import Recovery
+from zkstore.offline.apache import importing, layout
+from zkstore.offline.apache.past_trees import PastTree
 
 pytestmark = pytest.mark.thorough
 
 
-def recovered(root: Path, up_to: int | None = None, *, ignores_digests: bool = False) -> Recovery:
-    return recovery.recover(layout.find(root), lambda _: None, up_to_zxid=up_to, ignores_digests=ignores_digests)
+def recovered(root: Path, up_to: int | None = None, *, ignores_digests: bool = False) -> PastTree:
+    return importing.recover(layout.find(root), lambda _: None, up_to_zxid=up_to, ignores_digests=ignores_digests).past
 
 
 def creates(first: int, count: int) -> list[bytes]:
@@ -46,7 +47,7 @@ def test_a_snapshot_taken_while_writes_went_on_becomes_the_exact_tree(
     for start, bodies in ((0, server.bodies[:split]), (split, server.bodies[split:])):
         if bodies:
             files[f"log.{start + 1:x}"] = formats.log(bodies)
-    found = recovered(formats.place(root, files))
+    found = recovered(formats.place(root, {"log.1": formats.log([])} | files))
     assert found.zxid == len(server.bodies)
     assert comparable_znodes(found.tree) == comparable_znodes(server.trees[-1])
     assert found.tree.sessions == server.trees[-1].sessions
@@ -64,16 +65,36 @@ def test_the_newest_intact_snapshot_is_used_and_the_others_are_reported(tmp_path
             "log.1": formats.log(creates(1, 4)),
         },
     )
-    found = recovered(root)
-    assert found.snapshot is not None
-    assert (found.snapshot.path.name, found.zxid, found.txns) == ("snapshot.0", 4, 4)
-    assert [note.split()[0] for note in found.notes] == ["snapshot.3.gz", "snapshot.2"]
+    found = importing.recover(layout.find(root), lambda _: None)
+    assert (found.past.name, found.past.zxid, found.past.txns) == ("snapshot.0", 4, 4)
+    assert [Path(each.where).name for each in found.report.findings] == ["snapshot.3.gz", "snapshot.2"]
+
+
+def test_a_corrupt_snapshot_is_passed_over_only_on_request(tmp_path: Path) -> None:
+    whole = formats.snapshot()
+    files = {"snapshot.0": whole, "snapshot.2": whole.replace(b"quota", b"quote"), "log.1": formats.log(creates(1, 4))}
+    with refused(r"snapshot\.2: the checksum.*--up-to 0x4 "):
+        recovered(formats.place(tmp_path, files))
+    assert recovered(tmp_path, 4).zxid == 4
+
+
+def test_the_logs_before_the_snapshot_are_not_read(tmp_path: Path) -> None:
+    files = {"snapshot.2": formats.snapshot(), "log.1": b"damaged", "log.3": formats.log(creates(3, 2))}
+    assert recovered(formats.place(tmp_path, files)).zxid == 4
+
+
+def test_an_end_zxid_does_not_excuse_damage_at_the_end_of_an_epoch(tmp_path: Path) -> None:
+    first = formats.log(creates(0x100000001, 2)).replace(b"/z4294967298", b"/y4294967298")
+    files = {"snapshot.0": formats.snapshot(), "log.100000001": first}
+    formats.place(tmp_path, files | {"log.200000001": formats.log(creates(0x200000001, 1))})
+    with refused("is corrupt.*--up-to 0x100000001 "):
+        recovered(tmp_path, 0x200000001)
 
 
 def test_nothing_is_imported_where_the_logs_end_before_a_snapshot_that_cannot_be_read(tmp_path: Path) -> None:
     whole = formats.snapshot()
     root = formats.place(tmp_path, {"snapshot.0": whole, "snapshot.9": b"ZKSN", "log.1": formats.log(creates(1, 4))})
-    with pytest.raises(StorageError, match=r"snapshot\.9: the file is truncated.*end before it, at 0x4.*--up-to 0x4"):
+    with refused(r"snapshot\.9: the file is truncated.*end before it, at 0x4.*--up-to 0x4"):
         recovered(root)
     assert recovered(root, 4).zxid == 4
 
@@ -95,7 +116,7 @@ def test_every_flipped_bit_of_a_snapshot_is_found(
     at = data.draw(st.integers(0, len(content) - 1).filter(lambda at: not 8 <= at < 16), label="at")
     content[at] ^= 1 << data.draw(st.integers(0, 7), label="bit")
     root = formats.place(tmp_path_factory.mktemp("flipped"), {"snapshot.1e": bytes(content)})
-    with pytest.raises(StorageError):
+    with pytest.raises(StorageError, match=r"snapshot\.1e"):
         recovered(root)
 
 
@@ -110,17 +131,14 @@ def test_a_log_truncated_anywhere_ends_with_its_last_complete_entry(
     for padding in (b"", bytes(300)):
         content = formats.log(bodies, padding=0)[:cut] + padding
         root = formats.place(tmp_path_factory.mktemp("cut"), {"snapshot.0": formats.snapshot(), "log.1": content})
-        if padding and 0 < cut < 8:
-            with pytest.raises(StorageError):  # No server leaves half a header followed by zeros.
-                recovered(root)
-            continue
-        found = recovered(root)
-        assert found.zxid == sum(end <= cut for end in ends[1:])
-        if padding and 8 <= cut < 16:
-            continue  # The rest of the header consists of zeros anyway.
+        whole = sum(end <= cut for end in ends[1:])
+        found = importing.recover(layout.find(root), lambda _: None, up_to_zxid=whole)
+        assert found.past.zxid == whole
         # A smaller distance may cover only the leading zeros of a checksum.
-        if min(abs(cut - end) for end in ends) > 4:
-            assert found.notes
+        if cut > 16 and min(abs(cut - end) for end in ends) > 4:
+            assert found.report.warnings if padding else found.report.findings
+        if padding and cut >= 8:  # The rest of the header consists of zeros anyway.
+            assert recovered(root).zxid == whole
 
 
 def test_a_wrong_checksum_inside_a_log_names_file_offset_and_the_last_valid_txn(tmp_path: Path) -> None:
@@ -129,19 +147,17 @@ def test_a_wrong_checksum_inside_a_log_names_file_offset_and_the_last_valid_txn(
     third = 16 + sum(len(formats.entry(body)) for body in bodies[:2])
     content[third + 60] ^= 1
     root = formats.place(tmp_path, {"snapshot.0": formats.snapshot(), "log.1": bytes(content)})
-    with pytest.raises(
-        DamageError, match=rf"log\.1: the checksum .* at byte {third}, after the txn 0x2\. .*--up-to 0x2"
-    ):
+    with refused(rf"log\.1 is corrupt from byte {third} .*--up-to 0x2 "):
         recovered(root)
     found = recovered(root, 2)
     assert (found.zxid, b"/z2" in found.tree.nodes, b"/z3" in found.tree.nodes) == (2, True, False)
 
 
-def test_a_log_that_apaches_toolkit_has_repaired_is_pointed_to(tmp_path: Path) -> None:
+def test_a_log_that_apaches_toolkit_has_repaired_does_not_replace_the_damaged_one(tmp_path: Path) -> None:
     content = bytearray(formats.log(creates(1, 2)))
     content[60] ^= 1
     files = {"snapshot.0": formats.snapshot(), "log.1": bytes(content), "log.1.fixed": formats.log(creates(1, 2))}
-    with pytest.raises(DamageError, match=r"or put log\.1\.fixed, which .* in the place of log\.1$"):
+    with refused(r"log\.1 is corrupt"):
         recovered(formats.place(tmp_path, files))
 
 
@@ -154,7 +170,7 @@ def test_no_flipped_bit_makes_an_entry_the_last_one(tmp_path: Path) -> None:
         damaged = bytearray(content)
         damaged[at] ^= 1 << bit
         formats.place(root, {"log.1": bytes(damaged)})
-        with pytest.raises(DamageError, match=rf"log\.1: .* at byte {16 + size}\b.*--up-to 0x1 "):
+        with refused(rf"log\.1 is corrupt from byte {16 + size} .*--up-to 0x1 "):
             recovered(root)
         assert recovered(root, 1).zxid == 1
 
@@ -165,7 +181,7 @@ def test_garbage_after_the_end_of_a_log_is_harmless_if_the_next_log_continues_it
     files = {"snapshot.0": formats.snapshot(), "log.1": first, "log.3": formats.log(creates(3, 2))}
     assert recovered(formats.place(tmp_path, files)).zxid == 4
     (tmp_path / "version-2" / "log.3").unlink()
-    with pytest.raises(DamageError, match="there is more after it"):
+    with refused(r"log\.1 is corrupt.*--up-to 0x2 "):
         recovered(tmp_path)
 
 
@@ -190,7 +206,7 @@ def test_whatever_an_entry_holds_is_applied_or_refused(
         conversion.clean_up(tree, 2)
         assert len(list(conversion.records(tree, lambda _: None))) > 3
     except StorageError as error:
-        assert "log.1" in str(error) or "children of" in str(error)
+        assert "the txn 0x2, which cannot" in str(error) or "children of" in str(error)
 
 
 @settings(max_examples=trials(200))
@@ -203,25 +219,25 @@ def test_whatever_a_snapshot_holds_is_loaded_or_refused(
     content = server.snapshot(20, 20)[: -13 - 20 - 13]
     at = min(at, len(content))
     content = formats.sealed(content[:at] + noise + content[at + len(noise) :])
-    root = formats.place(tmp_path_factory.mktemp("noise"), {"snapshot.14": content})
+    root = formats.place(tmp_path_factory.mktemp("noise"), {"snapshot.14": content, "log.15": formats.log([])})
     try:
-        tree = recovered(root).tree
+        tree = recovered(root, 20, ignores_digests=True).tree
         conversion.clean_up(tree, 20)
         assert len(list(conversion.records(tree, lambda _: None))) > 3
     except StorageError as error:
-        assert "snapshot.14" in str(error) or "children of" in str(error) or "the ACL of" in str(error)
+        assert "snapshot.14" in str(error) or "children of" in str(error) or "as old as" in str(error)
 
 
 def test_missing_txns_are_named(tmp_path: Path) -> None:
     files = {"snapshot.0": formats.snapshot(), "log.1": formats.log(creates(1, 2)), "log.5": formats.log(creates(5, 2))}
-    with pytest.raises(DamageError, match=r"log\.5: the txns 0x3 to 0x4 are missing before this, at byte 16\..*0x2"):
+    with refused("the txns between 0x2 and 0x5.*--up-to 0x2 "):
         recovered(formats.place(tmp_path, files))
 
 
 def test_a_log_that_goes_back_to_what_was_never_there_is_refused(tmp_path: Path) -> None:
     bodies = [*creates(0x100000001, 2), *creates(0x200000001, 1), *creates(0x100000003, 1)]
     root = formats.place(tmp_path, {"snapshot.0": formats.snapshot(), "log.100000001": formats.log(bodies)})
-    with pytest.raises(DamageError, match="the txn 0x100000003 comes after 0x200000001"):
+    with refused("may mix two histories, from 0x100000003 on"):
         recovered(root)
 
 
@@ -233,7 +249,7 @@ def test_an_epoch_begins_with_its_first_txn(tmp_path: Path) -> None:
     }
     assert recovered(formats.place(tmp_path / "good", files)).zxid == 0x300000002
     files["log.300000001"] = formats.log(creates(0x300000002, 2))
-    with pytest.raises(DamageError, match="0x300000001 to 0x300000001 are missing"):
+    with refused("the txns between 0x2 and 0x300000002"):
         recovered(formats.place(tmp_path / "bad", files))
 
 
@@ -247,7 +263,7 @@ def test_an_unknown_txn_is_refused_as_newer(tmp_path: Path) -> None:
     root = formats.place(
         tmp_path, {"snapshot.0": formats.snapshot(), "log.1": formats.log([formats.body(1, 99, b"new")])}
     )
-    with pytest.raises(DamageError, match=r"txn 0x1 cannot be read \(a txn of type 99 is not known; a newer"):
+    with refused(r"txn 0x1, which cannot be read \(a txn of type 99 is not known; a newer"):
         recovered(root)
 
 
@@ -285,7 +301,7 @@ def test_a_digest_mismatch_is_refused_unless_digests_are_ignored(tmp_path: Path)
     server.run(10)
     bodies = [*server.bodies, formats.body(11, formats.CREATE_SESSION, formats.i32(1), digest=12345)]
     root = formats.place(tmp_path, {"snapshot.0": server.snapshot(0, 0), "log.1": formats.log(bodies)})
-    with pytest.raises(DamageError, match=r"log\.1: the tree's digest is .* 0000000000003039 at zxid 0xb.*--ignore"):
+    with refused("at 0xb fails the digest.*--up-to 0xa .*--ignore-digests"):
         recovered(root)
     assert recovered(root, ignores_digests=True).zxid == 11
     assert recovered(root, 10).zxid == 10
@@ -308,21 +324,18 @@ def test_a_snapshot_may_hold_part_of_the_txn_after_its_digest(tmp_path: Path) ->
         server.trees[-1]
     )
     files["log.1"] = formats.log(server.bodies[:7])
-    with pytest.raises(DamageError, match=r"snapshot\.7: the tree's digest"):
+    with refused(r"snapshot\.7 is fuzzy"):
         recovered(formats.place(tmp_path / "bad", files))
 
 
 @pytest.mark.parametrize("has_digests", [True, False])
-def test_a_snapshot_that_holds_more_than_the_logs_asks_for_the_log_directory(tmp_path: Path, has_digests: bool) -> None:
+def test_a_snapshot_that_holds_more_than_the_logs_is_refused(tmp_path: Path, has_digests: bool) -> None:
     """Servers before 3.6 write no digest, but the zxids in the znodes reveal it."""
     server = Server(4, digests=has_digests)
     server.run(20)
     fuzzy = server.snapshot(5 if has_digests else 12, 12, digest=has_digests)
     root = formats.place(tmp_path, {"snapshot.5": fuzzy, "log.1": formats.log(server.bodies[:9])})
-    with pytest.raises(
-        StorageError,
-        match=r"snapshot\.5: this snapshot holds some of the txns up to 0xc.*0x9.*--log-dir.*copied.*--up-to 0x9 ",
-    ):
+    with refused(r"snapshot\.5 is fuzzy.* up to 0xc.*--up-to 0x9 "):
         recovered(root)
     formats.place(root, {"snapshot.0": server.snapshot(0, 0, digest=has_digests)})
     assert comparable_znodes(recovered(root, 9).tree) == comparable_znodes(server.trees[9])
@@ -338,8 +351,7 @@ def test_a_snapshot_beyond_the_end_zxid_is_not_used(tmp_path: Path, has_digests:
         "log.1": formats.log(server.bodies),
     }
     found = recovered(formats.place(tmp_path, files), 8)
-    assert found.snapshot is not None
-    assert found.snapshot.zxid == 0
+    assert found.name == "snapshot.0"
     assert comparable_znodes(found.tree) == comparable_znodes(server.trees[8])
     with pytest.raises(StorageError, match="no snapshot is as old as 0x3"):
         recovered(formats.place(tmp_path / "late", {"snapshot.5": files["snapshot.5"]}), 3)
@@ -352,7 +364,7 @@ def test_snapshot_trailers_of_every_version_are_read(tmp_path: Path) -> None:
         ("3.9", formats.snapshot(digest=(9, 1371985504), last_zxid=9)),
         ("3.9 without digest", formats.snapshot(last_zxid=9)),
     ):
-        assert recovered(formats.place(tmp_path / name, {"snapshot.9": content})).zxid == 9
+        assert recovered(formats.place(tmp_path / name, {"snapshot.9": content}), 9).zxid == 9
     with pytest.raises(StorageError, match="which is no known ending"):
         recovered(formats.place(tmp_path / "more", {"snapshot.9": formats.snapshot() + b"more"}))
 

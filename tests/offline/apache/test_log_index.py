@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.offline.apache.incidents import refused
 from tools.harness.fake_apache import formats
-from zkstore.errors import DamageError
-from zkstore.offline.apache import layout, recovery
-from zkstore.offline.apache.log_reader import REPEATED
-from zkstore.offline.apache.recovery import Recovery
+from zkstore.offline.apache import importing, layout
+from zkstore.offline.apache.importing import Recovery
+from zkstore.offline.apache.log_index import REPEATED
 
 BODIES = [
     formats.body(1, formats.CREATE, formats.create("/a", b"", formats.OPEN, 1)),
@@ -23,7 +23,7 @@ def recovered(root: Path, snapshot_zxid: int, logs: dict[str, list[int]], up_to:
         nodes.append(formats.node("/a", b"", persisted=formats.stat(1, version=snapshot_zxid - 1)))
     files = {f"snapshot.{snapshot_zxid:x}": formats.snapshot(nodes)}
     files |= {name: formats.log([BODIES[zxid - 1] for zxid in zxids]) for name, zxids in logs.items()}
-    return recovery.recover(layout.find(formats.place(root, files)), lambda _: None, up_to_zxid=up_to)
+    return importing.recover(layout.find(formats.place(root, files)), lambda _: None, up_to_zxid=up_to)
 
 
 SENT_TWICE = {
@@ -37,21 +37,21 @@ SENT_TWICE = {
 @pytest.mark.parametrize("snapshot_zxid", [0, 2, 6, 9])
 def test_txns_that_were_logged_twice_are_applied_once_and_in_order(tmp_path: Path, snapshot_zxid: int) -> None:
     found = recovered(tmp_path, snapshot_zxid, SENT_TWICE)
-    assert (found.zxid, found.txns) == (12, 12 - snapshot_zxid)
-    assert found.tree.nodes[b"/a"].startswith(b"\0\0\0\x0212")
-    assert found.notes.count(REPEATED) == (snapshot_zxid < 6)
+    assert (found.past.zxid, found.past.txns) == (12, 12 - snapshot_zxid)
+    assert found.past.tree.nodes[b"/a"].startswith(b"\0\0\0\x0212")
+    assert found.report.warnings.count(REPEATED) == (snapshot_zxid < 9)
 
 
 def test_txns_that_were_logged_twice_also_work_with_an_end_zxid(tmp_path: Path) -> None:
     found = recovered(tmp_path, 6, SENT_TWICE, up_to=9)
-    assert (found.zxid, [file.path.name for file in found.logs]) == (9, ["log.7", "log.3"])
+    assert (found.past.zxid, [file.name for file in found.used]) == (9, ["snapshot.6", "log.3"])
 
 
 def test_missing_txns_are_an_error_unless_they_follow_the_end_zxid(tmp_path: Path) -> None:
     logs = {"log.1": [1, 2, 3], "log.6": [6, 7]}
-    with pytest.raises(DamageError, match=r"log\.6: the txns 0x4 to 0x5 are missing before this, .*--up-to 0x3"):
+    with refused("the txns between 0x3 and 0x6.*--up-to 0x3 "):
         recovered(tmp_path, 0, logs)
-    assert [recovered(tmp_path, 0, logs, up_to=zxid).zxid for zxid in (4, 5)] == [3, 3]
+    assert [recovered(tmp_path, 0, logs, up_to=zxid).past.zxid for zxid in (4, 5)] == [3, 3]
 
 
 def test_two_txns_of_one_zxid_are_refused(tmp_path: Path) -> None:
@@ -60,5 +60,5 @@ def test_two_txns_of_one_zxid_are_refused(tmp_path: Path) -> None:
         "log.1": formats.log(BODIES[:4]),
         "log.3": formats.log([formats.body(3, formats.DELETE, formats.delete("/a"))]),
     }
-    with pytest.raises(DamageError, match=r"log\.3: there are two txns 0x3, .* at byte 16\. .*--up-to 0x2 "):
-        recovery.recover(layout.find(formats.place(tmp_path, files)), lambda _: None)
+    with refused(r"log\.1 and log\.3 have two different txns with the zxid 0x3.*--up-to 0x2 "):
+        importing.recover(layout.find(formats.place(tmp_path, files)), lambda _: None)
