@@ -52,6 +52,7 @@ GROUPS: Final = {
     },
     "Test with Apache ZooKeeper": {
         "compare-replies": Command("apache.differential.cli", "check that zkstore replies as Apache does *"),
+        "compare-faults": Command("crash.comparison.cli", "check that clients suffer no more in faults *"),
         "test-observer": Command("apache.observer.cli", "check that an observer misses no transaction *"),
         "test-takeover": Command("apache.takeover.cli", "check that a takeover loses nothing *"),
         "start-apache": Command("harness.servers.apache_ensemble", "start an ensemble to try things on *"),

@@ -1,4 +1,7 @@
-"""Real clients under load notice no change of leader, as long as their own server stays in the quorum."""
+"""Real clients under load notice no change of leader, as long as their own server stays in the quorum.
+
+`python -m tools compare-faults` measures what the other clients suffer. One of its faults runs here.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,12 @@ from tests.interop.steady_clients import SteadyClient, connect_all
 from tests.trials import missing, require
 from tests.waiting import DEADLINE_MS, wait_until
 from tools.bench.delays import Delays
+from tools.crash.comparison import libraries
+from tools.crash.comparison.cli import run_all
+from tools.crash.comparison.clients import DEAD, LATE, LOST, OVERLAP, RELEASE, WAIT
+from tools.crash.comparison.run import Timing
 from tools.crash.nemesis.network import Namespaces
+from tools.harness.servers import under_test
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
@@ -86,9 +94,7 @@ def unseating(ensemble: RealEnsemble, leader: ServerWithDelays, kind: str) -> It
             undo.callback(leader.send, signal.SIGCONT)
         elif kind == "cut link":
             undo.callback(ensemble.network.heal)
-            for other in others:
-                ensemble.network.block(leader.server_id, other)
-                ensemble.network.block(other, leader.server_id)
+            ensemble.network.cut(leader.server_id, others)
         else:
             leader.send(signal.SIGTERM if kind == "SIGTERM" else signal.SIGKILL)
             undo.callback(leader.start)
@@ -135,3 +141,19 @@ def test_clients_stay_connected_each_write_happens_once_and_each_watch_fires(
         for kind in islice(cycle(KINDS), changes):
             change_leader(ensemble, pool, clients, kind)
         assert [each for server in ensemble.servers.values() for each in server.tracebacks()] == []
+
+
+def test_after_a_frozen_leader_the_living_keep_their_locks_and_the_dead_leave_nothing(tmp_path: Path) -> None:
+    """The sessions outlast the fault by far, so that a busy machine cannot change the outcome."""
+    if cures := libraries.missing():
+        missing("; ".join(cures.values()))
+    (results,) = run_all([under_test.zkstore()], ["leader-frozen"], Timing(1000, (20_000,)), 1, tmp_path)
+    assert results.failures == {}
+    suffered = results.suffered["leader-frozen"]
+    live = {client: values for client, values in suffered.items() if client.library != DEAD}
+    dead = {client: values for client, values in suffered.items() if client.library == DEAD}
+    assert {client.library for client in live} == set(libraries.NAMES)
+    assert [client for client, values in live.items() if values[LOST] or values[OVERLAP]] == []
+    assert max(values[WAIT] for values in live.values()) > 1, "no client has felt the fault"
+    assert [client for client, values in dead.items() if values[LATE] and not client.place] == []
+    assert max(values[RELEASE] for values in dead.values()) < 40, "a dead client has kept its lock"

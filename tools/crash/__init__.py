@@ -3,6 +3,7 @@
 crash_test   kills servers under load, and reports lost writes and recovery times
 nemesis/     injects a seeded plan of faults into an ensemble; `crash_test` and `upgrades` are built on it
 upgrades     rolling upgrades and downgrades under load
+comparison/  what real clients suffer under faults, beside Apache ZooKeeper and the last release
 torture/     the client's recipes under faults
 powercut/    recovery from the disk images that a power cut can leave
 failpoints/  triggers each failpoint in turn

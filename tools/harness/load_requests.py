@@ -14,7 +14,7 @@ from itertools import accumulate
 MODES = ("get", "set", "create", "exists", "children", "mix90")
 
 GET_DATA, SET_DATA, EXISTS, GET_CHILDREN2, CREATE, DELETE, CLOSE_SESSION, SYNC = 4, 5, 3, 12, 1, 2, -11, 9
-SEQUENTIAL = 2
+EPHEMERAL, SEQUENTIAL = 1, 2
 
 REPLY_HEADER_BYTES = 20
 """Length prefix, xid, zxid, error code."""

@@ -18,8 +18,6 @@ from tools.harness.command_line import Reporter
 from tools.harness.plans.faults import LEADER, Flap, Pause
 from tools.harness.real_runs.faults import (
     BOTH,
-    IN,
-    OUT,
     ClockStep,
     CrashPoint,
     Damage,
@@ -438,10 +436,7 @@ class FaultInjector:
         return network
 
     def _drop_packets(self, server_id: int, others: set[int], way: str, for_ms: int) -> None:
-        pairs = [(server_id, other) for other in others if way in (OUT, BOTH)]
-        pairs += [(other, server_id) for other in others if way in (IN, BOTH)]
-        for pair in pairs:
-            self._network.block(*pair)
+        pairs = self._network.cut(server_id, others, way)
 
         def undo() -> None:
             for pair in pairs:

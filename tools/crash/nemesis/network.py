@@ -11,10 +11,11 @@ from __future__ import annotations
 import os
 import subprocess
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final
 
+from tools.harness.real_runs.faults import BOTH, IN, OUT
 from tools.harness.servers.ensemble import ServerNetwork, ServerPorts
 
 CLIENTS: Final = 0
@@ -73,6 +74,14 @@ class Namespaces(ServerNetwork):
         if self._blocks[sender, receiver] == 1:
             where = (*self._neighbour(sender, "replace", receiver), "lladdr", _NOBODY, "nud", "permanent")
             _run(*where, "dev", self._device(sender))
+
+    def cut(self, server_id: int, others: Collection[int], way: str = BOTH) -> list[tuple[int, int]]:
+        """Block a server's packets from the others (IN), to them (OUT), or BOTH. Return the blocks."""
+        pairs = [(server_id, other) for other in others if way != IN]
+        pairs += [(other, server_id) for other in others if way != OUT]
+        for pair in pairs:
+            self.block(*pair)
+        return pairs
 
     def unblock(self, sender: int, receiver: int) -> None:
         """Remove one block. After the last one, the sender resolves the real address again."""

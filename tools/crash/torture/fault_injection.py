@@ -150,9 +150,7 @@ def _cut_off(mode: str) -> Callable[[FaultContext], Awaitable[bool]]:
         if network is None or not fitting:
             return False
         isolated = context.random.choice(fitting)
-        for other in context.cluster.servers.keys() - {isolated}:
-            network.block(isolated, other)
-            network.block(other, isolated)
+        network.cut(isolated, context.cluster.servers.keys() - {isolated})
         await trio.sleep(context.for_s)
         network.heal()
         return True

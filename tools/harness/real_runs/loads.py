@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import trio
 
 from tools.harness.load import Address
-from tools.harness.load_requests import connect_request, create_request
+from tools.harness.load_requests import EPHEMERAL, connect_request, create_request
 from tools.harness.real_runs.tree_comparison import USER
 from zkstore.client import OPEN_ACL, Acl, Client, Watch, connect
 from zkstore.errors import BadVersionError, ClientError, ConnectionLossError, RequestError, ZkStoreError
@@ -47,7 +47,6 @@ _REQUEST_TIMEOUT_S: Final = 10.0
 _SESSION_REQUESTS_MAX: Final = 400
 _PLACES: Final = 8
 _CONNECTED: Final = struct.Struct(">i4xi")
-_EPHEMERAL: Final = 1
 
 _WRITERS_OWN: Final = (Acl(31, "auth", ""), Acl(1, "world", "anyone"))
 _ACLS: Final = (OPEN_ACL, OPEN_ACL, _WRITERS_OWN, (Acl(31, "ip", "127.0.0.0/8"),))
@@ -315,7 +314,7 @@ class MixedWriter(LoadClient):
                 reply = await stream.receive_some()
                 if len(reply) >= _CONNECTED.size and _CONNECTED.unpack_from(reply)[1] > 0:
                     path = f"{self._place()}/left-{self._random.randrange(1000)}"
-                    await stream.send_all(create_request(1, path.encode(), b"", _EPHEMERAL))
+                    await stream.send_all(create_request(1, path.encode(), b"", EPHEMERAL))
                     await stream.receive_some()
 
     def _place(self) -> str:

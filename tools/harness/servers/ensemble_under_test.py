@@ -43,7 +43,7 @@ class EnsembleMember:
         self.directory = home / str(server_id) / "data"
         self.running: RunningServer | None = None
         self._server_id = server_id
-        self._program = replace(program, command=[*network.prefix(server_id), *program.command])
+        self.program = replace(program, command=[*network.prefix(server_id), *program.command])
         self._settings = {"clientPortAddress": self.address[0], **settings}
 
     def start(self) -> None:
@@ -51,9 +51,7 @@ class EnsembleMember:
         self.directory.mkdir(parents=True, exist_ok=True)
         if f"server.{self._server_id}" in self._settings:
             (self.directory / "myid").write_text(f"{self._server_id}\n")
-        self.running = RunningServer(
-            self._program, self.directory.parent, port=self.address[1], settings=self._settings
-        )
+        self.running = RunningServer(self.program, self.directory.parent, port=self.address[1], settings=self._settings)
 
     launch = start
 

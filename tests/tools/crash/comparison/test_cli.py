@@ -1,0 +1,96 @@
+"""Which cells get a mark, and what the last line and the exit code say. The runs are imitated."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import pytest
+
+from tools.crash.comparison import cli, libraries
+from tools.crash.comparison.clients import ClientId, everybody
+from tools.crash.comparison.faults import NETWORK
+from tools.crash.comparison.run import Results
+from tools.crash.comparison.table import MARGINS_TICKS, chance
+from tools.harness.servers import apache_ensemble, under_test
+from tools.harness.servers.under_test import ServerUnderTest
+
+CLIENTS = everybody(libraries.NAMES, (6000, 18_000))
+BUSY_KAZOO = {"kazoo", "busy", "6 s", "at the target"}
+
+Harm = Callable[[str, int, ClientId], float]
+"""Returns a client's value in all columns. It takes the program's name and the seed. An error fails the run."""
+
+Compare = Callable[..., tuple[int, list[str]]]
+
+
+@pytest.fixture
+def compare(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Compare:
+    monkeypatch.setattr(cli, "lacking", set)
+    monkeypatch.setattr(cli, "clean_up_on_sigterm", lambda: None)
+    monkeypatch.setattr(libraries, "missing", dict)
+    monkeypatch.setattr(apache_ensemble, "server_program", lambda _: ServerUnderTest("Apache", []))
+    monkeypatch.setattr(under_test, "release", lambda *_: ServerUnderTest("release", []))
+
+    def run(harm: Harm, *flags: str) -> tuple[int, list[str]]:
+        def results(program: str, names: Sequence[str], seed: int) -> Results:
+            try:
+                suffered = {client: dict.fromkeys(MARGINS_TICKS, harm(program, seed, client)) for client in CLIENTS}
+            except ZeroDivisionError:
+                return Results(failures=dict.fromkeys(names, "no leader"))
+            return Results("3.9.3-abc", dict.fromkeys(names, suffered))
+
+        monkeypatch.setattr(cli, "run_all", lambda all, names, _, seed, __: [results(p.name, names, seed) for p in all])
+        code = cli.main(["--only", "leader-unplugged", "--release", "old", *flags])
+        return code, capsys.readouterr().out.splitlines()
+
+    return run
+
+
+def test_the_sign_test_ignores_twins_within_the_margin() -> None:
+    assert chance([2] * 5 + [1, -1, 0], 1) == 1 / 32
+    assert chance([2, 2, -2], 1) == 1 / 2
+    assert chance([], 1) == 1
+
+
+def test_equal_programs_get_no_mark(compare: Compare, tmp_path: Path) -> None:
+    code, lines = compare(lambda _, __, client: client.number % 3, "--json", str(tmp_path / "figures"))
+    assert lines[0].startswith("Each cell shows zkstore / Apache 3.9.3 / old.")
+    assert (code, lines[-1]) == (0, "zkstore is worse in 0 of 5 cells of 1 of the 21 faults. Skipped: nothing.")
+    assert len(json.loads((tmp_path / "figures").read_text())) == 3 * len(CLIENTS)
+
+
+def test_one_kind_of_client_is_marked_even_if_all_others_are_better_off(compare: Compare) -> None:
+    code, lines = compare(lambda program, _, client: (program == "zkstore") == (client.traits >= BUSY_KAZOO))
+    assert code == 1
+    assert "* 6 / 146 / 146 |" in lines[4]
+    group = "6 clients (6 s, at the target, busy, kazoo)"
+    assert f"* leader-unplugged, sessions lost: 1.00 against 0.00 on old, as the mean of {group}" in lines
+    assert lines[-1].startswith("zkstore is worse in 2 of 5 cells")  # One second is within the margins of the times.
+
+
+@pytest.mark.parametrize(
+    "is_harmed",
+    [
+        pytest.param(lambda seed, client: seed == 1, id="once"),
+        pytest.param(lambda seed, client: client.number < 4, id="too few"),
+    ],
+)
+def test_bad_luck_gets_no_mark(compare: Compare, is_harmed: Callable[[int, ClientId], bool]) -> None:
+    assert compare(lambda program, seed, client: 9 * (program == "zkstore" and is_harmed(seed, client)))[0] == 0
+
+
+def test_a_run_that_fails_confirms_no_mark_and_is_no_success(compare: Compare) -> None:
+    code, lines = compare(lambda program, seed, _: 9 / (2 - seed) if program == "zkstore" else 0)
+    assert code == 2
+    assert lines[-1].endswith("Skipped: leader-unplugged on zkstore (no leader).")
+
+
+def test_what_is_missing_shows_in_the_last_line(compare: Compare, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cli, "lacking", lambda: {NETWORK})
+    monkeypatch.setattr(libraries, "missing", lambda: {"kazoo": "pip install kazoo"})
+    monkeypatch.setattr(apache_ensemble, "server_program", lambda _: None)
+    code, lines = compare(lambda *_: 0)
+    assert code == 2
+    assert all(each in lines[-1] for each in ("pip install kazoo", "needs network namespaces", "apt install zookeeper"))

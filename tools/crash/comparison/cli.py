@@ -1,0 +1,112 @@
+"""Runs the same faults and real clients on this code, on Apache ZooKeeper and on the last release, and compares them.
+
+It exits with 1 if this code is worse in a cell, with 2 if it had to skip something, and otherwise with 0.
+The manual's page on performance explains the faults and the columns.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import multiprocessing
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tools.bench.benchmark import subset_parser
+from tools.crash.comparison import libraries, table
+from tools.crash.comparison.clients import Suffered
+from tools.crash.comparison.faults import FAULTS
+from tools.crash.comparison.run import Results, Timing, lacking, run_faults
+from tools.harness import old_releases
+from tools.harness.command_line import clean_up_on_sigterm
+from tools.harness.servers import apache_ensemble, under_test
+from tools.harness.servers.under_test import ServerUnderTest, scratch
+
+
+def parser() -> argparse.ArgumentParser:
+    """Build the argument parser."""
+    arguments = argparse.ArgumentParser(description=__doc__)
+    add, last = arguments.add_argument, old_releases.RELEASES[-1]
+    add("--only", type=subset_parser(list(FAULTS)), default=tuple(FAULTS), help=f"any of {', '.join(FAULTS)}")
+    add("--release", action="append", metavar="COMMIT", help=f"a release to compare with; repeatable (default {last})")
+    apache_ensemble.add_version_command(arguments)
+    add("--zkstore-command", type=shlex.split, help="command to run instead of this checkout; a zoo.cfg is appended")
+    add("--seed", type=int, default=1, help="decides the clients' random choices (default 1)")
+    add("--work-dir", type=Path, help="keep the servers' data and logs in this new directory")
+    add("--json", type=Path, metavar="FILE", help="write every client's figures to FILE")
+    return arguments
+
+
+def run_all(
+    programs: Sequence[ServerUnderTest], names: Sequence[str], timing: Timing, seed: int, home: Path
+) -> list[Results]:
+    """Run the faults on all programs at the same time, so that a busy machine affects them alike."""
+    jobs = [(program, names, timing, seed, home / f"{seed}-{number}") for number, program in enumerate(programs)]
+    with multiprocessing.get_context("spawn").Pool(len(jobs)) as pool:
+        results = pool.starmap(run_faults, jobs, chunksize=1)
+        pool.close()
+        pool.join()
+    return results
+
+
+def _programs(options: argparse.Namespace, work: Path, skipped: list[str]) -> list[ServerUnderTest]:
+    programs = [under_test.zkstore(options.zkstore_command)]
+    if apache := apache_ensemble.server_program(options.version_command):
+        programs.append(apache)
+    else:
+        skipped.append("Apache (apt install zookeeper)")
+    for commit in dict.fromkeys(options.release or old_releases.RELEASES[-1:]):
+        try:
+            programs.append(replace(under_test.release(commit, work), name=commit))
+        except old_releases.NoHistoryError as error:
+            skipped.append(f"{commit} ({' '.join(str(error).split())})")
+    return programs
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the comparison, and print the table."""
+    options, timing = parser().parse_args(arguments), Timing()
+    if options.work_dir and options.work_dir.exists():
+        parser().error(f"{options.work_dir} exists already; name a new directory")
+    if options.json and not options.json.parent.is_dir():
+        parser().error(f"there is no directory {options.json.parent} for --json; create it")
+    clean_up_on_sigterm()
+    absent = lacking()
+    skipped = [f"the client for {name} ({cure})" for name, cure in libraries.missing().items()]
+    skipped += [f"{name} (needs {FAULTS[name].needs})" for name in options.only if FAULTS[name].needs in absent]
+    names = [name for name in dict.fromkeys(options.only) if FAULTS[name].needs not in absent]
+    with scratch(None) as work:
+        programs = _programs(options, work, skipped)
+        rows: dict[str, dict[str, list[Suffered]]] = {name: {each.name: [] for each in programs} for name in names}
+        marked: dict[str, list[table.Mark]] = {}
+        labels = {program.name: program.name for program in programs}
+        for seed in (options.seed, options.seed + 1):  # The second run repeats the faults that have a mark.
+            results = run_all(programs, names, timing, seed, (options.work_dir or work).resolve()) if names else []
+            for program, result in zip(programs, results, strict=False):
+                skipped += [f"{name} on {program.name} ({why})" for name, why in result.failures.items()]
+                for name, suffered in result.suffered.items():
+                    rows[name][program.name].append(suffered)
+                if program.name == "Apache" and result.version:
+                    labels["Apache"] = f"Apache {result.version.split('-')[0]}"
+            marked |= {name: table.marks(rows[name], timing.tick_ms / 1000) for name in names}
+            names = [name for name in names if marked[name]]
+    # A mark counts only if both programs have run its fault twice.
+    for name, runs in rows.items():
+        marked[name] = [mark for mark in marked[name] if len(runs[mark.other]) == len(runs[programs[0].name]) == 2]
+    print(f"Each cell shows {' / '.join(labels.values())}. A * marks where zkstore is worse beyond chance.\n")
+    print(table.text(rows, marked))
+    if options.json:
+        figures = [
+            {"fault": name, "program": program, "run": number, **client._asdict(), **values}
+            for name, runs in rows.items()
+            for program, each in runs.items()
+            for number, suffered in enumerate(each, 1)
+            for client, values in suffered.items()
+        ]
+        options.json.write_text(json.dumps(figures) + "\n")
+    count = len({(name, mark.column) for name, found in marked.items() for mark in found})
+    cells = f"{len(rows) * len(table.MARGINS_TICKS)} cells of {len(rows)} of the {len(FAULTS)} faults"
+    print(f"zkstore is worse in {count} of {cells}. Skipped: {'; '.join(skipped) or 'nothing'}.")
+    return 1 if count else 2 if skipped else 0
