@@ -14,5 +14,5 @@ observer_benchmark  `zkstore observe` on an Apache ensemble
 observer_pace       `zkstore observe` behind a fake leader that is faster than a real ensemble
 web_ui_benchmark    the web UI on a large tree
 
-The load generator is `tools.harness.load`, and `load_command` is its command line.
+The load generator is in `workloads/`, and `load_command` is its command line.
 """

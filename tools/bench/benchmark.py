@@ -15,7 +15,7 @@ With `--release`, the baseline is an earlier commit of zkstore, and the goal is 
 
 All servers run on this machine, with their data under the same directory. Each round runs a load on one server and then
 on the other, so that background activity affects both alike. A load's ratio is the quotient of the median rates. The
-load generator (`load.py`) runs in its own process, and spreads its clients evenly over an ensemble. Java is
+load generator runs in its own process, and spreads its clients evenly over an ensemble. Java is
 warmed up on each kind of load before it counts, except where its start is what is measured.
 """
 
@@ -27,32 +27,20 @@ import os
 import platform
 import shlex
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from tools.bench.measures import distance, instructions, manual_page, one_server, summary, three_servers, workloads
 from tools.bench.measures.plan import SIZE, MeasurePlan, Rows, progress
 from tools.harness import load, old_releases, report
+from tools.harness.command_line import subset_parser
 from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.under_test import ServerUnderTestError, scratch
 
 WARM_UP_S = 8.0
 """Java needs this long on each kind of load to compile it. With less, the ratios flatter zkstore."""
-
-
-def subset_parser(measures: Sequence[str]) -> Callable[[str], tuple[str, ...]]:
-    """Return an argparse type that parses a comma-separated subset of `measures`."""
-
-    def names(given: str) -> tuple[str, ...]:
-        """Split the list. Raise ArgumentTypeError, listing the valid names, if a name is unknown."""
-        chosen = tuple(name.strip() for name in given.split(","))
-        if unknown := set(chosen) - set(measures):
-            raise argparse.ArgumentTypeError(f"{', '.join(sorted(unknown))}: choose from {','.join(measures)}")
-        return chosen
-
-    return names
 
 
 def svg_file(given: str) -> Path:

@@ -15,20 +15,20 @@ import multiprocessing
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import NamedTuple
 
-from tools.bench.benchmark import subset_parser
 from tools.bench.heavy_loads import LOADS, HeavyLoad, Job
+from tools.bench.measures.workloads import started
 from tools.harness import load, report
+from tools.harness.command_line import subset_parser
 from tools.harness.load import Address, LoadError
 from tools.harness.load_requests import GET_DATA, read_request, set_request
 from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
-from tools.harness.servers.under_test import RunningServer, ServerUnderTest, ServerUnderTestError
+from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError
 
 PATH = b"/bystander"
 PAUSE_S = 0.003
@@ -92,28 +92,14 @@ def beside_bystander(address: Address, job: Job) -> Waits:
     return Waits(load.percentile(waits, 0.99) / 1000, max(waits) / 1000, job_s)
 
 
-@contextmanager
-def started(
-    program: ServerUnderTest, home: Path, count: int
-) -> Iterator[tuple[RunningServer | EnsembleUnderTest, Address, Address]]:
-    """Start one server or three. Yield them, the address for the load, and that for the bystander."""
-    if count == 1:
-        with RunningServer(program, home) as server:
-            server.wait_until_serving()
-            yield server, server.address, server.address
-    else:
-        with EnsembleUnderTest(program, home) as ensemble:
-            leader = ensemble.wait_until_serving()
-            yield ensemble, ensemble.addresses[leader], ensemble.addresses[leader - 1]
-
-
 def measure(
     program: ServerUnderTest, heavy: HeavyLoad, size: int, options: argparse.Namespace, *, is_alone: bool = False
 ) -> Waits | None:
     """Run one load on new servers, with a bystander unless it `is_alone`. If it fails, say why and return None."""
     try:
-        with under_test.scratch(options.work_dir) as home, started(program, home, options.servers) as running:
-            servers, address, bystanders_address = running
+        with under_test.scratch(options.work_dir) as home, started([program], home, options.servers) as [servers]:
+            leader = servers.wait_until_serving() if isinstance(servers, EnsembleUnderTest) else 0
+            address, bystanders_address = servers.addresses[leader], servers.addresses[leader - 1]
             with heavy.prepare(address, b"/warm", max(1, size // WARM_UP_PARTS)) as job:
                 job()
             with heavy.prepare(address, b"/load", size) as job:

@@ -35,10 +35,10 @@ from tools.harness.load import (
 from tools.harness.load_requests import (
     GET_DATA,
     REPLY_HEADER_BYTES,
+    STAT_BYTES,
     Nodes,
     create_request,
     read_request,
-    reply_bytes,
     set_request,
 )
 
@@ -51,6 +51,7 @@ CHUNK = 100
 """The number of requests in flight during setup, which is not measured."""
 
 _DATA = b"x" * 100
+_EMPTY_REPLY_BYTES = REPLY_HEADER_BYTES + 4 + STAT_BYTES
 _EVENT_BYTES = REPLY_HEADER_BYTES + 4 + 4 + 4 + len(PATH)
 
 
@@ -76,7 +77,7 @@ def watch(socks: Sequence[socket.socket]) -> None:
         for sock in chunk:
             sock.sendall(frame)
         for sock in chunk:
-            receive_exactly(sock, reply_bytes("get", len(_DATA)))
+            receive_exactly(sock, _EMPTY_REPLY_BYTES + len(_DATA))
 
 
 def read_all(socks: Sequence[socket.socket], nodes: Nodes, size: int, *, watch: bool) -> None:
@@ -86,7 +87,7 @@ def read_all(socks: Sequence[socket.socket], nodes: Nodes, size: int, *, watch: 
         for first in range(0, len(mine), CHUNK):
             chunk = mine[first : first + CHUNK]
             sock.sendall(b"".join(read_request(1, GET_DATA, nodes.path(node), watch=watch) for node in chunk))
-            receive_exactly(sock, len(chunk) * reply_bytes("get", size))
+            receive_exactly(sock, len(chunk) * (_EMPTY_REPLY_BYTES + size))
 
 
 def one_round(writer: UnmeasuredSession, socks: Sequence[socket.socket], epoll: select.epoll) -> tuple[float, float]:

@@ -15,7 +15,6 @@ from pathlib import Path
 
 from tools.bench.workloads import script as scripts
 from tools.bench.workloads import sockets
-from tools.harness import load
 from tools.harness.load import LoadError, LoadResult, parse_addresses, positive
 from tools.harness.load_requests import LISTED_CHILDREN, MODES, Nodes
 
@@ -62,7 +61,9 @@ def run(options: argparse.Namespace) -> LoadResult:
     """Run the load that the options describe."""
     common = options.addresses, options.mode, options.conns, options.depth, options.seconds
     if options.mode in MODES:
-        return load.run(*common, size=options.size, nodes=Nodes(options.nodes, options.parents, options.listed))
+        return sockets.run_plain(
+            *common, size=options.size, nodes=Nodes(options.nodes, options.parents, options.listed)
+        )
     return sockets.run(*common, is_tls=options.tls)
 
 

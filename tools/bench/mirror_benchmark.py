@@ -34,7 +34,7 @@ import anyio
 from kazoo.client import KazooClient
 from kazoo.recipe.cache import TreeCache, TreeEvent
 
-from tools.bench.benchmark import subset_parser
+from tools.harness.command_line import subset_parser
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import RunningServer, ServerUnderTestError
 from zkstore.client import Client, connect, connect_blocking

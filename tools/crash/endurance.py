@@ -15,17 +15,17 @@ from __future__ import annotations
 
 import argparse
 import json
-import selectors
-import socket
 import sys
 import time
-from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import Final
 
+from tools.bench.workloads.session import Counts, PlainSession
+from tools.bench.workloads.sockets import Clients, connected
 from tools.harness import load
 from tools.harness.load_requests import create_request, delete_request, set_request
 from tools.harness.servers import under_test
@@ -34,10 +34,7 @@ from zkstore.server.config.value_parsers import byte_count
 from zkstore.storage.durable_files import disk_usage_bytes
 
 _ROOT: Final = b"/endurance"
-_MIX: Final = (("set", 6), ("create", 2), ("delete", 2))
-_ERROR_AT: Final = slice(16, 20)
-_RECEIVE_BYTES: Final = 1 << 18
-_TURN_S: Final = 0.05
+_MIX: Final = ("set", "set", "set", "create", "delete")
 _MIB: Final = 1 << 20
 
 P99_GROWTH_MAX: Final = 1.5
@@ -74,97 +71,28 @@ class Minute:
 HEAD: Final = "minute requests/s    p50 ms    p99 ms   longest  disk MiB  resident  anonymous     written"
 
 
-class LoadWriter:
-    """One connection, which pipelines requests for its own znodes."""
-
-    def __init__(self, sock: socket.socket, number: int, nodes: int, size: int) -> None:
-        self.sock = sock
-        self.pending: deque[float] = deque()
-        self._random = Random(number)
-        self._prefix = b"%b/c%03d-" % (_ROOT, number)
-        self._nodes = nodes
-        self._size = size
-        self._made = 0
-        self._living: list[bytes] = []
-        self._unread = b""
-
-    def send(self, count: int, due_s: float) -> None:
-        """Send `count` more requests."""
-        self.pending.extend([due_s] * count)
-        self.sock.sendall(b"".join(self._request() for _ in range(count)))
-
-    def receive(self) -> int:
-        """Read replies and return their number. Raise LoadError if one is an error."""
-        received = self.sock.recv(_RECEIVE_BYTES)
-        if not received:
-            raise load.LoadError("the server closed the connection")
-        content = self._unread + received
-        at = count = 0
-        while len(content) >= at + 4:
-            end = at + 4 + int.from_bytes(content[at : at + 4], "big")
-            if end > len(content):
-                break
-            if content[at:end][_ERROR_AT] != bytes(4):
-                raise load.LoadError(f"error {int.from_bytes(content[at:end][_ERROR_AT], 'big', signed=True)}")
-            at, count = end, count + 1
-        self._unread = content[at:]
-        return count
-
-    def _request(self) -> bytes:
-        """Return the next request. It cannot fail, as no other client writes these znodes and the server keeps the
-        order.
-        """
-        (kind,) = self._random.choices([kind for kind, _ in _MIX], [weight for _, weight in _MIX])
-        if kind == "create" or not self._living:
-            kind = "create" if len(self._living) < self._nodes else "set"
-        if kind == "create":
-            self._made += 1
-            path = b"%b%08d" % (self._prefix, self._made)
-            self._living.append(path)
-            return create_request(1, path, self._random.randbytes(self._size))
-        at = self._random.randrange(len(self._living))
-        if kind == "delete":
-            self._living[at], self._living[-1] = self._living[-1], self._living[at]
-            return delete_request(1, self._living.pop())
-        return set_request(1, self._living[at], self._random.randbytes(self._size))
+def writes(number: int, nodes: int, size: int) -> Iterator[bytes]:
+    """Yield one connection's requests. None can fail, because they run in order and on its own znodes."""
+    random, living = Random(number), list[bytes]()
+    for made in count():
+        kind = random.choice(_MIX) if living else "create"
+        if kind == "create" and len(living) < nodes:
+            living.append(b"%b/c%03d-%08d" % (_ROOT, number, made))
+            yield create_request(1, living[-1], random.randbytes(size))
+        elif kind == "delete":
+            yield delete_request(1, living.pop(random.randrange(len(living))))
+        else:
+            yield set_request(1, random.choice(living), random.randbytes(size))
 
 
-def drive(writers: Sequence[LoadWriter], depth: int, rate: float, until_s: float) -> Iterator[tuple[float, int]]:
-    """Run the load until `until_s`, then drain it. Yield (latency in seconds, number of requests)."""
-    began_s = time.perf_counter()
-    sent = 0
-    with selectors.DefaultSelector() as selector:
-        for writer in writers:
-            selector.register(writer.sock, selectors.EVENT_READ, writer)
-        while (now_s := time.perf_counter()) < until_s or any(writer.pending for writer in writers):
-            if now_s < until_s and rate:
-                while sent < (now_s - began_s) * rate:
-                    writers[sent % len(writers)].send(1, began_s + sent / rate)
-                    sent += 1
-            elif now_s < until_s:
-                for writer in writers:
-                    if not writer.pending:
-                        writer.send(depth, now_s)
-            ready = selector.select(min(_TURN_S, 1 / rate) if rate else _TURN_S)
-            now_s = time.perf_counter()
-            for key, _ in ready:
-                writer = key.data
-                done = writer.receive()
-                for _ in range(done):
-                    yield now_s - writer.pending.popleft(), 1
-                if done and not rate and now_s < until_s:
-                    writer.send(done, now_s)
-
-
-def watch(
-    server: RunningServer, data: Path, writers: Sequence[LoadWriter], options: argparse.Namespace
-) -> Iterator[Minute]:
+def watch(server: RunningServer, data: Path, clients: Clients, options: argparse.Namespace) -> Iterator[Minute]:
     """Run the load, and yield the measurements of each minute."""
+    if not options.rate:
+        clients.start()
     for number in range(1, round(options.minutes * 60 / options.interval) + 1):
         began_s = time.perf_counter()
-        took_us: dict[int, int] = defaultdict(int)
-        for took_s, count in drive(writers, options.depth, options.rate, began_s + options.interval):
-            took_us[int(took_s * 1e6)] += count
+        until_s = began_s + options.interval
+        took_us = clients.pace_until(until_s, options.rate) if options.rate else clients.drive_until(until_s)
         elapsed_s = time.perf_counter() - began_s
         memory = server.memory()
         yield Minute(
@@ -246,12 +174,12 @@ def main(arguments: Sequence[str]) -> int:
                 server.wait_until_serving()
                 with load.setup_session(server.address) as caller:
                     caller.create_all(iter([_ROOT]), b"")
-                with load.sessions([server.address], options.connections) as socks:
-                    writers = [
-                        LoadWriter(sock, number, options.nodes, options.size) for number, sock in enumerate(socks)
-                    ]
+                counts = Counts()
+                frames = (writes(number, options.nodes, options.size) for number in range(options.connections))
+                sessions = [PlainSession(each, options.depth, counts) for each in frames]
+                with connected(server.addresses, sessions, counts) as clients:
                     print(HEAD, flush=True)
-                    for minute in watch(server, home / "data", writers, options):
+                    for minute in watch(server, home / "data", clients, options):
                         minutes.append(minute)
                         print(minute.line(), flush=True)
     except (ServerUnderTestError, load.LoadError, OSError) as error:

@@ -1,13 +1,14 @@
-"""Helpers for the fault-test programs: seed ranges, a work directory that is kept on failure, and SIGTERM handling."""
+"""Helpers for the programs: lists of names, seed ranges, a work directory that is kept on failure, and SIGTERM."""
 
 from __future__ import annotations
 
+import argparse
 import shutil
 import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import count
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -21,6 +22,19 @@ class _HasProblems(Protocol):
 
 
 _Outcome = TypeVar("_Outcome", bound=_HasProblems)
+
+
+def subset_parser(measures: Collection[str]) -> Callable[[str], tuple[str, ...]]:
+    """Return an argparse type that parses a comma-separated subset of `measures`."""
+
+    def names(given: str) -> tuple[str, ...]:
+        """Split the list. Raise ArgumentTypeError, listing the valid names, if a name is unknown."""
+        chosen = tuple(dict.fromkeys(name.strip() for name in given.split(",")))
+        if unknown := set(chosen) - set(measures):
+            raise argparse.ArgumentTypeError(f"{', '.join(sorted(unknown))}: choose from {','.join(measures)}")
+        return chosen
+
+    return names
 
 
 def seeds(first: int, until_s: float, stride: int = 1) -> Iterator[int]:

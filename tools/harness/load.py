@@ -1,13 +1,6 @@
-"""A lightweight load generator that speaks the ZooKeeper client protocol.
+"""Plain sockets that speak the ZooKeeper client protocol, to prepare and to measure a load.
 
-In a plain load, `conns` connections each keep `depth` requests of one kind in flight. The scripts of real programs
-(`tools.bench.workloads`) use the same connections and measurement. `tools.bench.load_command` is the command line.
-
-The generator shares the machine with the server, so it must cost little per request. Requests are prebuilt
-(`load_requests.py`) into a ring. Each connection walks the ring from a random position, and a batch is one slice of it.
-Replies are not decoded during the measurement: each reply's size follows from its request, so the number of bytes
-received tells how many requests are done. Whole replies are validated before the measurement (`verify`), a size and an
-error code at the start of each receive, and the exact byte count at the end (`drain`).
+The load generator is `tools.bench.workloads`, and `load_requests` builds the frames.
 
 This module imports nothing from zkstore, so that it cannot share a bug with the server that it measures.
 """
@@ -15,40 +8,26 @@ This module imports nothing from zkstore, so that it cannot share a bug with the
 from __future__ import annotations
 
 import gc
-import random
 import resource
-import select
 import socket
 import ssl
 import struct
-from bisect import bisect_right
-from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import dataclass
 from itertools import islice
-from time import perf_counter
+from time import perf_counter, process_time
 from typing import BinaryIO
 
 from tools.harness.load_requests import (
     CLOSE_SESSION,
-    CREATE,
-    CREATE_PREFIX,
     EXISTS,
-    GET_DATA,
     REPLY_HEADER_BYTES,
-    RING_REQUESTS,
-    STAT_BYTES,
     Nodes,
-    Ring,
-    build_ring,
     connect_request,
     create_request,
     read_request,
     request,
-    set_request,
-    sync_request,
 )
 
 HANDSHAKE_REPLY_BYTES = 41
@@ -68,7 +47,6 @@ REPLY_TIMEOUT_S = 30.0
 NODE_EXISTS, NO_NODE = -110, -101
 
 _REPLY = struct.Struct(">iiqi")
-_SIZE_AND_ERROR = struct.Struct(">i12xi")
 _INT = struct.Struct(">i")
 
 
@@ -252,24 +230,21 @@ class UnmeasuredSession:
         """Create znodes with pipelined requests. Existing znodes are left unchanged."""
         self.send_all((create_request(1, path, data) for path in paths), (0, NODE_EXISTS))
 
-    def set_all(self, paths: Iterator[bytes], data: bytes) -> None:
-        """Set the data of znodes with pipelined requests."""
-        self.send_all((set_request(1, path, data) for path in paths), (0,))
-
     def send_all(self, frames: Iterator[bytes], codes: tuple[int, ...]) -> None:
         """Send the requests, two chunks at a time. Raise LoadError if a reply's code is not in `codes`."""
         waiting = 0
         while chunk := list(islice(frames, FILL_CHUNK)):
             self.sock.sendall(b"".join(chunk))
-            self._expect(waiting, codes)
+            self.expect(waiting, codes)
             waiting = len(chunk)
-        self._expect(waiting, codes)
+        self.expect(waiting, codes)
 
-    def _expect(self, count: int, codes: tuple[int, ...]) -> None:
+    def expect(self, count: int, codes: tuple[int, ...] = (0,)) -> None:
+        """Read replies. Raise LoadError if one has another code."""
         for _ in range(count):
             _, error, _ = self.receive()
             if error not in codes:
-                raise LoadError(f"a write failed with error {error}")
+                raise LoadError(f"a request failed with error {error}")
 
 
 def fill(address: Address, nodes: Nodes, size: int) -> None:
@@ -283,160 +258,12 @@ def fill(address: Address, nodes: Nodes, size: int) -> None:
             client.create_all(map(nodes.listed_path, range(nodes.listed)), b"")
 
 
-def verify(address: Address, ring: Ring, count: int) -> None:
-    """Send the ring's first `count` requests, and validate each reply in full. Raise LoadError if one is wrong.
-
-    A sync comes first, because this server may lag behind the one that was filled.
-    """
-    with setup_session(address) as client:
-        client.call(sync_request(1, b"/"))
-        for number in range(count):
-            frame = bytes(ring.requests[ring.request_offsets[number] : ring.request_offsets[number + 1]])
-            client.sock.sendall(frame)
-            check_reply(frame, client.receive(), ring.headers[number][0] - 16)
-
-
-def check_reply(frame: bytes, reply: tuple[int, int, bytes], expected_bytes: int) -> None:
-    """Raise LoadError unless `reply` (xid, error, body) is the expected reply to the request `frame`."""
-    xid, error, body = reply
-    sent_xid, opcode = struct.unpack_from(">ii", frame, 4)
-    if error:
-        raise LoadError(f"request {frame!r} failed with error {error}")
-    if (xid, len(body)) != (sent_xid, expected_bytes):
-        raise LoadError(f"xid {xid} with {len(body)} bytes where {sent_xid} with {expected_bytes} bytes was due")
-    if opcode == GET_DATA and _INT.unpack_from(body, len(body) - 16)[0] != len(body) - STAT_BYTES - 4:
-        raise LoadError("the length of the data differs from the one in its Stat")
-    if opcode == CREATE and not body[4:].startswith(CREATE_PREFIX):
-        raise LoadError(f"a create returned the path {body[4:]!r}")
-
-
-# --- the measured loop ----------------------------------------------------------------------------
-
-
-class RingCursor:
-    """One connection's position in the ring.
-
-    `position` is the oldest request in flight, and the next one to send is always `depth` further on.
-    `received` is the position in the reply stream, on the scale of the ring's `reply_offsets`.
-    `batches` are the sends that still await replies, as (send time, requests left).
-    """
-
-    __slots__ = ("batches", "position", "receive", "received", "send", "sock")
-
-    def __init__(self, sock: socket.socket, ring: Ring, position: int) -> None:
-        # Blocking is safe: a receive follows readiness, and the requests in flight always fit the send buffer.
-        sock.settimeout(None)
-        self.sock = sock
-        self.receive: Callable[[bytearray], int] = sock.recv_into
-        self.send: Callable[[memoryview], None] = sock.sendall
-        self.position = position
-        self.received = ring.reply_offsets[position]
-        self.batches: deque[tuple[float, int]] = deque()
-
-    def start(self, ring: Ring, depth: int) -> None:
-        """Put the first `depth` requests in flight."""
-        first, last = ring.request_offsets[self.position], ring.request_offsets[self.position + depth]
-        self.batches.append((perf_counter(), depth))
-        self.send(ring.requests[first:last])
-
-
-def drive(
-    cursors: dict[int, RingCursor], epoll: select.epoll, ring: Ring, depth: int, deadline: float
-) -> dict[int, int]:
-    """Keep `depth` requests in flight on each connection until `deadline`. Return a latency histogram in µs.
-
-    A reply counts as received when the poll that reported it returns. The time that the generator spends on the other
-    connections of that poll is not the server's latency.
-    """
-    requests, request_offsets, reply_offsets = ring.requests, ring.request_offsets, ring.reply_offsets
-    length, lap = ring.length, ring.reply_offsets[ring.length]
-    counts: dict[int, int] = defaultdict(int)
-    buffer = bytearray(RECEIVE_BYTES)
-    header, clock, search = _SIZE_AND_ERROR.unpack_from, perf_counter, bisect_right
-    while True:
-        ready = epoll.poll(1.0, EVENTS_PER_POLL)
-        now = clock()
-        if now >= deadline:
-            return counts
-        for descriptor, _ in ready:
-            cursor = cursors[descriptor]
-            start = cursor.position
-            before = cursor.received
-            received = cursor.received = before + cursor.receive(buffer)
-            if before == reply_offsets[start] and header(buffer) != ring.headers[start]:
-                check_header(buffer, received - before, ring.headers[start])
-            end = search(reply_offsets, received, start, start + depth + 1) - 1
-            done = end - start
-            if not done:
-                if received == before:
-                    raise LoadError("the server closed the connection")
-                continue
-            sent = (clock(), done)
-            cursor.send(requests[request_offsets[start + depth] : request_offsets[end + depth]])
-            if end >= length:
-                end -= length
-                cursor.received -= lap
-            cursor.position = end
-            # The server works on the new requests while the finished ones are counted.
-            batches = cursor.batches
-            batches.append(sent)
-            while done:
-                began, taken = batches[0]
-                if taken <= done:
-                    batches.popleft()
-                else:
-                    batches[0] = (began, taken - done)
-                    taken = done
-                counts[int((now - began) * 1e6)] += taken
-                done -= taken
-
-
-def check_header(buffer: bytearray, received: int, expected: tuple[int, int]) -> None:
-    """Raise LoadError for a mismatched reply header, unless the header is merely incomplete."""
-    if received >= REPLY_HEADER_BYTES:
-        size, error = _SIZE_AND_ERROR.unpack_from(buffer)
-        raise LoadError(f"a reply of {size} bytes with error {error} where {expected[0]} bytes were due")
-
-
-def drain(cursors: Sequence[RingCursor], ring: Ring, depth: int) -> int:
-    """Receive exactly the bytes still in flight, and return the longest wait in µs. Raise LoadError if any are lost."""
-    longest_us = 0
-    for cursor in cursors:
-        due = ring.reply_offsets[cursor.position + depth] - cursor.received
-        cursor.sock.settimeout(REPLY_TIMEOUT_S)
-        receive_exactly(cursor.sock, due)
-        longest_us = max(longest_us, int((perf_counter() - cursor.batches[0][0]) * 1e6))
-    return longest_us
-
-
 def raise_open_files_limit(count: int) -> None:
     """Raise the soft limit of open files as far as needed and allowed."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = count + 64
     if soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(wanted, hard), hard))
-
-
-def run(
-    addresses: Sequence[Address], mode: str, conns: int, depth: int, seconds: float, *, size: int = 100, nodes: Nodes
-) -> LoadResult:
-    """Run one load: fill, verify, warm up for a tenth of the time, and measure for `seconds`."""
-    raise_open_files_limit(conns)
-    fill(addresses[0], nodes, size)
-    rng = random.Random(1)
-    # For a large tree, make the ring long enough to touch a good part of it.
-    ring = build_ring(mode, nodes, size, depth, rng, max(RING_REQUESTS, min(nodes.count // 10, 1 << 16)))
-    for address in addresses:
-        verify(address, ring, 100)
-    with sessions(addresses, conns) as socks:
-        cursors = [RingCursor(sock, ring, rng.randrange(ring.length)) for sock in socks]
-        by_descriptor = {cursor.sock.fileno(): cursor for cursor in cursors}
-        with select.epoll() as epoll:
-            for cursor in cursors:
-                epoll.register(cursor.sock, select.EPOLLIN)
-                cursor.start(ring, depth)
-            result = measure(mode, conns, depth, seconds, partial(drive, by_descriptor, epoll, ring, depth))
-        return replace(result, longest_us=max(result.longest_us, drain(cursors, ring, depth)))
 
 
 def measure(
@@ -446,9 +273,9 @@ def measure(
     gc.disable()  # nothing in the loop makes cycles, and a collection would count as the server's latency
     try:
         drive_until(perf_counter() + seconds / 10)
-        began_s, began_cpu_s = perf_counter(), process_cpu_s()
+        began_s, began_cpu_s = perf_counter(), process_time()
         counts = drive_until(began_s + seconds)
-        elapsed_s, cpu_s = perf_counter() - began_s, process_cpu_s() - began_cpu_s
+        elapsed_s, cpu_s = perf_counter() - began_s, process_time() - began_cpu_s
     finally:
         gc.enable()
     count = sum(counts.values())
@@ -464,9 +291,3 @@ def measure(
         longest_us=max(counts, default=0),
         client_cpu=cpu_s / elapsed_s,
     )
-
-
-def process_cpu_s() -> float:
-    """Return the user and system CPU time of this process."""
-    usage = resource.getrusage(resource.RUSAGE_SELF)
-    return usage.ru_utime + usage.ru_stime

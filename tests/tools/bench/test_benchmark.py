@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tools.bench.benchmark import conditions, main, make_plan, read_options, subset_parser, svg_file
+from tools.bench.benchmark import conditions, main, make_plan, read_options, svg_file
 from tools.bench.measures import instructions, one_server, three_servers
 from tools.bench.measures.one_server import LOADS, MEASURES
 from tools.bench.measures.plan import alternating
 from tools.harness import old_releases
+from tools.harness.command_line import subset_parser
 from tools.harness.load_requests import MODES
 from tools.harness.report import ValueRow
 from tools.harness.servers import under_test

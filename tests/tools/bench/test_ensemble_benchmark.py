@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -40,13 +39,10 @@ def test_addresses_are_listed_with_commas() -> None:
 def test_three_servers_elect_take_writes_and_lose_their_leader(tmp_path: Path) -> None:
     with EnsembleUnderTest(under_test.zkstore(), tmp_path) as ensemble:
         leader = ensemble.wait_until_serving()
-        assert write_many(ensemble.addresses[leader], 1500) >= 1500
-        follower = (leader + 1) % 3
-        assert zxid_of(ensemble, follower) > 0
-        ensemble.kill(leader, signal.SIGKILL)
-        ensemble.wait_for_a_write(but=leader)
-        ensemble.wait_for_exit(leader)
-        ensemble.start(leader)
+        before = zxid_of(ensemble, leader)
+        write_many(ensemble.addresses[leader], 1500)
+        assert zxid_of(ensemble, leader) >= before + 1500
+        assert failover.change_leader(ensemble, failover.KILL)[0] > 0
         ensemble.wait_until_serving()
         assert ensemble.memory().resident_mib > 0
 

@@ -12,6 +12,7 @@ from tools.bench import fanout
 from tools.bench.benchmark import make_plan, read_options
 from tools.bench.measures import one_server
 from tools.bench.measures.one_server import measure_fanout, measure_watches
+from tools.bench.workloads.sockets import run_plain
 from tools.harness import load
 from tools.harness.load import LoadError
 from tools.harness.load_requests import Nodes
@@ -60,7 +61,7 @@ def test_each_znode_gets_one_watch(server: RunningServer) -> None:
 
 
 def test_a_load_lists_the_requested_number_of_children(server: RunningServer) -> None:
-    result = load.run([server.address], "children", 1, 1, 0.05, nodes=Nodes(10, listed=120))
+    result = run_plain([server.address], "children", 1, 1, 0.05, nodes=Nodes(10, listed=120))
     assert result.requests > 0
 
 

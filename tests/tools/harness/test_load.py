@@ -6,12 +6,13 @@ import socket
 import struct
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 
-from tools.harness.load import LoadError, LoadResult, check_reply, parse_address, percentile, positive, run
-from tools.harness.load_requests import CREATE, GET_DATA, SET_DATA, Nodes, read_request
+from tools.bench.workloads.sockets import run_plain
+from tools.harness.load import LoadError, LoadResult, parse_address, percentile, positive
+from tools.harness.load_requests import CREATE, GET_DATA, SET_DATA, Nodes
 
 STAT = bytes(52) + struct.pack(">iiq", 100, 0, 0)
 BODIES = {GET_DATA: struct.pack(">i", 100) + b"x" * 100 + STAT, SET_DATA: STAT, CREATE: b""}
@@ -43,17 +44,14 @@ class ToyServer:
     def serve(self, sock: socket.socket) -> None:
         """Serve one connection: the handshake, and then each request."""
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        with sock, sock.makefile("rb") as frames:
+        with sock, sock.makefile("rb") as frames, suppress(ConnectionError):  # The generator ends with a reset.
             frames.read(49)
             sock.sendall(struct.pack(">iiiqi16x?", 37, 0, 30_000, 1, 16, False))
             while size := frames.read(4):
                 payload = frames.read(struct.unpack(">i", size)[0])
                 reply = self.answer(*struct.unpack_from(">ii", payload))
-                try:
-                    for begin in range(0, len(reply), self.piece_bytes):
-                        sock.sendall(reply[begin : begin + self.piece_bytes])
-                except ConnectionError:
-                    return
+                for begin in range(0, len(reply), self.piece_bytes):
+                    sock.sendall(reply[begin : begin + self.piece_bytes])
 
     def answer(self, xid: int, opcode: int) -> bytes:
         """Return the reply frame for one request."""
@@ -82,29 +80,15 @@ def toy_server(*, piece_bytes: int = 1 << 20, errors_from: int = 1 << 60) -> Ite
 @pytest.mark.parametrize(("mode", "piece_bytes"), [("get", 1 << 20), ("get", 150), ("mix90", 1 << 20), ("mix90", 7)])
 def test_a_load_counts_its_requests_however_the_replies_are_fragmented(mode: str, piece_bytes: int) -> None:
     with toy_server(piece_bytes=piece_bytes) as address:
-        result = run([address], mode, 2, 3, 0.05, nodes=Nodes(10))
+        result = run_plain([address], mode, 2, 3, 0.05, nodes=Nodes(10))
     assert result.requests > 0
     assert result.requests_per_s > 0
     assert 0 < result.p50_us <= result.p99_us <= result.p999_us <= result.longest_us
 
 
-def test_a_wrong_reply_during_verification_fails_the_load() -> None:
-    with toy_server(errors_from=10) as address, pytest.raises(LoadError, match="failed with error -101"):
-        run([address], "get", 1, 1, 0.05, nodes=Nodes(10))
-
-
-def test_a_wrong_reply_during_measurement_fails_the_load() -> None:
-    with toy_server(errors_from=110) as address, pytest.raises(LoadError, match="16 bytes with error -101 where 188"):
-        run([address], "get", 1, 1, 5.0, nodes=Nodes(10))
-
-
-def test_a_reply_of_another_request_is_noticed() -> None:
-    frame = read_request(5, GET_DATA, b"/bench/n000001")
-    check_reply(frame, (5, 0, BODIES[GET_DATA]), 172)
-    with pytest.raises(LoadError, match="xid 4 with 172 bytes where 5"):
-        check_reply(frame, (4, 0, BODIES[GET_DATA]), 172)
-    with pytest.raises(LoadError, match="differs from the one in its Stat"):
-        check_reply(frame, (5, 0, bytes(172)), 172)
+def test_an_error_during_the_measurement_fails_the_load() -> None:
+    with toy_server(errors_from=110) as address, pytest.raises(LoadError, match="failed with error -101"):
+        run_plain([address], "get", 1, 1, 5.0, nodes=Nodes(10))
 
 
 def test_percentiles_are_the_smallest_value_that_enough_requests_stay_within() -> None:

@@ -1,25 +1,21 @@
-"""The bytes of a load: requests against known vectors, and a ring whose offsets fit its requests and replies."""
+"""The bytes of a load: requests against known vectors, and the requests of plain loads."""
 
 from __future__ import annotations
 
-import random
-import struct
+from collections import Counter
 
 import pytest
 
 from tools.harness.load_requests import (
     CLOSE_SESSION,
     EXISTS,
-    MODES,
-    REPLY_HEADER_BYTES,
-    STAT_BYTES,
+    GET_DATA,
+    SET_DATA,
     Nodes,
-    build_ring,
     connect_request,
     create_request,
-    kinds_of,
+    plain_requests,
     read_request,
-    reply_bytes,
     request,
     set_request,
 )
@@ -50,9 +46,7 @@ def test_a_listing_may_have_any_number_of_children() -> None:
     nodes = Nodes(50, listed=1000)
     assert nodes.listed_path(999) == nodes.listing + b"/c000999"
     assert nodes.listing != Nodes(50).listing
-    ring = build_ring("children", nodes, 10, depth=1, rng=random.Random(1), length=4)
-    assert ring.headers[0] == (16 + 4 + 1000 * (4 + 7) + STAT_BYTES, 0)
-    assert nodes.listing in bytes(ring.requests)
+    assert nodes.listing in plain_requests("children", nodes, 10)[0]
 
 
 def test_a_set_takes_any_version() -> None:
@@ -65,15 +59,6 @@ def test_a_close_session_has_no_body() -> None:
     assert request(3, CLOSE_SESSION) == bytes.fromhex("00000008 00000003 fffffff5")
 
 
-def test_a_reply_to_a_get_holds_the_data_and_its_stat() -> None:
-    assert reply_bytes("get", 100) == REPLY_HEADER_BYTES + 4 + 100 + STAT_BYTES == 192
-
-
-@pytest.mark.parametrize("nodes", [Nodes(1000), Nodes(1000, 10), Nodes(1_000_000, 1000)])
-def test_all_paths_of_a_load_have_one_length(nodes: Nodes) -> None:
-    assert len({len(nodes.path(number)) for number in (0, 9, nodes.count // 2, nodes.count - 1)}) == 1
-
-
 def test_spread_znodes_are_below_their_ancestors() -> None:
     nodes = Nodes(100, 7)
     ancestors = list(nodes.ancestors())
@@ -82,24 +67,11 @@ def test_spread_znodes_are_below_their_ancestors() -> None:
 
 
 def test_a_mix_reads_nine_times_for_one_write() -> None:
-    kinds = kinds_of("mix90", 10_000, random.Random(5))
-    assert 850 < kinds.count("set") < 1150
-    assert kinds.count("get") + kinds.count("set") == 10_000
+    opcodes = Counter(frame[11] for frame in plain_requests("mix90", Nodes(100_000), 10))
+    assert 850 < opcodes[SET_DATA] < 1150
+    assert opcodes[GET_DATA] + opcodes[SET_DATA] == 10_000
 
 
-@pytest.mark.parametrize("mode", MODES)
-def test_a_ring_knows_where_each_request_and_reply_begins(mode: str) -> None:
-    ring = build_ring(mode, Nodes(50), 10, depth=3, rng=random.Random(1), length=20)
-    assert len(ring.headers) == len(ring.request_offsets) - 1 == len(ring.reply_offsets) - 1 == 20 + 2 * 3
-    assert ring.request_offsets[-1] == len(ring.requests)
-    for number, begin in enumerate(ring.request_offsets[:-1]):
-        size, xid = struct.unpack_from(">ii", ring.requests, begin)
-        assert begin + 4 + size == ring.request_offsets[number + 1]
-        assert xid == number % 20 + 1
-        assert ring.headers[number] == (ring.reply_offsets[number + 1] - ring.reply_offsets[number] - 4, 0)
-
-
-def test_a_ring_wraps_around_at_its_end() -> None:
-    ring = build_ring("mix90", Nodes(50), 10, depth=4, rng=random.Random(1), length=30)
-    again = ring.requests[ring.request_offsets[30] :]
-    assert again == ring.requests[: len(again)]
+@pytest.mark.parametrize(("mode", "opcode"), [("get", 4), ("set", 5), ("create", 1), ("exists", 3), ("children", 12)])
+def test_a_plain_load_has_requests_of_one_kind(mode: str, opcode: int) -> None:
+    assert {frame[11] for frame in plain_requests(mode, Nodes(50), 10)} == {opcode}

@@ -24,7 +24,6 @@ from tools.harness.servers.ensemble_under_test import (
     POLL_INTERVAL_S,
     SERVERS,
     SERVING_S_MAX,
-    TRY_AGAIN_S,
     EnsembleUnderTest,
 )
 from tools.harness.servers.under_test import ServerUnderTestError
@@ -32,6 +31,7 @@ from tools.harness.servers.under_test import ServerUnderTestError
 SETTLE_S = 1.0
 """How long the servers run undisturbed before and after a change of leader."""
 
+TRY_AGAIN_S = 0.005
 SETTINGS = {"admin.serverPort": "0"}  # `zkstore lead` needs an HTTP port, and three servers cannot share one.
 
 
@@ -50,10 +50,11 @@ class Change(NamedTuple):
         )
 
 
+KILL = Change("`kill -9`", SIGKILL, 0.3)
 CHANGES = (
     Change("`zkstore lead`", None, 0.3),
     Change("SIGTERM", SIGTERM, 0.15),
-    Change("`kill -9`", SIGKILL, 0.3),
+    KILL,
     Change("a silent machine", SIGSTOP, 3),
 )
 

@@ -9,21 +9,21 @@ many clients, long event-loop iterations delay the timers. They add a few percen
 
 from __future__ import annotations
 
-import random
 import re
 import shutil
 import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import cycle, islice
 from pathlib import Path
 
 from tools.bench.measures.one_server import chosen_loads
 from tools.bench.measures.plan import NODES, SIZE, MeasurePlan, load_name, progress, values_of
 from tools.harness import load
-from tools.harness.load_requests import Ring, build_ring
+from tools.harness.load_requests import plain_requests
 from tools.harness.report import LoadRow, ValueRow
 from tools.harness.servers.under_test import RunningServer, ServerUnderTest, ServerUnderTestError
 
@@ -86,14 +86,13 @@ def counted(server: RunningServer, home: Path, work: Callable[[], None]) -> tupl
 def count(server: RunningServer, home: Path, mode: str, conns: int, depth: int, idle_per_s: float) -> float:
     """Return the instructions per request of this load. An idle server executes `idle_per_s` per second."""
     steps = min(max(REQUESTS // (conns * depth), STEPS_MIN), STEPS_MAX)
-    ring = build_ring(mode, NODES, SIZE, depth, random.Random(1))
+    frames = cycle(plain_requests(mode, NODES, SIZE))
     load.raise_open_files_limit(conns)
-    load.verify(server.address, ring, 10)
     with load.sessions([server.address], conns) as socks:
 
         def go(count: int) -> None:
-            for number in range(count):
-                step(server, socks, ring, depth, number)
+            for _ in range(count):
+                step(server, socks, frames, depth)
 
         go(max(WARMING_STEPS_MIN, steps // 8))
         total, seconds = counted(server, home, lambda: go(steps))
@@ -101,19 +100,19 @@ def count(server: RunningServer, home: Path, mode: str, conns: int, depth: int, 
     return (total - timers) / (steps * conns * depth)
 
 
-def step(server: RunningServer, socks: Sequence[socket.socket], ring: Ring, depth: int, number: int) -> None:
+def step(server: RunningServer, socks: Sequence[socket.socket], frames: Iterator[bytes], depth: int) -> None:
     """Send `depth` requests from each client, and read the replies. The server is paused until all have sent."""
-    starts = [(number * len(socks) + client) * depth % ring.length for client in range(len(socks))]
     if len(socks) > 1:
         server.kill(signal.SIGSTOP)
     try:
-        for sock, start in zip(socks, starts, strict=True):
-            sock.sendall(ring.requests[ring.request_offsets[start] : ring.request_offsets[start + depth]])
+        for sock in socks:
+            sock.sendall(b"".join(islice(frames, depth)))
     finally:
         if len(socks) > 1:
             server.kill(signal.SIGCONT)
-    for sock, start in zip(socks, starts, strict=True):
-        load.receive_exactly(sock, ring.reply_offsets[start + depth] - ring.reply_offsets[start])
+    for sock in socks:
+        with sock.makefile("rb") as replies:
+            load.UnmeasuredSession(sock, replies).expect(depth)
 
 
 def total_of(dump: str) -> int:

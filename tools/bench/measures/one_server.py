@@ -26,7 +26,7 @@ from tools.bench.measures.plan import (
     warm_up,
 )
 from tools.harness import load
-from tools.harness.load_requests import Nodes
+from tools.harness.load_requests import Nodes, set_request
 from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
 from tools.harness.servers.under_test import RunningServer
 
@@ -227,7 +227,7 @@ def measure_recovery(plan: MeasurePlan, homes: Sequence[Path], nodes: Nodes) -> 
         with RunningServer(program, homes[index], snap_count=SNAP_COUNT_NEVER) as server:
             server.wait_until_serving()
             with load.setup_session(server.address) as client:
-                client.set_all(iter(written), b"z" * SIZE)
+                client.send_all((set_request(1, path, b"z" * SIZE) for path in written), (0,))
             server.kill()
         with RunningServer(program, homes[index], snap_count=SNAP_COUNT_OFTEN) as server:
             values_of(row, index).append(server.wait_until_serving(nodes.path(nodes.count - 1)))

@@ -24,10 +24,10 @@ from tools.bench.measures.plan import (
     warm_up,
 )
 from tools.harness import load, report
-from tools.harness.load_requests import Nodes, set_request
+from tools.harness.load_requests import Nodes, plain_requests
 from tools.harness.report import BoundKind, Goal, LoadRow, ValueRow
 from tools.harness.servers.ensemble_under_test import POLL_INTERVAL_S, SERVERS, EnsembleUnderTest
-from tools.harness.servers.under_test import RESPONSE_TIMEOUT_S, ServerUnderTestError
+from tools.harness.servers.under_test import RESPONSE_TIMEOUT_S
 
 LOADS: Loads = (
     ("set", 1, 1, 1.0),
@@ -71,19 +71,6 @@ def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]
         for index, ensemble in enumerate(ensembles):
             values_of(memory, index).append(ensemble.memory().resident_mib)
     return [*rows, memory]
-
-
-def time_to_write_after_kill(ensemble: EnsembleUnderTest) -> float:
-    """Return the seconds from kill -9 of the leader until another server acknowledges a write on a new connection."""
-    leader = ensemble.wait_until_serving()
-    time.sleep(failover.SETTLE_S)
-    began = time.perf_counter()
-    ensemble.kill(leader, signal.SIGKILL)
-    ensemble.wait_for_a_write(but=leader)
-    seconds = time.perf_counter() - began
-    ensemble.wait_for_exit(leader)
-    ensemble.start(leader)
-    return seconds
 
 
 def measure_catch_up(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
@@ -138,23 +125,12 @@ def slowdown(ensemble: EnsembleUnderTest, leader: int, follower: int) -> float:
     return report.median_or_zero(busy) / report.median_or_zero(calm)
 
 
-def write_many(address: load.Address, count: int) -> int:
-    """Commit at least `count` setData requests, and return the exact number."""
+def write_many(address: load.Address, count: int) -> None:
+    """Commit `count` setData requests."""
     load.fill(address, NODES, SIZE)
-    done = 0
+    frames = itertools.cycle(plain_requests("set", NODES, SIZE))
     with load.setup_session(address) as client:
-        frames = [set_request(1, NODES.path(number), b"y" * SIZE) for number in range(NODES.count)]
-        chunk = b"".join(frames)
-        client.sock.sendall(chunk)
-        while done < count:
-            client.sock.sendall(chunk)
-            for _ in frames:
-                if client.receive()[1]:
-                    raise ServerUnderTestError("a set failed")
-            done += len(frames)
-        for _ in frames:
-            client.receive()
-    return done + len(frames)
+        client.send_all(itertools.islice(frames, count), (0,))
 
 
 def zxid_of(ensemble: EnsembleUnderTest, number: int) -> int:
@@ -172,6 +148,7 @@ def measure_big(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
             with EnsembleUnderTest(program, work / f"big-{count}-{program.name}") as ensemble:
                 leader = ensemble.wait_until_serving()
                 load.fill(ensemble.addresses[leader], Nodes(count, PARENTS if count > NODES.count else 0), SIZE)
-                medians.append(report.median_or_zero([time_to_write_after_kill(ensemble) for _ in range(plan.losses)]))
+                waits_s = [failover.change_leader(ensemble, failover.KILL)[0] for _ in range(plan.losses)]
+                medians.append(report.median_or_zero(waits_s))
         values_of(row, index).append(medians[1] / medians[0])
     return [row]

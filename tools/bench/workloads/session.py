@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 import struct
 from collections import defaultdict, deque
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from time import perf_counter
 
@@ -160,6 +160,27 @@ class ScriptSession:
             children = yield listing
             if children[_ERROR] != _OK:
                 raise _failure(step.where, children)
+
+
+class PlainSession(ScriptSession):
+    """A session whose workers take their requests from one endless sequence, which keeps its order."""
+
+    def __init__(self, frames: Iterator[bytes], depth: int, counts: Counts) -> None:
+        super().__init__(Script(), range(depth), counts)
+        self._frames = frames
+
+    def one_more(self, due_s: float) -> bytes:
+        """Return the next request, whose latency counts from `due_s`."""
+        self._in_flight.append((worker := _call(next(self._frames), "the load"), due_s))
+        return next(worker)
+
+    def _work(self, number: int) -> Worker:
+        for frame in self._frames:
+            reply = yield frame
+            if reply[_ERROR] != _OK:
+                raise _failure("the load", reply)
+            if self._is_stopping:
+                return
 
 
 def _call(frame: bytes, where: str) -> Worker:

@@ -1,4 +1,4 @@
-"""Plays a script on running servers, with the connections and the measurement of `tools.harness.load`."""
+"""Plays a script or a plain load on running servers, and measures it."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ import select
 import socket
 import ssl
 import struct
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
+from itertools import cycle
 from time import perf_counter
 
 from tools.bench.workloads import script as scripts
-from tools.bench.workloads.session import Counts, ScriptSession
+from tools.bench.workloads.session import Counts, PlainSession, ScriptSession
 from tools.harness import load
 from tools.harness.load import EVENTS_PER_POLL, REPLY_TIMEOUT_S, Address, LoadError, LoadResult
+from tools.harness.load_requests import Nodes, plain_requests
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 _SEND_TIMEOUT = struct.pack("ll", int(REPLY_TIMEOUT_S), 0)
@@ -47,6 +49,21 @@ class Clients:
         self._counts.latencies_us.clear()
         while (left_s := deadline - perf_counter()) > 0:
             self._poll(left_s)
+        return self._counts.latencies_us
+
+    def pace_until(self, deadline: float, per_second: float) -> dict[int, int]:
+        """Count afresh, and let plain sessions take turns at this rate, however many requests are in flight."""
+        self._counts.latencies_us.clear()
+        turns, due_s = cycle(self._connections.values()), perf_counter()
+        while (due_s := due_s + 1 / per_second) < deadline:
+            self._poll(0)
+            while (left_s := due_s - perf_counter()) > 0:
+                select.select([self._epoll], [], [], left_s)  # Unlike epoll, it can wait for less than 1 ms.
+                self._poll(0)
+            sock, session, _ = next(turns)
+            assert isinstance(session, PlainSession), "a script sets its own pace"
+            sock.sendall(session.one_more(due_s))
+        self._wait_until_idle()
         return self._counts.latencies_us
 
     def finish(self) -> None:
@@ -101,6 +118,23 @@ class Clients:
         return bool(ready)
 
 
+@contextmanager
+def connected(
+    addresses: Sequence[Address], sessions: Sequence[ScriptSession], counts: Counts, tls: ssl.SSLContext | None = None
+) -> Iterator[Clients]:
+    """Open the sessions, spread over the servers, and finish them at the end."""
+    load.raise_open_files_limit(len(sessions))
+    with select.epoll() as epoll:
+        clients = Clients(epoll, tls, counts)
+        try:
+            for address, session in zip(cycle(addresses), sessions):
+                clients.add(address, session)  # A new session is a write, so its server has seen the setup.
+            yield clients
+            clients.finish()
+        finally:
+            clients.disconnect_all()
+
+
 def unverified_tls() -> ssl.SSLContext:
     """Return a client context that accepts any certificate, since a load carries nothing worth protecting."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -118,17 +152,24 @@ def run(
         ScriptSession(script, range(index * workers, (index + 1) * workers), counts, os.getpid())
         for index in range(conns)
     ]
-    load.raise_open_files_limit(conns)
     with load.setup_session(addresses[0], tls) as client:
         client.send_all(iter(script.logins), (0,))
         client.send_all(script.setup_frames(conns * workers), (0, load.NODE_EXISTS))
-    with select.epoll() as epoll, ExitStack() as stack:
-        clients = Clients(epoll, tls, counts)
-        stack.callback(clients.disconnect_all)
-        for index, session in enumerate(sessions):  # A new session is a write, so its server has seen the setup.
-            clients.add(addresses[index % len(addresses)], session)
+    with connected(addresses, sessions, counts, tls) as clients:
         clients.start()
         result = load.measure(name, conns, workers, seconds, clients.drive_until)
-        result = replace(result, cycles_per_s=result.requests_per_s * counts.cycles / max(1, result.requests))
-        clients.finish()
-    return result
+        return replace(result, cycles_per_s=result.requests_per_s * counts.cycles / max(1, result.requests))
+
+
+def run_plain(
+    addresses: Sequence[Address], mode: str, conns: int, depth: int, seconds: float, *, size: int = 100, nodes: Nodes
+) -> LoadResult:
+    """Keep `depth` requests of one kind in flight on each connection: fill, warm up and measure."""
+    load.fill(addresses[0], nodes, size)
+    counts, frames = Counts(), cycle(plain_requests(mode, nodes, size))
+    with connected(addresses, [PlainSession(frames, depth, counts) for _ in range(conns)], counts) as clients:
+        clients.start()
+        result = load.measure(mode, conns, depth, seconds, clients.drive_until)
+    return replace(
+        result, longest_us=max(counts.latencies_us, default=0)
+    )  # A stall may have outlasted the measurement.

@@ -14,13 +14,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tools.bench.benchmark import subset_parser
 from tools.crash.comparison import libraries, table
 from tools.crash.comparison.clients import Suffered
 from tools.crash.comparison.faults import FAULTS
 from tools.crash.comparison.run import Results, Timing, lacking, run_faults
 from tools.harness import old_releases
-from tools.harness.command_line import clean_up_on_sigterm
+from tools.harness.command_line import clean_up_on_sigterm, subset_parser
 from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.under_test import ServerUnderTest, scratch
 
@@ -29,7 +28,7 @@ def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
     arguments = argparse.ArgumentParser(description=__doc__)
     add, last = arguments.add_argument, old_releases.RELEASES[-1]
-    add("--only", type=subset_parser(list(FAULTS)), default=tuple(FAULTS), help=f"any of {', '.join(FAULTS)}")
+    add("--only", type=subset_parser(FAULTS), default=tuple(FAULTS), help=f"any of {', '.join(FAULTS)}")
     add("--release", action="append", metavar="COMMIT", help=f"a release to compare with; repeatable (default {last})")
     apache_ensemble.add_version_command(arguments)
     add("--zkstore-command", type=shlex.split, help="command to run instead of this checkout; a zoo.cfg is appended")
@@ -76,7 +75,7 @@ def main(arguments: Sequence[str]) -> int:
     absent = lacking()
     skipped = [f"the client for {name} ({cure})" for name, cure in libraries.missing().items()]
     skipped += [f"{name} (needs {FAULTS[name].needs})" for name in options.only if FAULTS[name].needs in absent]
-    names = [name for name in dict.fromkeys(options.only) if FAULTS[name].needs not in absent]
+    names = [name for name in options.only if FAULTS[name].needs not in absent]
     with scratch(None) as work:
         programs = _programs(options, work, skipped)
         rows: dict[str, dict[str, list[Suffered]]] = {name: {each.name: [] for each in programs} for name in names}

@@ -19,7 +19,7 @@ import argparse
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -28,8 +28,8 @@ from tools.crash.torture.fault_injection import FAULTS
 from tools.crash.torture.registry import RECIPES
 from tools.crash.torture.run import TortureCase, TortureOutcome, run
 from tools.crash.torture.worker import KAZOO, STYLES
-from tools.harness.command_line import clean_up_on_sigterm, in_new_directory
-from tools.harness.real_runs.faults import kinds_in
+from tools.harness.command_line import clean_up_on_sigterm, in_new_directory, subset_parser
+from tools.harness.load import positive
 from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.under_test import ServerUnderTestError
 
@@ -59,7 +59,7 @@ def _parser() -> argparse.ArgumentParser:
         epilog="example: python -m tools test-recipes --turns 10000",
     )
     add = parser.add_argument
-    add("--turns", type=_positive, default=1000, metavar="N", help="stop after this many turns (default 1000)")
+    add("--turns", type=positive, default=1000, metavar="N", help="stop after this many turns (default 1000)")
     add("--minutes", type=float, default=60, metavar="M", help="or after this long (default 60)")
     add("--seed", type=int, default=0, metavar="S", help="seed of the faults (default 0)")
     add("--servers", type=int, choices=(1, 3), default=3, help="ensemble size (default 3)")
@@ -67,29 +67,19 @@ def _parser() -> argparse.ArgumentParser:
     apache_ensemble.add_version_command(parser)
     add("--kazoo", action="store_true", help="use kazoo's lock, and no other recipe")
     for flag, names in (("--recipes", RECIPES), ("--faults", FAULTS), ("--styles", STYLES)):
-        add(flag, type=_some_of(names), default=tuple(names), metavar="A,...", help=f"{', '.join(names)} (default all)")
-    add("--workers", type=_positive, default=6, metavar="N", help="worker processes (default 6)")
-    add("--copies", type=_positive, default=2, metavar="N", help="instances of each recipe (default 2)")
-    add("--turns-a-round", type=_positive, default=200, metavar="N", help="turns between fault rounds (default 200)")
-    add("--timeout-ms", type=_positive, default=1500, metavar="MS", help="session timeout (default 1500)")
+        add(
+            flag,
+            type=subset_parser(names),
+            default=tuple(names),
+            metavar="A,...",
+            help=f"{', '.join(names)} (default all)",
+        )
+    add("--workers", type=positive, default=6, metavar="N", help="worker processes (default 6)")
+    add("--copies", type=positive, default=2, metavar="N", help="instances of each recipe (default 2)")
+    add("--turns-a-round", type=positive, default=200, metavar="N", help="turns between fault rounds (default 200)")
+    add("--timeout-ms", type=positive, default=1500, metavar="MS", help="session timeout (default 1500)")
     add("--output", type=Path, metavar="DIR", help="directory for the run's files (default: a temporary one)")
     return parser
-
-
-def _positive(text: str) -> int:
-    if not text.isdecimal() or not int(text):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number above 0")
-    return int(text)
-
-
-def _some_of(names: Collection[str]) -> Callable[[str], tuple[str, ...]]:
-    def parse(text: str) -> tuple[str, ...]:
-        chosen = tuple(dict.fromkeys(kinds_in(text)))
-        if not chosen or not set(chosen) <= set(names):
-            raise argparse.ArgumentTypeError(f"got {text!r}; choose from {', '.join(names)}")
-        return chosen
-
-    return parse
 
 
 def _case(options: argparse.Namespace) -> TortureCase:

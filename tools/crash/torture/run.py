@@ -22,7 +22,7 @@ from tools.crash.torture.evidence import Evidence, Journal, JournalEntry, Logged
 from tools.crash.torture.fault_injection import FAULTS, FaultContext, Worker, ephemerals_below, operator
 from tools.crash.torture.proxy import RandomProxy
 from tools.crash.torture.registry import RECIPES, recipe_at
-from tools.crash.torture.servers import logged_changes, namespaces_of, start_servers, wait_until_serving
+from tools.crash.torture.servers import logged_changes, namespaces_of, start_servers
 from tools.crash.torture.worker import STYLES, WorkerConfig, clock_file
 from tools.harness.command_line import Reporter
 from tools.harness.servers import clock
@@ -174,7 +174,7 @@ class _Torture:
         with ExitStack() as proxies:
             for one in self._workers:
                 proxies.enter_context(one.proxy)
-            await wait_until_serving(self._cluster)
+            await trio.to_thread.run_sync(self._cluster.wait_until_serving)
             async with operator(self._cluster) as client:
                 for place in self._case.places:
                     await client.create(place)
@@ -223,7 +223,7 @@ class _Torture:
 
     async def _calm(self, turns: int) -> bool:
         """Wait until every actor has completed a turn and the total reaches `turns`. Return False if one is stuck."""
-        await wait_until_serving(self._cluster)
+        await trio.to_thread.run_sync(self._cluster.wait_until_serving)
         return await self._wait_for_all("completed", time.monotonic(), turns)
 
     async def _wait_for_all(self, what: str, since_s: float, turns: int = 0) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +11,7 @@ import trio
 
 from tools.crash.nemesis.network import Namespaces
 from tools.crash.torture.evidence import LoggedChange, ServerLog
-from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, EnsembleUnderTest, srvr_line
+from tools.harness.servers.ensemble_under_test import EnsembleUnderTest, srvr_line
 from tools.harness.servers.process import ENDS_WITH_PARENT
 from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError
 
@@ -55,15 +54,6 @@ async def modes_of(cluster: EnsembleUnderTest) -> dict[int, str | None]:
         one: await trio.to_thread.run_sync(srvr_line, server.address, "Mode", 0.5)
         for one, server in cluster.servers.items()
     }
-
-
-async def wait_until_serving(cluster: EnsembleUnderTest) -> None:
-    """Wait until all servers serve. Raise an error on timeout."""
-    give_up_s = time.monotonic() + SERVING_S_MAX
-    while not all((modes := await modes_of(cluster)).values()):
-        if time.monotonic() > give_up_s:
-            raise ServerUnderTestError(f"the servers are {modes} after {SERVING_S_MAX:.0f} s")
-        await trio.sleep(0.1)
 
 
 def logged_changes(cluster: EnsembleUnderTest) -> list[LoggedChange]:

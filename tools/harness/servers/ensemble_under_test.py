@@ -27,10 +27,9 @@ SERVERS = 3
 SERVING_S_MAX = 120.0
 POLL_INTERVAL_S = 0.02
 MNTR_INTERVAL_S = 0.2
+MODE_S_MAX = 0.5
 WRITE_S_MAX = 0.7
-"""How long to wait for a write on a new connection before trying another server."""
-
-TRY_AGAIN_S = 0.005
+"""How long to wait for a write on a new connection."""
 
 
 class EnsembleMember:
@@ -148,11 +147,12 @@ class EnsembleUnderTest(ProcessEnsemble[EnsembleMember]):
 
     def wait_until_serving(self) -> int:
         """Wait for one leader that all others follow, and return the leader's number."""
+        head = "leader" if len(self.servers) > 1 else "standalone"
         give_up_s = time.monotonic() + SERVING_S_MAX
         while time.monotonic() < give_up_s:
-            modes = [self.srvr_field(number, "Mode") for number in range(len(self.servers))]
-            if modes.count("leader") == 1 and modes.count("follower") == len(modes) - 1:
-                return modes.index("leader")
+            modes = [self.srvr_field(number, "Mode", MODE_S_MAX) for number in range(len(self.servers))]
+            if modes.count(head) == 1 and modes.count("follower") == len(modes) - 1:
+                return modes.index(head)
             time.sleep(POLL_INTERVAL_S)
         raise ServerUnderTestError(f"the servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s")
 
@@ -175,16 +175,6 @@ class EnsembleUnderTest(ProcessEnsemble[EnsembleMember]):
     def srvr_field(self, number: int, name: str, timeout_s: float = PROBE_S) -> str | None:
         """Return one field of a server's `srvr` output, or None if it is not serving."""
         return srvr_line(self.addresses[number], name, timeout_s)
-
-    def wait_for_a_write(self, *, but: int) -> None:
-        """Wait until any server other than `but` acknowledges a write on a new connection."""
-        give_up_s = time.monotonic() + SERVING_S_MAX
-        while time.monotonic() < give_up_s:
-            for number, address in enumerate(self.addresses):
-                if number != but and accepts_write(address):
-                    return
-            time.sleep(TRY_AGAIN_S)
-        raise ServerUnderTestError(f"{self.program.name} takes no write {SERVING_S_MAX:.0f} s after its leader is gone")
 
 
 def srvr_line(address: load.Address, name: str, timeout_s: float = RESPONSE_TIMEOUT_S) -> str | None:
