@@ -175,6 +175,12 @@ def test_no_flipped_bit_makes_an_entry_the_last_one(tmp_path: Path) -> None:
         assert recovered(root, 1).zxid == 1
 
 
+def test_zeros_over_the_beginning_of_the_last_entry_are_no_end_of_the_log(tmp_path: Path) -> None:
+    content = formats.log(creates(1, 2), padding=0) + bytes(20) + formats.entry(creates(3, 1)[0])[20:] + bytes(99)
+    with refused(r"log\.1 is corrupt.*--up-to 0x2 "):
+        recovered(formats.place(tmp_path, {"snapshot.0": formats.snapshot(), "log.1": content}))
+
+
 def test_garbage_after_the_end_of_a_log_is_harmless_if_the_next_log_continues_it(tmp_path: Path) -> None:
     """A disk may have stored the end of an unfinished write, but not its beginning."""
     first = formats.log(creates(1, 2), padding=0) + bytes(100) + formats.entry(creates(4, 1)[0])

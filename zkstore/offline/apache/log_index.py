@@ -5,7 +5,7 @@
     zeros, because a server preallocates the file
 
 A log ends at the zeros, or at an incomplete entry, which was never acknowledged. A complete entry with a wrong checksum
-is corruption. So is an apparent end with more entries after it, because a restarted server always begins a new file.
+is corruption. So is an apparent end with more data after it, because a restarted server always begins a new file.
 Logs may overlap: a follower that loses its connection while it catches up logs the same txns again.
 """
 
@@ -144,7 +144,7 @@ class LogIndex:
         self.snapshot_zxids: list[int] = []
         self._odd_versions: set[int] = set()
         self._flaws: list[int] = []  # the zxids after which txns may be missing
-        self._names = {zxid_in_name(file) for file in files}
+        self._names = {zxid_in_name(file) or 0 for file in files}
         for file, text in unread.items():
             self._add_flaw((zxid_in_name(file) or LAST_ZXID) - 1, text)
         found: list[Block] = []
@@ -260,6 +260,8 @@ class LogIndex:
     def _skip(self, file: Path, content: BinaryIO, at: int, zxid: int) -> int | None:
         """Note why there is no entry at `at`, after the txn `zxid`, and return where the next one is."""
         head, trailer = Stop.read(content, at)
+        # In an earlier log, the next one shows whether a txn is missing.
+        has_more = (zxid_in_name(file) or 0) == max(self._names) and _has_more(content)
         following = _next_entry(content, at)
         if _entries_at(content, at, _BODY_AT)[0]:  # A running server has written on.
             return None
@@ -268,7 +270,7 @@ class LogIndex:
             if any(head) or following is not None:  # The server has restarted here, so none of this was acknowledged.
                 self.report.warn(f"{file.name} is torn at byte {at}, and the next log continues it")
             return None
-        if following is not None or is_filled:
+        if following is not None or is_filled or has_more:
             until = "its end" if following is None else f"byte {following}"
             text = f"{file.name} is corrupt from byte {at} to {until}; the txns there are left out"
             self._add_flaw(zxid, text)
@@ -314,6 +316,11 @@ def _entries_at(content: BinaryIO, at: int, size_bytes: int) -> tuple[list[bytes
             content.seek(at)
             data = content.read(_BODY_AT + length + 1)
     return _entries(data)
+
+
+def _has_more(content: BinaryIO) -> bool:
+    """Return whether the rest of the file has anything but zeros."""
+    return any(data != bytes(len(data)) for data in iter(lambda: content.read(_BLOCK_BYTES), b""))
 
 
 def _next_entry(content: BinaryIO, at: int) -> int | None:
