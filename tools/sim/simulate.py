@@ -184,7 +184,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--first-seed", type=int, default=0, metavar="S", help="the first seed (default 0)")
     parser.add_argument("--jobs", type=_jobs, default=1, metavar="N", help="number of worker processes (default 1)")
     parser.add_argument("--servers", type=int, choices=(3, 5, 7), help="number of voters (default: set by the seed)")
-    parser.add_argument("--bare", action="store_true", help="run consensus only, without clients or a tree")
+    parser.add_argument("--bare", action="store_true", help="run the servers without clients")
     parser.add_argument("--recipes", action="store_true", help="run real clients with locks, elections and mirrors")
     parser.add_argument("--disks", action="store_true", help="add many slow, hanging and full disks, and handovers")
     plans = parser.add_mutually_exclusive_group()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from dataclasses import dataclass, field
 
@@ -48,7 +49,13 @@ def run(case: Case, *, with_trace: bool = False) -> Outcome:
     kind = SplitWorld if case.plan == SPLIT else kind
     kind = LastingServingWorld if kind is LastingWorld and case.clients else kind
     world = kind(case, with_trace=with_trace)
-    world.run()
+    server_log = logging.getLogger("zkstore.server")
+    level = server_log.level
+    server_log.setLevel(logging.CRITICAL)  # The servers would log every fault.
+    try:
+        world.run()
+    finally:
+        server_log.setLevel(level)
     checks = Counter(world.observer.counts)
     operations = world.counts["writes"] + world.counts["syncs"]
     if isinstance(world, ProgramWorld):

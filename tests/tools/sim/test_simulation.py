@@ -24,6 +24,7 @@ from tools.harness.plans.failover import clean_changes
 from tools.sim import simulation, workers
 from tools.sim.simulation import Outcome, Tally
 from tools.sim.workers import Run
+from tools.sim.world.world import World
 from zkstore import native
 
 pytestmark = [pytest.mark.first, pytest.mark.request_path]
@@ -86,14 +87,14 @@ def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
         tally.add(outcome)
     only_agreement = run_all(range(max(12, runs // 3)), run_bare)
     assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []
-    # "code" has no check to count, and runs of consensus only have neither releases nor clients that wait.
+    # "code" has no check to count, and runs without clients have neither releases nor clients that wait.
     unchecked = [name for name in INVARIANTS if not only_agreement.checks[name]]
     assert unchecked == [*VERSIONS, *FORKS, *PROGRESS, *FAILOVER, "D1", "code"]
     assert tally.operations > 200 * tally.runs
 
 
 def test_no_client_notices_clean_changes_of_leader() -> None:
-    outcome = simulation.run(replace(clean_changes(planning.make(0), Random(0)), socket_bytes=8 << 10))
+    outcome = simulation.run(replace(clean_changes(planning.make(0), Random(0)), socket_bytes=2 << 10))
     assert outcome.violations == ()
     assert all(outcome.checks[name] for name in FAILOVER)
     assert outcome.faults["role Lead"] > 3
@@ -225,3 +226,16 @@ def test_a_new_epoch_starts_when_the_zxid_counter_runs_out() -> None:
     outcome = simulation.run(case)
     assert outcome.violations == ()
     assert outcome.faults["role Lead"] >= outcome.operations // 40
+
+
+def test_edited_lines_apply_once_and_do_not_undo_a_later_reconfig() -> None:
+    planned = replace(
+        planning.make(3, 3, is_bare=True), is_grouped=False, observers=(), spares=(4,), drifts_ppm=(0,) * 4
+    )
+    restarts = tuple(fx.Crash(5_000, server, 50, 0, False) for server in range(1, 5))
+    faults = (fx.NewLines(1_500, 4, "voter", 100), fx.Reconfigure(4_000, 4, "observer"), *restarts)
+    world = World(replace(planned, faults=faults, calm_ms=7_000, loses_servers=False))
+    world.run()
+    assert world.observer.violations == []
+    assert (world.counts["clean stops"], world.counts["Reconfigure"]) == (4, 1)
+    assert (world.observer.config.voters, len(world.observer.config.members)) == ({1, 2, 3}, 4)

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Protocol
 
 from tools.harness.checkers.verdict import RECIPE_RULES, RULES
 from zkstore.consensus import invariants
-from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.protocol.messages import (
@@ -79,15 +79,25 @@ class Violation(NamedTuple):
         return f"{self.invariant}{where}: {self.text} [{meaning}]"
 
 
+class LogEnds(Protocol):
+    """Where the segments of a log end. See `SegmentChain`."""
+
+    @property
+    def start(self) -> LogPosition: ...
+    @property
+    def end(self) -> LogPosition: ...
+    def end_at_or_before(self, zxid: int) -> LogPosition | None: ...
+
+
 class DiskState(Protocol):
     """What the checker reads from a server's disk."""
 
-    promised_epoch: int
-    adopted_epoch: int
-
     @property
-    def log(self) -> SegmentChain:
-        """The segments in the server's log."""
+    def promised_epoch(self) -> int: ...
+    @property
+    def adopted_epoch(self) -> int: ...
+    @property
+    def log(self) -> LogEnds: ...
 
 
 class InvariantChecker:
@@ -308,7 +318,8 @@ class InvariantChecker:
         The later zxids may be reused only if no other server has them. A server that receives one afterwards is
         reported for storing a segment that was never proposed.
         """
-        others = [other for other, disk in self.disks.items() if other != server_id and disk.log.end[0] > zxid]
+        later_zxid = max(zxid, epoch << 32)  # An earlier epoch's uncommitted txns are not this leader's to reuse.
+        others = [other for other, disk in self.disks.items() if other != server_id and disk.log.end[0] > later_zxid]
         self._check("I3", not others, server_id, zxid, f"servers {others} have later txns")
         self._last_proposed[epoch] = zxid if epoch_of(zxid) == epoch else 0
         self._proposed = {first: end for first, end in self._proposed.items() if first <= zxid}
@@ -399,5 +410,5 @@ def _may_precede_disk(message: LinkMessage | Vote) -> bool:
     return isinstance(message, NewLeaderAck) or (isinstance(message, EpochAck) and message.adopted_epoch < 0)
 
 
-def _holds(log: SegmentChain, point: LogPosition) -> bool:
+def _holds(log: LogEnds, point: LogPosition) -> bool:
     return log.start[0] > point[0] or log.end_at_or_before(point[0]) == point

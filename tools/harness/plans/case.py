@@ -32,7 +32,7 @@ class Case:
         drifts_ppm: how fast each server's clock runs, in parts per million.
         calm_ms: when all faults end.
         asks: the requests that go straight to the consensus layer if there are no clients.
-        clients: the number of clients. With none, the servers run only the consensus layer.
+        clients: the number of clients. With none, only the plan's requests write.
         think_us: a client's mean pause between recipes.
         epoch_counter_max: the maximum number of txns in an epoch.
         is_grouped: whether the voters form three groups, with hierarchical, weighted quorums.

@@ -24,7 +24,7 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
 
     Args:
         servers: the number of voters, or None to let the seed choose.
-        is_bare: run only the consensus layer, without clients or a tree.
+        is_bare: run the servers without clients.
     """
     random = Random(f"case {seed}")
     case = _ensemble(seed, servers, random)

@@ -53,7 +53,7 @@ def _search(mutant: Mutant, options: argparse.Namespace) -> bool:
     took_s = time.monotonic() - started
     print(f"{mutant.name} [{mutant.origin}]")
     print(f"    {mutant.description}")
-    kind = "consensus only" if mutant.is_bare else "servers with clients"
+    kind = "servers alone" if mutant.is_bare else "servers with clients"
     if found is None:
         print(f"    NOT FOUND by {mutant.seeds_max} seeds from {first} on ({kind}, {took_s:.1f} s)", flush=True)
         return False

@@ -68,7 +68,7 @@ class Mutant:
         description: what happened.
         violates: the invariants and rules that count as finding the bug.
         seeds_max: the number of seeds, counted from 0, within which it must be found.
-        is_bare: True to run consensus only, False to run whole servers with clients.
+        is_bare: whether the servers run without clients.
         bias: changes each seed's fault plan. None if ordinary plans find the bug.
     """
 

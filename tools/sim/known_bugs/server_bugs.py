@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
 
@@ -12,10 +13,9 @@ from tools.sim.known_bugs.fork_bugs import FORK_MUTANTS
 from tools.sim.known_bugs.mutant import Patches, mutant
 from tools.sim.known_bugs.progress_bugs import PROGRESS_MUTANTS
 from tools.sim.known_bugs.storage_bugs import unchecked_snapshot
-from tools.sim.world.disk import CheckpointImage, SimulatedDisk
-from tools.sim.world.peer_host import BareState, PeerHost, folded
+from tools.sim.world.disk import Image, SimulatedDisk
 from zkstore.consensus import local_config
-from zkstore.consensus.effects import Adopt, Append, DiskEffect, Install, SetEnsembleVersion
+from zkstore.consensus.effects import Adopt, DiskEffect, Install, SetEnsembleVersion
 from zkstore.consensus.election import FastLeaderElection
 from zkstore.consensus.leading import broadcast
 from zkstore.consensus.leading.broadcast import Broadcast
@@ -24,6 +24,7 @@ from zkstore.consensus.learning import learner
 from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.peer import Peer
 from zkstore.consensus.roles import Roles
+from zkstore.model.capture import Capture
 from zkstore.protocol.messages import ENROLLED, FORWARD, POSITION, Forward, Position, Propose, SnapshotEnd, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import sessions
@@ -32,6 +33,10 @@ from zkstore.replica.learning import LearnerRole
 from zkstore.replica.member import Member
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.role import UNKNOWN_TXN
+from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.disk import Disk
+from zkstore.storage.replay import Replay
+from zkstore.storage.segment_chain import SegmentEnd
 
 # --- elections and epochs -------------------------------------------------------------------------
 
@@ -111,23 +116,24 @@ def looks_at_the_old_place(patches: Patches) -> None:
 @mutant(
     "the epoch is adopted before the history is on disk",
     origin="ZooKeeper 4643, 4785 (2024)",
-    violates={"I12", "I4", "I14", "I5"},
+    violates={"I12", "I4", "I14", "I5", "F1"},
     seeds_max=200,
     bias=biased_plans.lagging,
 )
 def adopted_too_early(patches: Patches) -> None:
     """A follower stored the new epoch before that epoch's history had reached its log. After a crash it won the
-    election with a high epoch and a short log, and committed writes were truncated.
+    election with a high epoch and a short log, and committed writes were truncated. Here, a server whose file
+    `committed` names those writes takes that leader for a fork instead.
     """
 
-    def ask(self: SimulatedDisk, effect: DiskEffect) -> None:
+    def submit(self: Disk, tasks: Any, *, are_safe: bool = False) -> Any:
         """Store the epoch immediately, ahead of any pending appends."""
-        if isinstance(effect, Adopt) and any(isinstance(other, Append) for other in (*self._writing, *self._queue)):
-            self.adopted_epoch = effect.epoch
-            self._owner.disk_changed(effect, [])
-        original(self, effect)
+        for task in tasks:
+            if isinstance(task, Adopt):
+                self._writer.execute([task])
+        return original(self, tasks, are_safe=are_safe)
 
-    original = patches.set(SimulatedDisk, "ask", ask)
+    original = patches.set(Disk, "submit", submit)
 
 
 @mutant(
@@ -170,17 +176,28 @@ def snapshot_beyond_the_commit(patches: Patches) -> None:
     match the other servers, but the snapshot could not.
     """
 
-    def image(self: PeerHost) -> CheckpointImage:
-        """Take the image with all logged segments applied, then restore the state."""
-        before = self.applied, self.digest
-        for segment in self._learned:
-            self.applied = (segment.last_zxid, segment.crc)
-            self.digest = folded(self.digest, segment)
-        taken: CheckpointImage = original(self)
-        self.applied, self.digest = before
-        return taken
+    def finish(self: SimulatedDisk, *arguments: Any) -> None:
+        """Apply the rest of the log to the checkpoint."""
+        original(self, *arguments)
+        assert self.files.checkpoint is not None
+        tree, mark = self.files.checkpoint.load(), self.files.checkpoint.mark
+        replay = Replay(tree, SegmentEnd(mark.zxid, mark.crc))
+        for segment in self.log.read_some(mark.zxid):
+            replay.apply(segment)
+        self.files.checkpoint = Image.of(tree, replay.position.crc)
 
-    original = patches.set(PeerHost, "image", image)
+    original = patches.set(SimulatedDisk, "finish_checkpoint", finish)
+
+
+def _change_captures(patches: Patches, change: Callable[[Capture, Any], None]) -> None:
+    """Let writes go on for a moment after each capture, and then `change` it, given the tree."""
+
+    async def write(self: Checkpoints, capture: Capture, is_afresh: bool) -> Any:
+        await self._machine.sleep(0.02)
+        change(capture, self._tree)
+        return await original(self, capture, is_afresh)
+
+    original = patches.set(Checkpoints, "_write_capture", write)
 
 
 @mutant(
@@ -195,13 +212,11 @@ def fuzzy_snapshot(patches: Patches) -> None:
     transactions twice, and not all of them are idempotent.
     """
 
-    def image(self: PeerHost) -> CheckpointImage:
-        """Label the current state with the zxid of the previous segment."""
-        taken: CheckpointImage = original(self)
-        earlier = self._disk.log.end_at_or_before(taken.zxid - 1)
-        return taken if earlier is None or earlier[0] == 0 else taken._replace(zxid=earlier[0], crc=earlier[1])
+    def take_current_records(capture: Capture, tree: Any) -> None:
+        for path in capture.paths:
+            capture.paths[path] = tree.records.get(path)
 
-    original = patches.set(PeerHost, "image", image)
+    _change_captures(patches, take_current_records)
 
 
 @mutant(
@@ -216,19 +231,10 @@ def index_ahead_of_the_state(patches: Patches) -> None:
     entries, and its state diverged permanently.
     """
 
-    def apply_to(self: PeerHost, zxid: int) -> None:
-        before[self.server_id] = self.digest
-        original(self, zxid)
+    def take_current_zxid(capture: Capture, tree: Any) -> None:
+        capture.zxid = tree.zxid
 
-    def image(self: PeerHost) -> CheckpointImage:
-        """Label the previous segment's state with the current zxid."""
-        taken: CheckpointImage = take(self)
-        digest = before.get(self.server_id, taken.digest)
-        return CheckpointImage(taken.zxid, taken.crc, digest, BareState(digest, taken.content.config))
-
-    before: dict[int, int] = {}
-    original = patches.set(PeerHost, "_apply_to", apply_to)
-    take = patches.set(PeerHost, "image", image)
+    _change_captures(patches, take_current_zxid)
 
 
 @mutant(
@@ -245,7 +251,7 @@ def empty_disk_votes(patches: Patches) -> None:
 
     def wipe(self: SimulatedDisk) -> None:
         original(self)
-        self.enrolment = ENROLLED
+        self.log.enrolment = ENROLLED
 
     original = patches.set(SimulatedDisk, "wipe", wipe)
 

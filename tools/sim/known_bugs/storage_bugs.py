@@ -9,7 +9,7 @@ from tools.harness.plans.case import Case
 from tools.harness.plans.faults import FileRot
 from tools.sim.known_bugs import biased_plans
 from tools.sim.known_bugs.mutant import Patches, mutant
-from tools.sim.world.files import SimulatedFiles
+from tools.sim.world.disk import SimulatedDisk
 from zkstore.storage.damage import Part
 
 
@@ -35,4 +35,4 @@ def unchecked_snapshot(patches: Patches) -> None:
     log were purged, and the server never started again.
     """
 
-    patches.set(SimulatedFiles, "check_new_snapshot", lambda self: True)
+    patches.set(SimulatedDisk, "check_new_snapshot", lambda self: None)

@@ -92,8 +92,6 @@ class _Dial:
 class PeerPort:
     """What `net.peers` is to a real process. It is the `Transport` of its gossip, and the `Endpoint` of that."""
 
-    is_choked = False
-
     def __init__(self, network: DiallingNetwork, node: Node, random: Random) -> None:
         case = node.world.case
         self.server_id, self.life = node.server_id, node.life

@@ -1,73 +1,51 @@
-"""A simulated disk: its contents, its pending writes, and what survives a crash.
+"""A simulated disk: the `HostStore` of a server, and what survives its crashes.
 
-It gives exactly the guarantees of the real storage (`storage.log`, `storage.checkpoint`), and no more:
+It gives exactly the guarantees of the real storage (`storage.store`), and no more:
 
-- Effects are carried out in order. Appends that wait together are batched into one write.
-- A crash keeps a prefix of the write in progress. That is a whole number of appends, because recovery drops a torn
-  one. Metadata updates, truncations and installs are atomic. Everything queued later is lost.
-- An effect can be durable before the server is notified, and a crash can come between the two.
-- An incoming snapshot is stored beside the old state, and a crash discards it.
-- A full disk rejects a write and is unchanged. A failing disk may have carried out a write that it reports as failed,
-  so its server must restart before it trusts the disk again.
-- Bits can rot. Segments are kept as bytes and decoded by the production code, which must detect the corruption.
-  For the other files, and for repairs, see `files`.
+- Each call is atomic, except that an append may store only its first segments. `machine` makes the calls take time.
+- An incoming snapshot and an unfinished checkpoint are kept beside the old state, and a crash discards them.
+- A full disk rejects a write and is unchanged. A failing disk may have carried out a write that it reports as failed.
+- The file `committed` lags behind. After a power cut, it may lag by much.
+- Bits can rot. Segments are real bytes, and the production code has to notice a flipped bit in them. Any other file is
+  just intact or rotten, and a check tells which; `test-scrub` tests those checks on real files.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol, cast
 
 from tools.sim.world.clock import Scheduler
-from tools.sim.world.files import SimulatedFiles
-from zkstore.consensus import lineage
-from zkstore.consensus.effects import (
-    Adopt,
-    Append,
-    DiskEffect,
-    Install,
-    InstallBegin,
-    InstallRows,
-    Promise,
-    SetEnsembleId,
-    SetEnsembleVersion,
-    TruncateLog,
-)
 from zkstore.consensus.lineage import EpochStarts
-from zkstore.consensus.log_reader import BEGINNING, LogPosition
-from zkstore.consensus.settings import DurableState
-from zkstore.errors import DamageError
+from zkstore.consensus.log_reader import commit_point
+from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
+from zkstore.model.tree import Tree
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.messages import ENROLLED, FRESH
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST
+from zkstore.server.host.interfaces import Row, Sessions
+from zkstore.storage import damage
+from zkstore.storage.catch_up_log import CatchUpLog
+from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, KnownDamage, Part, Place
+from zkstore.storage.directory import VersionState
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.rechaining import RewrittenRange
+from zkstore.storage.recovery import Recovered, RecoveryReport
+from zkstore.storage.replay import Replay
+from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.tree_image import ImageMark, TreeCounts
 
-_BATCH_MAX: Final = 64
-_REPORT_DELAY_US_MAX: Final = 200
-_WRITE_US_MAX: Final = 12_000_000  # A large write to a very slow disk must not outlast the fault by minutes.
+SNAPSHOT: Final = Place(Part.SNAPSHOT)
+"""There is one snapshot at most."""
 
-Sessions = tuple[tuple[int, int, bytes], ...]
-Row = tuple[bytes, bytes]
-
-
-class CheckpointImage(NamedTuple):
-    """The state in a checkpoint. `content` is opaque to the disk, and is never modified."""
-
-    zxid: int
-    crc: int
-    digest: int
-    content: Any
-
-
-class ImageBuilder(Protocol):
-    """Builds checkpoint images for the disk, which does not know their format."""
-
-    def built(self, zxid: int, crc: int, digest: int, rows: list[Row], sessions: Sessions) -> CheckpointImage | None:
-        """Build an image from received rows. Return None if it does not have this digest."""
+_SMALL_WRITE_FITS: Final = 0.3
+_MARKER_WRITE_US: Final = 5_000
+_MARKER_SYNC_US: Final = 1_000_000
+_EVERYTHING: Final = 1 << 62
 
 
 @dataclass(slots=True)
@@ -83,380 +61,474 @@ class DiskCondition:
     is_failing: bool = False
 
 
+class Image:
+    """A tree on disk: an `IncomingTree` until it is finished, and from then on an `OutgoingTree`."""
+
+    size_bytes: int | None
+    mark: ImageMark
+    sessions: Sessions
+
+    def __init__(self, records: dict[bytes, bytes], write: Callable[[], None] = lambda: None) -> None:
+        self.records, self._write = records, write
+
+    @staticmethod
+    def of(tree: Tree, crc: int) -> Image:
+        """Return the image of a tree as it is now."""
+        return Image(dict(tree.records)).finish(ImageMark(tree.zxid, tree.digest, crc), dict(tree.sessions))
+
+    def load(self) -> Tree:
+        """Raises DamageError if the znodes do not have the digest."""
+        return Tree.load(self.records.items(), dict(self.sessions), self.mark.zxid, self.mark.digest)
+
+    def put_incoming(self, znodes: Sequence[Row]) -> None:
+        self._write()
+        self.records.update(znodes)
+
+    def finish(self, mark: ImageMark, sessions: Sessions) -> Image:
+        self._write()
+        self.mark, self.sessions = mark, sessions
+        self.size_bytes = sum(map(len, self.records)) + sum(map(len, self.records.values()))
+        return self
+
+    def rows(self) -> Iterator[Row]:
+        return iter(self.records.items())
+
+    def abandon(self) -> None: ...
+    def close(self) -> None: ...
+
+
 class SimulatedLog:
-    """The durable chain of segments: a `consensus.log_reader.SegmentChain`."""
+    """A chain of segments with its metadata: a `HostLog`, and what `CatchUpLog` reads. `write` makes each change."""
 
-    def __init__(self) -> None:
-        self.start: LogPosition = BEGINNING
-        self._segments: list[Segment] = []
-        self._ends: list[int] = []
-        self.rotten: dict[int, bytes] = {}
-        self.is_stalled: Callable[[], bool] = lambda: False
+    end: SegmentEnd
+    rewritten: RewrittenRange | None = None
+    takeover_state, generation = None, 0
 
-    @property
-    def end(self) -> LogPosition:
-        """The end of the last segment."""
-        return (self._segments[-1].last_zxid, self._segments[-1].crc) if self._segments else self.start
+    def __init__(self, write: Callable[[Callable[[], object]], None] = lambda change: None) -> None:
+        self.write = write
+        self.epochs = Epochs(0, 0)
+        self.ensemble_id: bytes | None = None
+        self.enrolment = FRESH
+        self.epoch_starts: EpochStarts = ()
+        self.committed_epoch = self.overridden_members_crc = self._added_bytes = 0
+        self.old_servers: frozenset[int] | None = None
+        self.removed: list[Segment] = []  # What was truncated or replaced since the owner last emptied this list.
+        self.restart(SegmentEnd(0, 0))
 
-    def __len__(self) -> int:
-        return len(self._segments)
+    def _set(self, **metadata: object) -> None:
+        self.write(lambda: vars(self).update(metadata))
 
-    def prefetch(self, zxid: int, bytes_max: int) -> bool:
-        """Return whether the segments after `zxid` can be read now. That is not so while the disk stands still."""
-        return zxid >= self.end[0] or not self.is_stalled()
+    def set_epochs(self, epochs: Epochs, *, enrols: bool = False) -> None:
+        self._set(epochs=epochs, enrolment=ENROLLED if enrols else self.enrolment)
 
-    def end_at_or_before(self, zxid: int) -> LogPosition | None:
-        """Return the last segment end at or before `zxid`, or None if that is before the log's start."""
-        index = bisect_right(self._ends, zxid)
-        if index:
-            return self._segments[index - 1].last_zxid, self._segments[index - 1].crc
-        return self.start if zxid >= self.start[0] else None
+    def set_ensemble_id(self, ensemble_id: bytes) -> None:
+        self._set(ensemble_id=ensemble_id)
 
-    def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
-        """Return the segments after `after_zxid`, up to `bytes_max` but at least one. Raises DamageError."""
-        found: list[Segment] = []
-        size = 0
-        for index in range(bisect_right(self._ends, after_zxid), len(self._segments)):
-            segment = self._segments[index]
-            size += len(segment.data)
-            if found and size > bytes_max:
-                break
-            found.append(self._checked(segment) if self.rotten else segment)
-        return found
+    def set_epoch_starts(self, starts: EpochStarts) -> None:
+        self._set(epoch_starts=starts)
+
+    def set_committed_epoch(self, epoch: int) -> None:
+        self._set(committed_epoch=epoch)
+
+    def set_overridden_members_crc(self, members_crc: int) -> None:
+        self._set(overridden_members_crc=members_crc)
+
+    def set_old_servers(self, server_ids: frozenset[int]) -> None:
+        self._set(old_servers=server_ids)
+
+    def added_bytes(self) -> int:
+        return self._added_bytes
+
+    def stored_start(self) -> SegmentEnd:
+        return self.start
+
+    def last(self) -> Segment | None:
+        return self._checked(self.segments[-1]) if self.segments else None
+
+    def _index_after(self, zxid: int) -> int:
+        return bisect_right(self.segments, zxid, key=lambda segment: segment.last_zxid)
+
+    def end_at_or_before(self, zxid: int) -> SegmentEnd | None:
+        if zxid >= self.end.zxid:
+            return self.end
+        if index := self._index_after(zxid):
+            return _end_of(self.segments[index - 1])
+        return self.start if zxid >= self.start.zxid else None
+
+    def crc_at(self, zxid: int) -> int | None:
+        end = self.end_at_or_before(zxid)
+        return end.crc if end is not None and end.zxid == zxid else None
 
     def holds(self, zxid: int, crc: int) -> bool:
         """Return whether the log contains this position, or starts at or after it."""
-        return zxid <= self.start[0] or self.end_at_or_before(zxid) == (zxid, crc)
+        return zxid <= self.start.zxid or self.crc_at(zxid) == crc
 
-    def all(self) -> list[Segment]:
-        """Decode all segments from their bytes, as recovery does. Raises DamageError."""
-        found = []
-        zxid, crc = self.start
-        for segment in self._segments:
-            decoded = segments_.decode(self.rotten.get(segment.last_zxid, segment.data))
-            if (decoded.prev_zxid, decoded.prev_crc) != (zxid, crc):
-                raise DamageError("a segment does not continue the one before it", zxid=decoded.first_zxid)
-            zxid, crc = decoded.last_zxid, decoded.crc
-            found.append(decoded)
+    def read_some(self, after_zxid: int = 0, bytes_max: int = _EVERYTHING) -> list[Segment]:
+        """Return the segments after `after_zxid`, up to `bytes_max` but at least one. Raises DamageError."""
+        found: list[Segment] = []
+        for segment in self.segments[self._index_after(after_zxid) :]:
+            bytes_max -= len(segment.data)
+            if found and bytes_max < 0:
+                break
+            found.append(self._checked(segment))
         return found
 
     def append(self, segment: Segment) -> None:
-        """Append a segment, which must continue the log."""
-        assert (segment.prev_zxid, segment.prev_crc) == self.end, "the log is a chain"
-        self._segments.append(segment)
-        self._ends.append(segment.last_zxid)
+        if (segment.prev_zxid, segment.prev_crc) != self.end:
+            raise StorageError(f"the segment from {segment.first_zxid:#x} does not continue the log")
+        self.segments.append(segment)
+        self.end = _end_of(segment)
+        self._added_bytes += len(segment.data)
+
+    def truncate_after(self, zxid: int) -> None:
+        if self.crc_at(zxid) is None:
+            raise StorageError(f"no segment ends at {zxid:#x}")
+        self.write(lambda: self.cut(zxid))
 
     def cut(self, zxid: int) -> list[Segment]:
-        """Truncate the log after `zxid`, which must end a segment. Return the removed segments."""
-        point = self.end_at_or_before(zxid)
-        assert point is not None and point[0] == zxid, f"no segment ends at {zxid:#x}"
-        index = bisect_right(self._ends, zxid)
-        removed = self._segments[index:]
-        del self._segments[index:], self._ends[index:]
-        for segment in removed:
-            self.rotten.pop(segment.last_zxid, None)
-        return removed
+        """Move the segments after `zxid` to `removed`, and return that."""
+        index = self._index_after(zxid)
+        self.removed += self.segments[index:]
+        self._keep(self.segments[:index])
+        return self.removed
 
-    def drop_before(self, zxid: int, kept: int) -> None:
+    def drop_before(self, zxid: int, kept: int = 0) -> None:
         """Purge the segments that end at or before `zxid`, except the last `kept`. The final segment always stays."""
-        index = min(bisect_right(self._ends, zxid) - kept, len(self._segments) - 1)
+        index = min(self._index_after(zxid) - kept, len(self.segments) - 1)
         if index > 0:
-            self.start = self._segments[index - 1].last_zxid, self._segments[index - 1].crc
-            for segment in self._segments[:index]:
-                self.rotten.pop(segment.last_zxid, None)
-            del self._segments[:index], self._ends[:index]
+            self.start = _end_of(self.segments[index - 1])
+            self._keep(self.segments[index:])
 
-    def restart(self, start: LogPosition) -> None:
-        """Drop all segments. The next one continues from `start`."""
+    def restart(self, start: SegmentEnd, segments: Sequence[Segment] = ()) -> None:
+        """Replace all segments by these, which continue from `start`."""
         self.start = start
-        self._segments, self._ends, self.rotten = [], [], {}
+        self.rotten: dict[int, bytes] = {}
+        self._keep(list(segments))
+
+    def _keep(self, segments: list[Segment]) -> None:
+        self.segments, self.end = segments, _end_of(segments[-1]) if segments else self.start
+        self.rotten = {zxid: data for zxid, data in self.rotten.items() if self.start.zxid < zxid <= self.end.zxid}
 
     def rot(self, at: float, bit: int) -> bool:
         """Flip one bit in the segment at `at`, from 0 (oldest) to 1 (newest). Return False if the log is empty."""
-        if not self._segments:
+        if not self.segments:
             return False
-        segment = self._segments[min(int(at * len(self._segments)), len(self._segments) - 1)]
+        segment = self.segments[min(int(at * len(self.segments)), len(self.segments) - 1)]
         data = bytearray(segment.data)
         bit %= len(data) * 8
         data[bit // 8] ^= 1 << bit % 8
         self.rotten[segment.last_zxid] = bytes(data)
         return True
 
-    def intact_start(self) -> LogPosition:
+    def intact_start(self) -> SegmentEnd:
         """Return the position after the last segment that cannot be decoded, or else the log's start."""
-        for segment in reversed(self._segments):
+        for segment in reversed(self.segments):
             try:
                 self._checked(segment)
             except DamageError:
-                return segment.last_zxid, segment.crc
+                return _end_of(segment)
         return self.start
-
-    def rebuild(self, start: LogPosition) -> None:
-        """Keep only the segments after `start`. Unlike a purge, this may leave none."""
-        if start == self.end:
-            self.restart(start)
-        else:
-            self.drop_before(start[0], 0)
 
     def _checked(self, segment: Segment) -> Segment:
         bad = self.rotten.get(segment.last_zxid)
         return segment if bad is None else segments_.decode(bad)
 
 
+def _end_of(segment: Segment) -> SegmentEnd:
+    return SegmentEnd(segment.last_zxid, segment.crc)
+
+
+class _CatchUpLog(CatchUpLog):
+    """The server's own view of the log, which reads without threads here."""
+
+    def __init__(self, disk: SimulatedDisk) -> None:
+        super().__init__(cast("Any", disk.log), lambda text: disk.report_damage(DamageError(text, where=Part.LOG)))
+        self._disk = disk
+
+    def prefetch(self, zxid: int, bytes_max: int) -> bool:
+        return zxid >= self.end.zxid or not self._disk.stall_us
+
+
+@dataclass(slots=True)
+class Files:
+    """What a data directory holds beside its log. `clean_zxid` and `committed_zxid` are the two markers, or 0."""
+
+    checkpoint: Image | None = None
+    snapshot: Image | None = None
+    clean_zxid: int = 0
+    committed_zxid: int = 0
+
+
 class DiskOwner(Protocol):
-    """Receives a disk's notifications."""
+    """Observes a disk. Each change is reported when it is durable, before the server knows."""
 
-    def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
-        """Observe that `effect` is durable, before the server knows. `removed` is what was truncated or replaced."""
-
-    def disk_done(self, effects: list[DiskEffect]) -> None:
-        """Notify the server that these effects are durable."""
-
-    def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        """Notify the server that this effect and all later ones have failed."""
+    def disk_changed(self, appended: Sequence[Segment], removed: list[Segment]) -> None: ...
+    def checkpoint_written(self, image: Image) -> None: ...
 
 
 class SimulatedDisk:
-    """One server's disk.
+    """One server's disk. `first` is the tree before the first txn. `Store` and `RealMachine` document the methods.
 
     Attributes:
-        promised_epoch, adopted_epoch, ensemble_id, enrolment, log, checkpoint: its contents.
-        overflowed_zxid: the zxid of the last txn in the log that release 0.1.0 cannot read.
-        ensemble_version: the newest version whose data it may hold. An older release checks this before it starts.
+        log, files: its contents.
+        rotten: the files with a flipped bit. `LOG` stands for the log's metadata; its segments tell by themselves.
         condition: its speed and faults.
-        trusted: False from a failure until the server restarts.
+        trusted: False from an I/O error until the server restarts.
+        segments_kept: how many segments a purge leaves before the snapshot. This stands for the history's budget.
+        kept_when_short: if set, the next purge leaves at most this many, whatever a learner needs.
     """
 
+    history_bytes_max = _EVERYTHING
+    checkpoint_mark: ImageMark | None
+    needed_zxid: int | None
+
     def __init__(
-        self, scheduler: Scheduler, random: Random, condition: DiskCondition, images: ImageBuilder, owner: DiskOwner
+        self, scheduler: Scheduler, random: Random, condition: DiskCondition, first: Image, owner: DiskOwner
     ) -> None:
-        self.promised_epoch = 0
-        self.adopted_epoch = 0
-        self.ensemble_id: bytes | None = None
-        self.enrolment = FRESH
-        self.epoch_starts: EpochStarts = ()
-        self.log = SimulatedLog()
-        self.files = SimulatedFiles(self.log)
-        self.log.is_stalled = lambda: scheduler.now_us < self.condition.stalled_until_us
-        self.checkpoint: CheckpointImage | None = None
-        self.ensemble_version = FIRST
-        self.overflowed_zxid = 0
+        self.scheduler, self._random, self._first, self._owner = scheduler, random, first, owner
         self.condition = condition
         self.trusted = True
-        self._scheduler = scheduler
-        self._random = random
-        self._images = images
-        self._owner = owner
-        self._queue: deque[DiskEffect | SetEnsembleVersion] = deque()
-        self._pending_version: SetEnsembleVersion | None = None
-        self._writing: list[DiskEffect] = []
-        self._unreported: list[DiskEffect] = []
-        self._write_generation = 0
-        self._timer = 0  # Only the newest timer ends the write in progress.
-        self._reported_us = 0
-        self._incoming: tuple[InstallBegin, list[Row]] | None = None
-        self._checkpoint_generation = 0
-
-    # --- requests from the server ---------------------------------------------------------------------
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether a write is in progress, or is complete but not yet reported."""
-        return bool(self._writing or self._unreported)
-
-    def durable_state(self, committed_zxid: int) -> DurableState:
-        """Return what a server starts from. Raises DamageError."""
-        log, epochs = self.log, (self.promised_epoch, self.adopted_epoch)
-        starts = lineage.recover(self.epoch_starts, log)
-        return DurableState(*epochs, *log.end, committed_zxid, self.ensemble_id, self.enrolment, starts)
-
-    def ask(self, effect: DiskEffect | SetEnsembleVersion) -> None:
-        """Queue an effect after all earlier ones. The completion of a `SetEnsembleVersion` is not reported."""
-        self._queue.append(effect)
-        if not self._writing:
-            self._begin()
-
-    def go_over(self, version: int, overflowed_zxid: int, *, is_ending: bool = False) -> None:
-        """Record the ensemble version, like `storage.store.Store.set_version`."""
-        overflowed_zxid = max(self.overflowed_zxid, overflowed_zxid)
-        if version == FIRST < self.ensemble_version and overflowed_zxid > self.log.start[0]:
-            if is_ending and self.checkpoint is not None and overflowed_zxid <= self.checkpoint.zxid:
-                self.log.drop_before(overflowed_zxid, 0)
-            else:
-                version = self.ensemble_version
-        self.ensemble_version, self.overflowed_zxid = version, overflowed_zxid if version > FIRST else 0
-
-    def settle(self, image: CheckpointImage, kept: int, ensemble_version: int, overflowed_zxid: int) -> bool:
-        """Write the checkpoint and version of a clean shutdown. Return False if the disk is full or failing."""
-        assert not self.is_busy, "a write is in progress"
-        if self.condition.is_full or self.condition.is_failing or image.zxid > self.log.end[0]:
-            return False
-        if image.zxid:
-            self.checkpoint = image
-            self.files.after_checkpoint(image.zxid, kept)
-        self.go_over(ensemble_version, overflowed_zxid, is_ending=True)
-        return True
-
-    def take_checkpoint(self, image: CheckpointImage, kept: int, lasts_us: int) -> None:
-        """Write a checkpoint in the background, then purge the log before it, except for `kept` segments."""
-        generation = self._checkpoint_generation
-
-        def finish() -> None:
-            """Keep the checkpoint, unless a crash or a snapshot install has happened meanwhile, or the log lags."""
-            if image.zxid > self.log.end[0]:
-                return
-            if generation == self._checkpoint_generation and (
-                self.checkpoint is None or self.checkpoint.zxid <= image.zxid
-            ):
-                self.checkpoint = image
-                self.files.after_checkpoint(image.zxid, kept)
-
-        if not self.condition.is_full and not self.condition.is_failing:
-            self._scheduler.call_in(lasts_us * self.condition.factor, finish)
-
-    def crash(self, part: float) -> None:
-        """Crash the server. The first `part` (0 to 1) of the write in progress becomes durable."""
-        writing, self._writing = self._writing, []
-        self._queue.clear()
-        self._unreported.clear()
-        self._write_generation += 1
-        self._checkpoint_generation += 1
-        for effect in writing[: round(part * len(writing))]:
-            self._carry_out(effect)
-        self._pending_version = None
-        self._incoming = None
-        self.trusted = True
-
-    def heal(self) -> None:
-        """End all faults, also for the write in progress."""
-        condition = self.condition
-        condition.factor, condition.stalled_until_us, condition.is_full, condition.is_failing = 1, 0, False, False
-        self.log.rotten.clear()
-        self.files.rotten.clear()
-        if self._writing:
-            self._end_in(condition.write_us)
+        self.kept_when_short: int | None = None
+        self.segments_kept = _EVERYTHING
+        self.damage = KnownDamage()
+        self._draft: dict[bytes, bytes] | None = None
+        self._marks: list[tuple[int, int]] = []  # (when, zxid), from the last one that is synced
+        self.wipe()
 
     def wipe(self) -> None:
         """Erase the disk. Its server must be down."""
-        assert not self._writing, "the server must be down before its disk is wiped"
-        self.promised_epoch = self.adopted_epoch = 0
-        self.ensemble_id, self.enrolment, self.epoch_starts = None, FRESH, ()
-        self.ensemble_version, self.overflowed_zxid = FIRST, 0
-        self.log.restart(BEGINNING)
-        self.files.rotten.clear()
-        self.checkpoint = None
+        self.log, self.files, self.version_state = SimulatedLog(self.write_metadata), Files(), VersionState()
+        self.rotten: set[Place] = set()
 
-    # --- internals ------------------------------------------------------------------------------------
-
-    def _begin(self) -> None:
-        queue, condition = self._queue, self.condition
-        while queue and isinstance(queue[0], SetEnsembleVersion):
-            self._pending_version = queue[0]
-            queue.popleft()
-            if not condition.is_full and not condition.is_failing:
-                self._record_version()
-        writing: list[DiskEffect] = []
-        while queue and len(writing) < _BATCH_MAX and not isinstance(effect := queue[0], SetEnsembleVersion):
-            if writing and not (isinstance(effect, Append) and isinstance(writing[0], Append)):
-                break
-            writing.append(effect)
-            queue.popleft()
-        if not writing:
-            return
-        self._writing = writing
-        size = sum(len(effect.segment.data) for effect in writing if isinstance(effect, Append))
-        lasts_us = (
-            condition.write_us + self._random.randrange(condition.jitter_us + 1) + size * condition.byte_ns // 1000
-        ) * condition.factor
-        self._end_in(min(lasts_us, _WRITE_US_MAX))
-
-    def _end_in(self, delay_us: int) -> None:
-        self._timer += 1
-        self._scheduler.call_in(delay_us, self._end, self._timer)
-
-    def _record_version(self) -> None:
-        """Record a pending version before any later write, like the real server's disk writer."""
-        if self._pending_version is not None:
-            self.go_over(*self._pending_version)
-            self._pending_version = None
-
-    def _end(self, timer: int) -> None:
-        if timer != self._timer or not self._writing:
-            return
+    def heal(self) -> None:
+        """End all faults."""
         condition = self.condition
-        if self._scheduler.now_us < condition.stalled_until_us:
-            self._end_in(condition.stalled_until_us - self._scheduler.now_us)
-            return
-        writing, self._writing = self._writing, []
-        if condition.is_full or condition.is_failing or not self.trusted:
-            self._fail(writing)
-            return
-        for effect in writing:
-            if not self._carry_out(effect):
-                self._write_generation += 1
-                self._queue.clear()
-                self._owner.disk_failed(effect, False, "a snapshot does not have the digest that it was announced with")
-                return
-        self._unreported += writing
-        self._reported_us = max(
-            self._reported_us, self._scheduler.now_us + self._random.randrange(_REPORT_DELAY_US_MAX)
-        )
-        self._scheduler.call_at(self._reported_us, self._report, self._write_generation, writing)
-        self._begin()
+        condition.factor, condition.stalled_until_us, condition.is_full, condition.is_failing = 1, 0, False, False
+        self.log.rotten.clear()
+        self.rotten.clear()
 
-    def _report(self, generation: int, effects: list[DiskEffect]) -> None:
-        if generation == self._write_generation:
-            del self._unreported[: len(effects)]
-            self._owner.disk_done(effects)
+    @property
+    def stall_us(self) -> int:
+        """How much longer the disk stands still."""
+        return max(0, self.condition.stalled_until_us - self.scheduler.now_us)
 
-    def _fail(self, writing: list[DiskEffect]) -> None:
-        """Fail the current write. Earlier writes that succeeded are reported first."""
-        unreported, self._unreported = self._unreported, []
-        self._write_generation += 1
-        self._queue.clear()
-        if unreported:
-            self._owner.disk_done(unreported)
-        if not self.condition.is_full:
+    @property
+    def promised_epoch(self) -> int:
+        return self.log.epochs.accepted
+
+    @property
+    def adopted_epoch(self) -> int:
+        return self.log.epochs.current
+
+    # --- start and end --------------------------------------------------------------------------------
+
+    @property
+    def may_refuse_start(self) -> bool:
+        """Whether something is rotten of which the disk has no second copy."""
+        snapshot = self.files.snapshot
+        is_only_copy = CHECKPOINT in self.rotten and (snapshot is None or snapshot.mark.zxid < self.log.start.zxid)
+        return bool(self.log.rotten or self.rotten - {CHECKPOINT, SNAPSHOT} or is_only_copy)
+
+    def recover(self, *, committed_only: bool) -> Recovered:
+        log, files = self.log, self.files
+        self.trusted, self.damage, self.needed_zxid, self._draft = True, KnownDamage(), None, None
+        image = files.checkpoint
+        if CHECKPOINT in self.rotten:
+            image = None if SNAPSHOT in self.rotten else files.snapshot
+        mark = (image or self._first).mark
+        if self.rotten - {CHECKPOINT, SNAPSHOT} or mark.zxid < log.start.zxid:
+            raise DamageError(f"damaged: {', '.join(sorted(place.part for place in self.rotten))}")
+        up_to_zxid = commit_point(log, files.clean_zxid, files.committed_zxid) if committed_only else _EVERYTHING
+        tree = (image or self._first).load()
+        replay = Replay(tree, SegmentEnd(mark.zxid, mark.crc))
+        for segment in log.read_some(mark.zxid):
+            if segment.last_zxid <= up_to_zxid:
+                replay.apply(segment)
+        if tree.zxid < files.clean_zxid:
+            raise DamageError(f"the server shut down cleanly at {files.clean_zxid:#x}, after the end of its data")
+        self.rotten.discard(CHECKPOINT)
+        files.checkpoint, files.clean_zxid, self.checkpoint_mark = image, 0, image.mark if image else None
+        return Recovered(tree, log.last(), RecoveryReport("checkpoint", mark.zxid, replay.segments))
+
+    def catch_up_log(self) -> CatchUpLog:
+        return _CatchUpLog(self)
+
+    def tail(self, recovered: Recovered) -> list[Segment]:
+        return self.log.read_some(recovered.tree.zxid)
+
+    def set(self, zxid: int) -> None:
+        """Implements `Marker`, as does `close`."""
+        now_us, marks = self.scheduler.now_us, self._marks
+        if marks and now_us - marks[-1][0] > _MARKER_SYNC_US:
+            self.close()
+        marks.append((now_us, zxid))
+
+    def close(self) -> None:
+        if self._marks:
+            self.files.committed_zxid = self._marks[-1][1]
+        self._marks.clear()
+
+    def crash(self, *, is_power: bool) -> None:
+        """Leave the file `committed` as the process had last written it, or after a power cut as it once was."""
+        now_us, marks = self.scheduler.now_us, self._marks
+        if is_power and marks and now_us - marks[-1][0] <= _MARKER_SYNC_US:
+            del marks[self._random.randrange(len(marks) + 1) :]
+        marks[:] = [mark for mark in marks if mark[0] <= now_us - _MARKER_WRITE_US]
+        self.close()
+
+    # --- the log ----------------------------------------------------------------------------------
+
+    def write(self) -> None:
+        """Raise the error that a write meets now, if any."""
+        if self.condition.is_full:
+            raise DiskFullError("no space is left")
+        if self.condition.is_failing:
             self.trusted = False
-            for effect in writing[: self._random.randrange(len(writing) + 1)]:
-                self._carry_out(effect)
-        self._owner.disk_failed(
-            writing[0], self.condition.is_full, "no space is left" if self.condition.is_full else "I/O error"
-        )
+            raise StorageError("I/O error")
 
-    def _carry_out(self, effect: DiskEffect) -> bool:
-        self._record_version()
-        removed: list[Segment] = []
-        if isinstance(effect, Append):
-            self.log.append(effect.segment)
-        elif isinstance(effect, Promise):
-            self.promised_epoch = effect.epoch
-        elif isinstance(effect, Adopt):
-            self.adopted_epoch = effect.epoch
-            self.promised_epoch = max(self.promised_epoch, effect.epoch)
-            if effect.enrols:
-                self.enrolment = ENROLLED
-        elif isinstance(effect, SetEnsembleId):
-            self.ensemble_id = effect.ensemble_id
-        elif isinstance(effect, TruncateLog):
-            removed = self.log.cut(effect.zxid)
-        elif isinstance(effect, InstallBegin):
-            self._incoming = effect, []
-        elif isinstance(effect, InstallRows):
-            assert self._incoming is not None, "rows arrived without InstallBegin"
-            self._incoming[1].extend(effect.rows)
-        else:
-            assert isinstance(effect, Install) and self._incoming is not None, f"{effect!r:.60} is not a disk effect"
-            (begin, rows), self._incoming = self._incoming, None
-            assert begin.zxid == effect.zxid, "the snapshot that ends is the one that began"
-            image = self._images.built(begin.zxid, begin.crc, begin.digest, rows, effect.sessions)
-            if image is None:
-                return False
-            self._checkpoint_generation += 1
-            removed = self.log.cut(self.log.start[0])
-            self.checkpoint = image
-            self.log.restart((image.zxid, image.crc))
-            self.epoch_starts = self.epoch_starts if effect.continues else ()
-            self.files.on_install()
-        self._owner.disk_changed(effect, removed)
-        return True
+    def write_metadata(self, change: Callable[[], object]) -> None:
+        """Make a small change, for which even a full disk may have room."""
+        is_full, is_failing = self.condition.is_full, self.condition.is_failing
+        if (is_full or is_failing) and self._random.random() >= _SMALL_WRITE_FITS:
+            self.write()
+        change()
+        self._report([])
+        if not is_full:
+            self.write()
+
+    def append(self, segments: Sequence[Segment]) -> None:
+        if not self.condition.is_full:
+            count = self._random.randrange(len(segments) + 1) if self.condition.is_failing else len(segments)
+            for segment in segments[:count]:
+                self.log.append(segment)
+            self._report(segments[:count])
+        self.write()
+
+    def _report(self, appended: Sequence[Segment]) -> None:
+        removed, self.log.removed = self.log.removed, []
+        self._owner.disk_changed(appended, removed)
+
+    def set_version(self, version: int, overflowed_zxid: int = 0, *, is_ending: bool = False) -> None:
+        known, checkpoint = self.version_state, self.files.checkpoint
+        overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
+        if version == FIRST < known.version and overflowed_zxid > self.log.start.zxid:
+            if is_ending and checkpoint is not None and overflowed_zxid <= checkpoint.mark.zxid:
+                self.log.drop_before(overflowed_zxid)
+                self.files.snapshot = None
+            else:
+                version = known.version
+        wanted = VersionState(version, overflowed_zxid if version > FIRST else 0)
+        if wanted != known:
+            self.write()
+            self.version_state = wanted
+
+    # --- checkpoints and snapshots --------------------------------------------------------------------
+
+    def begin_checkpoint(self, *, is_afresh: bool = False) -> None:
+        assert self._draft is None, "a checkpoint is already in progress"
+        self._draft = {} if is_afresh else dict((self.files.checkpoint or self._first).records)
+        self._is_afresh = is_afresh
+
+    def put_checkpoint(self, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
+        assert self._draft is not None, "no checkpoint is in progress"
+        self.write()
+        for path, record in znodes:
+            if record is None:
+                self._draft.pop(path, None)
+            else:
+                self._draft[path] = record
+
+    def finish_checkpoint(self, zxid: int, digest: int, sessions: Sessions, counts: TreeCounts) -> None:
+        crc = self.log.crc_at(zxid)
+        assert self._draft is not None and crc is not None, f"no segment ends at the checkpoint's zxid {zxid:#x}"
+        image = self.files.checkpoint = Image(self._draft, self.write).finish(ImageMark(zxid, digest, crc), sessions)
+        self.checkpoint_mark, self._draft = image.mark, None
+        if self._is_afresh:
+            self.rotten.discard(CHECKPOINT)
+        self._owner.checkpoint_written(image)
+
+    def abandon_checkpoint(self) -> None:
+        self._draft = None
+
+    def take_snapshot(self) -> None:
+        if self.files.checkpoint is not None and self.files.checkpoint.mark.zxid:
+            self.write()
+            self.check_new_snapshot()
+            self.files.snapshot = self.files.checkpoint
+            self.rotten = self.rotten | {SNAPSHOT} if CHECKPOINT in self.rotten else self.rotten - {SNAPSHOT}
+
+    def check_new_snapshot(self) -> None:
+        """Raise DamageError unless a copy of the checkpoint has the tree's digest."""
+        self._verify(CHECKPOINT)
+
+    def snapshot_installed_tree(self) -> None:
+        if self.checkpoint_mark is not None and self.checkpoint_mark.zxid == self.log.start.zxid:
+            self.take_snapshot()
+
+    def purge(self, steps_max: int) -> bool:
+        if self.files.snapshot is not None:
+            self._verify(SNAPSHOT)
+            zxid = self.files.snapshot.mark.zxid
+            if self.kept_when_short is not None:
+                self.log.drop_before(zxid, self.kept_when_short)
+            self.log.drop_before(zxid if self.needed_zxid is None else min(zxid, self.needed_zxid), self.segments_kept)
+            self.kept_when_short = None
+        return False
+
+    def open_outgoing(self) -> Image | None:
+        snapshot = self.files.snapshot
+        if snapshot is None or snapshot.mark.zxid < self.log.start.zxid:
+            return None
+        self._verify(SNAPSHOT)
+        return snapshot
+
+    def begin_incoming(self) -> Image:
+        self.write()
+        return Image({}, self.write)
+
+    def load_incoming(self, incoming: Image) -> tuple[Tree, ImageMark]:
+        return incoming.load(), incoming.mark
+
+    def install(self, incoming: Image, loaded: tuple[Tree, ImageMark]) -> Recovered:
+        tree, self.checkpoint_mark = loaded
+        self.files.checkpoint, self.files.snapshot = incoming, None
+        self.rotten -= {CHECKPOINT, SNAPSHOT}
+        self.log.cut(0)
+        self.log.restart(SegmentEnd(tree.zxid, incoming.mark.crc))
+        self._report([])
+        return Recovered(tree, None, RecoveryReport("checkpoint", tree.zxid))
+
+    # --- damage -----------------------------------------------------------------------------------
+
+    def _verify(self, place: Place) -> None:
+        if place in self.rotten:
+            self.damage.add(place)
+            raise DamageError("a bit has flipped", where=place.part)
+
+    def report_damage(self, error: DamageError) -> None:
+        self.damage.add(Place(Part(str(error.where))))
+
+    def report_repair(self, place: Place, how: str = "") -> None:
+        self.damage.remove(place)
+
+    def scrub(self) -> None:
+        """Check all files, and repair those that need no checkpoint."""
+        self.rotten -= {*SMALL_FILES}
+        for place in self.rotten | ({LOG} if self.log.intact_start() != self.log.start else set()):
+            self.damage.add(place)
+
+    def remove_damaged_snapshots(self) -> None:
+        if SNAPSHOT in self.damage:
+            self.files.snapshot = None
+            self.rotten.discard(SNAPSHOT)
+            self.report_repair(SNAPSHOT)
+
+    def rebuild_log(self) -> None:
+        self.write()
+        self._verify(CHECKPOINT)
+        start = self.log.intact_start()
+        if not damage.may_start_log_at(start.zxid, checkpoint_zxid=(self.files.checkpoint or self._first).mark.zxid):
+            raise GivenUpError("the damage is in txns that no checkpoint holds yet")
+        self.log.restart(start, self.log.read_some(start.zxid))
+        self.rotten.discard(LOG)
+        self.report_repair(LOG)

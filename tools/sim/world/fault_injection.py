@@ -15,7 +15,7 @@ from tools.sim.world.host import SimulatedHost
 from tools.sim.world.network import SimulatedLink
 from tools.sim.world.node import Node, NodeWorld
 from zkstore.consensus import reconfiguration
-from zkstore.consensus.membership import ServerLine, parse_member
+from zkstore.consensus.membership import Membership, ServerLine, parse_member
 from zkstore.errors import ConfigError
 from zkstore.protocol.messages import ENROLLED
 
@@ -27,7 +27,6 @@ class GhostServer:
 
     is_up = True
     has_power = True
-    is_choked = False
 
     def __init__(self, world: NodeWorld, server_id: int, target: int, join: bytes) -> None:
         self.server_id = server_id
@@ -130,7 +129,7 @@ def _inject_process_fault(
 def _can_spare(world: NodeWorld, node: Node) -> bool:
     """Return whether this server's disk can be wiped safely, because the other enrolled servers form a quorum."""
     others = {
-        other.server_id for other in world.nodes.values() if other is not node and other.disk.enrolment == ENROLLED
+        other.server_id for other in world.nodes.values() if other is not node and other.disk.log.enrolment == ENROLLED
     }
     configs = [world.observer.config]
     for host in [other.host for other in world.nodes.values() if other.host is not None]:
@@ -149,7 +148,7 @@ def lose_servers(world: NodeWorld) -> None:
     configs = [world.observer.config]
     for peer in [host.peer for host in hosts if host.peer.pending_config is not None]:
         configs += [config for config in (peer.config, peer.pending_config) if config is not None]
-    left = {node.server_id for node in world.nodes.values() if node.is_up and node.disk.enrolment == ENROLLED}
+    left = {node.server_id for node in world.nodes.values() if node.is_up and node.disk.log.enrolment == ENROLLED}
     for server_id in Random(f"losses {world.case.seed}").sample(sorted(world.nodes), len(world.nodes)):
         if all(config.has_quorum(left - {server_id}) for config in configs):
             left.discard(server_id)
@@ -166,48 +165,27 @@ def _inject_disk_fault(
     if isinstance(fault, fx.BitRot):
         return node.disk.log.rot(fault.place_permille / 1000, fault.bit)
     if isinstance(fault, fx.TakeCheckpoint):
-        node.disk.files.needed_zxid = None  # as if the disk had no room for a learner's log
-        return node.take_checkpoint(fault.kept)
-    if isinstance(fault, fx.DiskSlow):
-        condition.factor = fault.factor
-
-        def speed_up() -> None:
-            condition.factor = 1
-
-        world.later(fault.for_ms, speed_up)
-    elif isinstance(fault, fx.DiskStall):
+        node.disk.kept_when_short = fault.kept
+        return node.take_checkpoint(with_snapshot=True)
+    if isinstance(fault, fx.DiskStall):
         condition.stalled_until_us = max(condition.stalled_until_us, world.scheduler.now_us + fault.for_ms * 1000)
-    elif isinstance(fault, fx.DiskFull):
-        condition.is_full = True
-
-        def empty() -> None:
-            """Free the space, and notify the server if it still trusts this disk."""
-            condition.is_full = False
-            if node.host is not None and node.disk.trusted:
-                node.post(node.life, node.host.disk_ok)
-
-        world.later(fault.for_ms, empty)
+    elif isinstance(fault, fx.DiskSlow):
+        condition.factor = fault.factor
+        world.later(fault.for_ms, lambda: setattr(condition, "factor", 1))
     else:
-        condition.is_failing = True
-
-        def repair() -> None:
-            """Repair the disk, and restart the server if one of its writes has failed."""
-            condition.is_failing = False
-            if not node.disk.trusted:
-                node.crash(0)
-                node.boot()
-
-        world.later(fault.for_ms, repair)
+        name = "is_full" if isinstance(fault, fx.DiskFull) else "is_failing"
+        setattr(condition, name, True)
+        world.later(fault.for_ms, lambda: setattr(condition, name, False))
     return True
 
 
 def _hand_over(host: SimulatedHost) -> bool:
-    host.peer.hand_over()
+    host.member.hand_over()
     return True
 
 
 def _offer_leadership(server_id: int, host: SimulatedHost) -> bool:
-    host.peer.offer_leadership(server_id)
+    host.member.offer_leadership(server_id)
     return True
 
 
@@ -240,10 +218,9 @@ def _new_lines(world: NodeWorld, server_id: int, fault: fx.NewLines) -> bool:
     def start_again(node: Node) -> None:
         if world.site != site:
             return  # A later move has rewritten the `server.N` lines.
-        node.wanted = lines
+        node.lines = _with_own_line(world, lines, node.server_id)
         if node.host is not None:
-            node.crash(0)
-            node.boot()
+            node.stop(lambda is_clean: node.boot())
 
     for number, node in enumerate(world.nodes.values()):
         world.later(number * fault.gap_ms, partial(start_again, node))
@@ -324,16 +301,19 @@ def _move_servers(world: NodeWorld, fault: fx.Move) -> bool:
     config = world.observer.config
     for node in world.nodes.values():
         node.crash(0)
-        others = [member for member in config.members if member.server_id != node.server_id]
-        own = config.by_id.get(node.server_id) or _member_at(node.server_id, is_voter=False, site=world.site)
-        members = sorted((*others, own))
+        members = _with_own_line(world, config, node.server_id).members
         moved = (_member_at(one.server_id, is_voter=one.is_voter, site=world.site) for one in members)
         node.site, node.lines = world.site, replace(config, members=tuple(moved), version=0)
-        node.wanted = node.lines
     order = Random(f"order {fault.at_ms}").sample(list(world.nodes.values()), len(world.nodes))
     for number, node in enumerate(order):
         world.later(number * fault.gap_ms, node.boot)
     return True
+
+
+def _with_own_line(world: NodeWorld, lines: Membership, server_id: int) -> Membership:
+    """Add a line as an observer for a server that is no member, because it does not start without one."""
+    own = lines.by_id.get(server_id) or _member_at(server_id, is_voter=False, site=world.site)
+    return replace(lines, members=tuple(sorted({*lines.members, own})))
 
 
 def _has_current_addresses(world: NodeWorld) -> bool:

@@ -14,12 +14,12 @@ _RETRY_MS: Final = 100
 def inject(world: NodeWorld, node: Node, fault: FileRot) -> bool:
     """Return False if there is no such file, or if the disk has a flipped bit already. Two may defeat any repair."""
     disk = node.disk
-    if node.host is None or disk.files.rotten or disk.log.rotten:
+    if node.host is None or disk.rotten or disk.log.rotten:
         return False
-    if fault.file in (Part.CHECKPOINT, Part.SNAPSHOT) and disk.checkpoint is None:
+    if fault.file in (Part.CHECKPOINT, Part.SNAPSHOT) and getattr(disk.files, fault.file) is None:
         return False
     if fault.file != SEGMENT:
-        disk.files.rotten.add(Place(Part(fault.file)))
+        disk.rotten.add(Place(Part(fault.file)))
     elif not disk.log.rot(fault.place_permille / 1000, fault.bit):
         return False
     world.later(fault.scrub_after_ms, lambda: _scrub(world, node))
@@ -29,12 +29,12 @@ def inject(world: NodeWorld, node: Node, fault: FileRot) -> bool:
 def _scrub(world: NodeWorld, node: Node) -> None:
     disk = node.disk
     if node.host is not None and not (node.is_paused or disk.condition.is_full or disk.condition.is_failing):
-        disk.files.scrub()
-        if not disk.files.damage.needs_checkpoint:
+        disk.scrub()
+        if not disk.damage.needs_checkpoint:
             world.counts["scrubs"] += 1
-            checkpoint_zxid = 0 if disk.checkpoint is None else disk.checkpoint.zxid
-            if disk.files.rotten or disk.log.rotten or disk.log.start[0] > checkpoint_zxid:
+            checkpoint_zxid = 0 if disk.checkpoint_mark is None else disk.checkpoint_mark.zxid
+            if disk.rotten or disk.log.rotten or disk.log.start[0] > checkpoint_zxid:
                 node.observer.violate("code", node.server_id, 0, "could not start, though a scrub has passed")
             return
-        node.take_checkpoint(kept=len(disk.log))
+        node.take_checkpoint(with_snapshot=False)
     world.later(_RETRY_MS, lambda: _scrub(world, node))

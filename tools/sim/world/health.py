@@ -65,7 +65,7 @@ class Health:
         is_slow = condition.factor > 1 or condition.stalled_until_us > self._world.scheduler.now_us
         is_slow = is_slow or (node.host is not None and node.host.peer.disk_wait_ms * 2_000 > self._tick_us)
         is_broken = condition.is_full or condition.is_failing or not disk.trusted
-        return not (is_slow or is_broken) and disk.enrolment == ENROLLED and node.observer is self._world.observer
+        return not (is_slow or is_broken) and disk.log.enrolment == ENROLLED and node.observer is self._world.observer
 
     def _note_roles(self, sound: set[int]) -> int:
         """Note who has caught up since its last fault. Return the epoch if all those follow one of themselves."""

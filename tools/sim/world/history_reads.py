@@ -98,7 +98,7 @@ class SimulatedFiles:
 
     def segments(self, after_zxid: int, end_zxid: int) -> list[Segment]:
         """See `HistoryFiles`."""
-        return [segment for segment in self._disk.log.all() if after_zxid < segment.last_zxid <= end_zxid]
+        return [segment for segment in self._disk.log.read_some(after_zxid) if segment.last_zxid <= end_zxid]
 
     def acl_before(self, gap: Gap, today: object, may_read: object, path: bytes) -> tuple[Acl, ...]:
         """See `AclHistory`."""

@@ -1,85 +1,279 @@
-"""The interface between the world and a server process, with clients (`member_host`) or without (`peer_host`)."""
+"""A simulated server process without clients: the production `Member` under the production host.
+
+Subclasses of the replica and the member report internal events to the invariant observer.
+"""
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from random import Random
+from typing import Any, Final, Protocol
 
-from tools.sim.world.disk import CheckpointImage, ImageBuilder, Row, Sessions
-from zkstore.consensus.effects import DiskEffect, Effect
+from tools.harness.checkers.invariants import InvariantChecker
+from tools.harness.turns import SteppingClock
+from tools.sim.world.machine import MachineOwner, SimulatedMachine
+from zkstore.consensus.effects import Confirmed, DiskEffect, Follow, Lead, Look
 from zkstore.consensus.log_reader import LogPosition
-from zkstore.consensus.membership import Membership
-from zkstore.consensus.peer import Peer
-from zkstore.protocol.messages import LeaseMessage, LinkMessage, Vote
+from zkstore.consensus.settings import PeerSettings
+from zkstore.errors import RequestError
+from zkstore.model.acl import SUPER
+from zkstore.model.tree import Tree
+from zkstore.protocol.messages import LEADING
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import ReconfigRequest, SetDataRequest
+from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import SUPPORTED_BY_0_1
+from zkstore.replica.leading.leader import LeaderRole
+from zkstore.replica.leading.prepare import RequestContext
+from zkstore.replica.member import Member
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.replica import Replica
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.tick_schedule import TickSchedule
+from zkstore.server.host import startup
+from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.ensemble import EnsembleHost
+from zkstore.server.host.host import Host
+from zkstore.server.host.interfaces import Links
+from zkstore.server.host.peers import NoPeers
+
+OUTSTANDING_MAX: Final = 300
+"""Low enough that a run reaches the limit."""
+
+WRITTEN_PATH: Final = b"/x"
+
+_BACKLOG_BYTES_MIN: Final = 64 << 10  # Unlike a real window, a simulated one may be smaller than a segment.
 
 
-class HostImages(ImageBuilder, Protocol):
-    """The checkpoint format of one kind of host."""
+class HostOwner(MachineOwner, Protocol):
+    """The part of `node.Node` that a host uses. `handlers` take the role changes and the log lines."""
 
-    def blank(self, config: Membership) -> CheckpointImage:
-        """Return the image from before the first transaction."""
-
-    def rows(self, image: CheckpointImage) -> list[Row]:
-        """Return the rows that a snapshot of this image sends."""
-
-    def sessions(self, image: CheckpointImage) -> Sessions:
-        """Return the sessions that a snapshot of this image sends."""
+    observer: InvariantChecker
+    links: Links
+    checkpoint_txns: int
+    handlers: Mapping[type[Any], Callable[[Any], None]]
 
 
-class SimulatedHost(Protocol):
-    """One server process, from start to crash. The world collects its effects after each call."""
+class ObservedReplica(Replica):
+    """A replica that reports what it proposes and applies, and the resulting digests."""
 
-    @property
-    def peer(self) -> Peer:
-        """Its consensus state machine, for reading only."""
+    observer: InvariantChecker
+
+    def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
+        if isinstance(self.role, LeaderRole):
+            self.observer.proposed(self.settings.server_id, segment, self.role.queue.new_members)
+        super().add_pending(segment, proposals)
+
+    def commit_to(self, zxid: int) -> None:
+        """Commit one segment at a time, and report each."""
+        for segment in [segment for segment, _ in self.pending if segment.last_zxid <= zxid]:
+            super().commit_to(segment.last_zxid)
+            self.report_applied(segment)
+            self.report_digest()
+            if self.role.is_serving:
+                self.observer.acknowledged(self.settings.server_id, segment.last_zxid)
+
+    def replace(self, tree: Tree, crc: int) -> None:
+        super().replace(tree, crc)
+        self.observer.installed(self.settings.server_id, tree.zxid, crc)
+        self.report_digest()
+
+    def report_applied(self, segment: Segment) -> None:
+        """Report a segment that a commit or the start has applied."""
+        self.observer.applied(self.settings.server_id, segment)
+
+    def report_digest(self) -> None:
+        """Report the tree's digest."""
+        self.observer.digest(self.settings.server_id, self.tree.zxid, self.tree.digest)
+
+
+class ObservedMember(Member):
+    """A member that reports its role changes, its leadership confirmations, and the proposals that it takes back."""
+
+    observer: InvariantChecker
+    server_id = life = 0
+
+    def _end_downgrade(self) -> None:
+        """Do nothing when simulating release 0.1.0, which has no downgrade requests."""
+        if self.peer.settings.ability.versions.most > SUPPORTED_BY_0_1.most:
+            super()._end_downgrade()
+
+    def confirm_leadership(self) -> int:
+        if ticket := super().confirm_leadership():
+            self.observer.confirm_requested(self.server_id, self.life, ticket)
+        return ticket
+
+    def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
+        super().on_disk_failed(effect, is_full, text)
+        if self.peer.role == LEADING:
+            self.observer.rolled_back(self.server_id, self.peer.epoch, self.peer.logged_zxid)
+
+    def _confirmed(self, effect: Confirmed) -> None:
+        self.observer.confirmed(self.server_id, self.life, effect.ticket, self.replica.learned_zxid)
+        super()._confirmed(effect)
+
+    def _lead(self, effect: Lead) -> None:
+        self.observer.led(self.server_id, effect.epoch)
+        super()._lead(effect)
+
+    def _follow(self, effect: Follow) -> None:
+        self.observer.followed(self.server_id, effect.epoch, effect.leader)
+        super()._follow(effect)
+
+    def _look(self, effect: Look) -> None:
+        self.observer.discard_confirms(self.server_id)
+        super()._look(effect)
+
+
+class SimulatedHost:
+    """One server process, put together as in `Service`. The constructor raises StorageError if it cannot start."""
+
+    member_type = ObservedMember
+
+    def __init__(self, node: HostOwner, configured: startup.Configured, settings: ReplicaSettings) -> None:
+        self._node, self._settings, disk = node, configured.settings, node.disk
+        self.server_id, is_standalone = settings.server_id, configured.settings.is_standalone
+        recovered = disk.recover(committed_only=not is_standalone)
+        tree, image_zxid, passwords = recovered.tree, recovered.report.image_zxid, Random(node.random.random())
+        self.replica = replica = self._make_replica(
+            tree,
+            settings,
+            now_ms=node.clock.now_ms,
+            time_ms=node.clock.time_ms,
+            last_crc=disk.log.crc_at(tree.zxid),
+            clock=SteppingClock(),
+            make_password=lambda: passwords.randbytes(16),
+        )
+        replica.observer = node.observer
+        node.observer.booted(self.server_id, image_zxid, disk.log.crc_at(image_zxid) or 0)
+        for segment in disk.log.read_some(image_zxid)[: recovered.report.segments]:
+            replica.report_applied(segment)
+        replica.report_digest()
+        if is_standalone:
+            self.member = startup.standalone_member(disk, replica, make=self._make_member)
+        else:
+            self.member = startup.ensemble_member(configured, disk, recovered, replica, self._make_member)
+        self.peer = self.member.peer
+        self.machine = machine = SimulatedMachine(node, lambda: self.host.acknowledge())
+        every_s = node.random.choice((0, 0, 1))
+        self.checkpoints = Checkpoints(tree, machine, checkpoint_txns=node.checkpoint_txns, snapshot_every_s=every_s)
+        self.ensemble = None if is_standalone else self._make_ensemble_host(configured)
+        peers: EnsembleHost | NoPeers = self.ensemble or NoPeers()
+        peers.handlers = {**peers.handlers, **node.handlers}
+        self.host: Host = Host(self.member, machine, self.checkpoints, peers, machine.start_thread, lambda: disk)
+        self._schedule = TickSchedule(self.member, max(1, settings.tick_ms // 10), self._is_idle_until)
+
+    def _make_replica(self, *arguments: Any, **options: Any) -> ObservedReplica:
+        return ObservedReplica(*arguments, **options)
+
+    def _make_member(self, settings: PeerSettings, *arguments: Any, **options: Any) -> Member:
+        settings = settings._replace(epoch_counter_max=self._settings.epoch_counter_max)  # For a standalone server too.
+        member = self.member_type(settings, *arguments, **options)
+        member.observer, member.server_id, member.life = self._node.observer, self.server_id, self._node.life
+        return member
+
+    def _make_ensemble_host(self, configured: startup.Configured) -> EnsembleHost:
+        machine, node = self.machine, self._node
+        ensemble = EnsembleHost(
+            self.member, machine, self.checkpoints, node.links, configured.lines, lambda event: event(),
+            lambda store: self.host.record(store), machine.start_soon,
+        )  # fmt: skip
+        ensemble.backlog_bytes_max = max(ensemble.backlog_bytes_max, _BACKLOG_BYTES_MIN)
+        ensemble.snapshots.batch_bytes = node.random.choice((500, 3_000))
+        return ensemble
 
     @property
     def applied(self) -> LogPosition:
-        """The last position that its state machine has applied."""
+        """The last position that the tree has applied."""
+        return self.replica.tree.zxid, self.replica.applied_crc
 
     @property
     def digest(self) -> int:
-        """The digest of its state."""
+        """The tree's digest."""
+        return self.replica.tree.digest
 
-    def set_time(self, now_ms: int, time_ms: int) -> None:
-        """Set the monotonic clock and the wall clock. The world does this before each call."""
-
-    def take_effects(self) -> list[Effect]:
-        """Return the effects that the world must carry out."""
+    # --- the node's calls -------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the server."""
+        """Start the member and the checkpoints."""
+        self.member.start()
+        self.machine.start_soon(self.checkpoints.run)
+
+    def is_asleep_at(self, now_ms: int) -> bool:
+        """Return whether the member ignores the node's regular timer, because its own tick is not due."""
+        return self._schedule.is_asleep and now_ms < self._schedule.due_ms
+
+    def _is_idle_until(self, until_ms: int) -> bool:
+        return True
 
     def tick(self) -> None:
-        """Run the timers. This and the following methods pass their events to `Peer`."""
+        """Run the timers, if they are due."""
+        if not self.is_asleep_at(self.replica.now_ms):
+            self._tick()
+            self._schedule.after_tick()
 
-    def on_vote(self, vote: Vote) -> None: ...
+    def _tick(self) -> None:
+        self.member.tick()
+        if self.ensemble is not None:
+            self.ensemble.tick()
+        self.host.tick()
+        self.replica.notices.clear()
+        self.host.batching.seal()
 
-    def on_lease_message(self, server_id: int, message: LeaseMessage) -> None: ...
+    def settle(self) -> None:
+        """Execute the effects of an event."""
+        self._take_turn()
+        if self._schedule.is_asleep:
+            self._schedule.after_event()
 
-    def dialled(self, link: int, server_id: int) -> None: ...
+    def _take_turn(self) -> None:
+        self.host.batching.seal()
 
-    def accepted(self, link: int) -> None: ...
+    def finish(self) -> bool:
+        """Finish a graceful shutdown, in no time. Return whether it is recorded as clean."""
+        self.machine.cancel_tasks()
+        self.host.batching.seal()
+        while self.host.disk.is_busy:
+            self.machine.write_now()
+            self.host.acknowledge()
+        finishing, is_clean = self.host.finish(), None
+        while is_clean is None:
+            try:
+                finishing.send(None)
+            except StopIteration as end:
+                is_clean = bool(end.value) and not self._node.disk.condition.is_full
+        self.host.close()
+        self._node.disk.files.clean_zxid = self.applied[0] if is_clean else 0
+        return is_clean
 
-    def received(self, link: int, message: LinkMessage) -> None: ...
-
-    def broke(self, link: int) -> None: ...
-
-    def disk_done(self, effects: list[DiskEffect]) -> None: ...
-
-    def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None: ...
-
-    def disk_ok(self) -> None: ...
-
-    def snapshot_sent(self, link: int, zxid: int, crc: int) -> None: ...
+    # --- requests without a client --------------------------------------------------------------------
 
     def write(self, count: int, size: int) -> bool:
         """Propose `count` txns. Return False if the server cannot do so now."""
+        leading = self.replica.role
+        if not isinstance(leading, LeaderRole) or leading.outstanding_count > OUTSTANDING_MAX:
+            return False
+        for _ in range(count):
+            self._propose(leading, size)
+        return True
+
+    def _propose(self, leading: LeaderRole, size: int) -> None:
+        data = (b"%d.%d" % (self.server_id, self.replica.now_ms)).ljust(size, b".")
+        leading.propose_own(Opcode.SET_DATA, SetDataRequest(WRITTEN_PATH, data, -1).encode())
 
     def sync(self) -> bool:
-        """Start to confirm that this server still leads. Return False if it cannot."""
+        """Start to confirm that this server still leads. Return False if it does not."""
+        return isinstance(self.replica.role, LeaderRole) and self.member.confirm_leadership() > 0
 
     def reconfigure(self, joining: str | None, leaving: str | None, new_members: str | None = None) -> bool:
-        """Propose a membership change. Return False if that is not possible now."""
-
-    def image(self) -> CheckpointImage:
-        """Return the current state, for a checkpoint."""
+        """Propose a reconfig as a client would, but without a reply. Return False if the leader rejects it."""
+        leading = self.replica.role
+        if isinstance(leading, LeaderRole):
+            context = RequestContext(0, 0, self.replica.time_ms, leading.queue.proposed_zxid + 1, (SUPER,))
+            request = ReconfigRequest(joining, leaving, new_members, -1)
+            with suppress(RequestError):
+                txn = leading.queue.reconfiguration.prepare(context, request, leading.queue.prepare)
+                leading.queue.propose(Proposal(txn, None, 0, Opcode.RECONFIG, self.replica.now_ms))
+                return True
+        return False

@@ -5,7 +5,7 @@ The older release supports only the version of 0.1.0. The newer one supports ano
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -13,11 +13,9 @@ from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.mixed_versions import VersionChecker
 from tools.harness.plans import faults as fx
 from tools.sim.world.clock import Clock
-from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import MemberHost, ServingNode
 from tools.sim.world.network import SimulatedLink
-from tools.sim.world.node import LIFE, NodeWorld, decode
-from zkstore.consensus.effects import Append, DiskEffect, Effect, Gossip
+from tools.sim.world.node import LIFE, Node, NodeWorld, decode
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.frames import LINK
 from zkstore.protocol import message_codec
@@ -28,8 +26,6 @@ from zkstore.protocol.versions import DEFAULT_SUPPORT, RELEASE_0_6, SUPPORTED_BY
 OLDER: Final = VersionSupport(SUPPORTED_BY_0_1)
 NEWER: Final = DEFAULT_SUPPORT
 
-_STOP_US_MAX: Final = 2_000_000
-_POLL_US: Final = 1_000
 _OPERATOR_DELAY_US: Final = 300_000
 """The time that the operator takes to notice that a server is too old."""
 
@@ -68,23 +64,19 @@ class MixedNode(ServingNode):
         if self.host is not None or self.is_lost:
             return
         disk, most = self.disk, self.ability.versions.most
-        if disk.ensemble_version > most:
-            self._refused(f"its disk may hold version {disk.ensemble_version}, but it supports only {most}")
+        if disk.version_state.version > most:
+            self._refused(f"its disk may hold version {disk.version_state.version}, but it supports only {most}")
             return
         if self.server_id in self.world.case.disconnecting:
             self.ability = self.ability._replace(keeps_connections=False)
         self.admission = PeerAdmission(self.server_id, _is_member, ability=self.ability)
         self._met.clear()
         self._ensemble_version = 0
-        if not disk.log.rotten:
-            start = disk.checkpoint.zxid if disk.checkpoint is not None else 0
-            self._releases.check_replay(self.server_id, (one for one in disk.log.all() if one.last_zxid > start), most)
+        start_zxid = disk.files.checkpoint.mark.zxid if disk.files.checkpoint is not None else 0
+        self._releases.check_replay(
+            self.server_id, (one for one in disk.log.segments if one.last_zxid > start_zxid), most
+        )
         super().boot()
-        self._record_version()
-
-    def _record_version(self) -> None:
-        if isinstance(self.host, MemberHost):
-            self.disk.go_over(*_version_to_record(self.host))
 
     def replace(self, fault: fx.Replace) -> bool:
         """Restart as another release. A server that is down or paused is not downgraded: that needs a clean stop."""
@@ -107,20 +99,8 @@ class MixedNode(ServingNode):
         if fault.crashes or not is_well:
             end(False)
         else:
-            self.do(_retire)
-            self._wind_down(self.life, self.world.scheduler.now_us + _STOP_US_MAX, end)
+            self.stop(end)
         return True
-
-    def _wind_down(self, life: int, until_us: int, end: Callable[[bool], None]) -> None:
-        """Shut down cleanly: finish pending work and record the disk's version. Kill the server if that times out."""
-        host, scheduler = self.host, self.world.scheduler
-        if life != self.life or not isinstance(host, MemberHost):
-            return
-        is_late = scheduler.now_us >= until_us
-        if (self.leads or self.disk.is_busy) and not is_late:
-            scheduler.call_in(_POLL_US, self._wind_down, life, until_us, end)
-            return
-        end(not is_late and self.disk.settle(host.image(), self.world.case.checkpoint_kept, *_version_to_record(host)))
 
     def _refused(self, reason: str) -> None:
         """Handle a server that is too old. After a delay, the operator restarts it as the newer release."""
@@ -128,7 +108,7 @@ class MixedNode(ServingNode):
             return
         self._awaits_operator = True
         self.world.counts["too old"] += 1
-        self._trace(LIFE, f"is refused: {reason}")
+        self.trace(LIFE, f"is refused: {reason}")
 
         def upgrade() -> None:
             self._awaits_operator = False
@@ -150,9 +130,9 @@ class MixedNode(ServingNode):
             other._refused(refusal)
         return not refusal
 
-    def _exchanges_votes_with(self, other: MixedNode) -> bool:
-        """Return whether the two servers exchange votes. One handshake lasts until either of them restarts."""
-        if (other.server_id, other.life) not in self._met:
+    def exchanges_votes_with(self, other: Node) -> bool:
+        """One handshake lasts until either of the two servers restarts."""
+        if isinstance(other, MixedNode) and (other.server_id, other.life) not in self._met:
             if other.host is not None and not (other.admits(self) and self.admits(other)):
                 return False
             self._met.add((other.server_id, other.life))
@@ -188,13 +168,6 @@ class MixedNode(ServingNode):
 
     # --- checks ---------------------------------------------------------------------------------------
 
-    def _carry_out(self, effect: Effect) -> None:
-        if isinstance(effect, Gossip):
-            other = self.world.nodes.get(effect.to)
-            if isinstance(other, MixedNode) and not self._exchanges_votes_with(other):
-                return
-        super()._carry_out(effect)
-
     def _step(self, event: Callable[..., None], arguments: tuple[Any, ...]) -> None:
         super()._step(event, arguments)
         host = self.host
@@ -208,27 +181,13 @@ class MixedNode(ServingNode):
         if host.replica.role.is_serving:  # A server that catches up may pass through the time before a downgrade.
             self._releases.check_member(self.server_id, self._ensemble_version, self.ability.versions.most)
 
-    def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
+    def disk_changed(self, appended: Sequence[Segment], removed: list[Segment]) -> None:
         """See `DiskOwner`."""
-        if isinstance(effect, Append):
-            most = self.ability.versions.most
-            self._releases.on_disk(self.server_id, effect.segment, self.disk.ensemble_version, most)
-        super().disk_changed(effect, removed)
-
-
-def _retire(host: SimulatedHost) -> bool:
-    host.peer.hand_over(retires=True)
-    return True
+        for segment in appended:
+            self._releases.on_disk(self.server_id, segment, self.disk.version_state.version, self.ability.versions.most)
+        super().disk_changed(appended, removed)
 
 
 def _is_member(server_id: int) -> bool:
     """Admit every server id, because membership is checked elsewhere."""
     return True
-
-
-def _version_to_record(host: MemberHost) -> tuple[int, int]:
-    """Return the version and overflowed zxid to record on an idle disk, like `server.host.boot.record_version`."""
-    member = host.member
-    pending = member.peer.pending_config or member.members
-    version = max(pending.ensemble_version, member.members.ensemble_version)
-    return version, member.replica.tree.overflowed_zxid

@@ -36,10 +36,6 @@ class Endpoint(Protocol):
     def has_power(self) -> bool:
         """Whether its machine responds at all."""
 
-    @property
-    def is_choked(self) -> bool:
-        """Whether it has stopped reading for now."""
-
     def on_gossip(self, life: int, sender: int, data: bytes) -> None:
         """Handle a vote, or a message about sessions."""
 
@@ -83,7 +79,7 @@ class Route:
 class HalfLink:
     """One direction of a connection: the data in flight, in order."""
 
-    __slots__ = ("arrives_us", "data", "is_pumping", "queued_bytes", "sender", "unanswered_us", "wire")
+    __slots__ = ("arrives_us", "data", "is_paused", "is_pumping", "queued_bytes", "sender", "unanswered_us", "wire")
 
     def __init__(self, wire: SimulatedLink, sender: int) -> None:
         self.wire = wire
@@ -91,7 +87,7 @@ class HalfLink:
         self.data: deque[tuple[int, bytes | None]] = deque()  # None marks the close
         self.arrives_us = 0
         self.queued_bytes = 0
-        self.is_pumping = False
+        self.is_pumping = self.is_paused = False
         self.unanswered_us = -1
 
 
@@ -225,10 +221,15 @@ class Network:
         self._put(half, data)
         return half.queued_bytes
 
-    def queued_bytes(self, server_id: int, life: int, link: int) -> int | None:
-        """Return how many bytes this end has queued, or None if the connection is gone."""
+    def queued_bytes(self, server_id: int, life: int, link: int) -> int:
+        """Return how many bytes this end has queued."""
         found = self.wires.get((server_id, life, link))
-        return None if found is None else found[0].halves[found[1]].queued_bytes
+        return 0 if found is None else found[0].halves[found[1]].queued_bytes
+
+    def pause(self, server_id: int, life: int, link: int, is_paused: bool) -> None:
+        """Stop or resume reading at this end."""
+        if (found := self.wires.get((server_id, life, link))) is not None:
+            found[0].halves[1 - found[1]].is_paused = is_paused
 
     def hang_up(self, server_id: int, life: int, link: int) -> None:
         """Close a connection. The other end receives the data in flight, and then the close."""
@@ -325,7 +326,7 @@ class Network:
             half.queued_bytes = 0
             self._scheduler.call_in(self._delay(receiver.server_id, sender.server_id), self._lose, wire, half.sender)
             return
-        if receiver.is_choked:
+        if half.is_paused:
             half.is_pumping = True
             self._scheduler.call_in(_HELD_US, self._pump, half)
             return

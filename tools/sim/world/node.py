@@ -1,14 +1,14 @@
 """A simulated machine with a disk, a clock, and a server process that can start, pause and crash.
 
-A `Node` passes every event to its host and carries out the resulting effects. It reports messages and disk writes to
-the observer. Each start is a new incarnation, and events for an earlier one are dropped.
+A `Node` passes every event to its process, whose links it provides. It reports messages and disk writes to the
+observer. Each start is a new incarnation, and events for an earlier one are dropped.
 """
 
 from __future__ import annotations
 
 import traceback
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from random import Random
 from typing import Any, Final, Protocol, get_args
@@ -17,7 +17,6 @@ from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import (
     AFTER,
-    BEFORE,
     DISK_EFFECTS,
     ClientsBlocked,
     ClientsCut,
@@ -27,45 +26,33 @@ from tools.harness.plans.faults import (
     Roll,
 )
 from tools.sim.world.clock import Clock, Scheduler
-from tools.sim.world.disk import CheckpointImage, SimulatedDisk
-from tools.sim.world.files import SNAPSHOT
-from tools.sim.world.host import HostImages, SimulatedHost
+from tools.sim.world.disk import Image, SimulatedDisk
+from tools.sim.world.host import SimulatedHost
 from tools.sim.world.network import Network, SimulatedLink
 from tools.sim.world.trace import Trace, show
 from zkstore.consensus.effects import (
     Adopt,
-    Append,
-    CloseLink,
-    Dial,
-    DiskEffect,
-    Effect,
     Follow,
-    Gossip,
     Lead,
     LogLine,
     Look,
-    Notify,
-    Send,
-    SendSnapshot,
-    SetEnsembleVersion,
-    Stop,
 )
 from zkstore.consensus.membership import Membership
-from zkstore.errors import DamageError, PeerMessageError
-from zkstore.limits import PEER_VOTES_PER_SECOND_MAX
-from zkstore.protocol import message_codec, messages
+from zkstore.errors import DamageError, InvariantError, PeerMessageError, StorageError
+from zkstore.limits import CHECKPOINT_TXNS, PEER_VOTES_PER_SECOND_MAX
+from zkstore.protocol import message_codec
 from zkstore.protocol.messages import (
+    ENROLLED,
     LEADING,
-    LOOKING,
     Join,
+    LeaseMessage,
     LinkMessage,
     Message,
-    SnapshotBegin,
-    SnapshotEnd,
-    SnapshotRows,
     Vote,
 )
 from zkstore.protocol.segment import Segment
+from zkstore.server.host.disk_tasks import Task
+from zkstore.server.host.interfaces import Links
 
 CODE_ERRORS: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
 """The exceptions that indicate a bug in the server's code."""
@@ -73,15 +60,13 @@ CODE_ERRORS: Final = (AssertionError, LookupError, ValueError, TypeError, Attrib
 (_RECEIVED, _SAID, _DISK, _ROLE, LIFE) = range(5)
 _ON_DISK: Final = {kind: f"disk {name}" for name, kind in DISK_EFFECTS.items()}
 _SENT: Final = {kind: f"sent {kind.__name__}" for kind in get_args(LinkMessage)}
-_CHOKED_BYTES: Final = 64 << 10
-_PUMP_BYTES: Final = 32 << 10
+_BULK_BYTES: Final = 32 << 10
 _QUEUE_SLACK_BYTES: Final = 8 << 20
 """What a link may queue beyond the window: the last segment, snapshot rows, heartbeats and forwarded requests."""
 
-_CHECKPOINT_US: Final = 10_000
-_PUMP_US: Final = 2_000
+_QUEUE_POLL_S: Final = 0.005
+_RESTART_US: Final = 300_000  # the time until a supervisor restarts a server that has exited
 _WRONG_ADDRESS_US: Final = 10_000  # the time until a dial to a wrong address fails
-_CHUNK_ROWS: Final = 8
 
 decode: Final = lru_cache(maxsize=32)(message_codec.decode)
 """Decodes a message once for all the servers that it is sent to. Messages are immutable."""
@@ -98,7 +83,6 @@ class NodeWorld(Protocol):
     nodes: dict[int, Node]
     counts: Counter[str]
     config: Membership
-    images: HostImages
     site: str
     ghosts: int
 
@@ -124,8 +108,7 @@ class Node:
         has_power: whether the machine responds.
         is_lost: it will never start again.
         site: the machine's location, as named by a `Move`.
-        lines: its `server.N` lines at that site, or None at the first site.
-        wanted: the members in its edited `server.N` lines, for as long as those apply.
+        lines: its `server.N` lines, or None if nobody has edited them.
         traps: crashes that wait for a disk effect, each with the number of effects still to wait for.
     """
 
@@ -141,18 +124,19 @@ class Node:
         self.is_paused = False
         self.is_lost = False
         self.is_damaged = False
-        self._has_unseen_failure = False
         self.site = ""
         self.lines: Membership | None = None
-        self.wanted: Membership | None = None
         self.traps: list[tuple[CrashAt, int]] = []
         self.join: tuple[int, bytes] | None = None
-        self._random = random
+        self.random = random
+        self.checkpoint_txns = random.choice((40, CHECKPOINT_TXNS)) if world.case.checkpoint_ms else CHECKPOINT_TXNS
+        self.links: Links = NodeLinks(self)
+        self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
+            **dict.fromkeys((Lead, Follow, Look), self._on_role),
+            LogLine: lambda effect: self.trace(_ROLE, f"logs: {effect.text}"),
+        }
         self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
-        self._dials: dict[int, int] = {}
         self._next_link = 1
-        self._recorded = 0, 0  # the life and the zxid for which the disk has the lineage
-        self._encoded: tuple[Message | None, bytes] = None, b""
 
     # --- process lifecycle ----------------------------------------------------------------------------
 
@@ -169,38 +153,54 @@ class Node:
         self.has_power = True
         self.is_paused = False
         self._next_link = 1
-        self._trace(LIFE, f"starts, life {self.life}")
+        self.trace(LIFE, f"starts, life {self.life}")
         try:
-            self.disk.files.recover()
-            host = self.world.make_host(self)
+            self.host = host = self.world.make_host(self)
         except DamageError as error:
             self.is_damaged = True
-            self._trace(LIFE, f"refuses to start: {error}")
-            if not self.disk.files.may_refuse_start:
+            self.trace(LIFE, f"refuses to start: {error}")
+            if not self.disk.may_refuse_start:
                 self.observer.violate("code", self.server_id, 0, f"refuses an intact disk: {error}")
-            return
-        except CODE_ERRORS as error:
-            self._report_exception(error)
-            return
-        self.host = host
-        self._step(host.start, ())
-        self._tick(self.life)
+        except (StorageError, InvariantError, *CODE_ERRORS) as error:
+            self._on_error(error)
+        else:
+            self._step(host.start, ())
+            self._tick(self.life)
 
     def crash(self, part_permille: int, *, is_power: bool = False) -> None:
         """Kill the process. `part_permille` of the disk write in progress survives."""
-        if self.host is None:
+        host = self.host
+        if host is None:
             return
-        self._trace(LIFE, "loses its power" if is_power else "crashes")
+        self.trace(LIFE, "loses its power" if is_power else "crashes")
         self.host = None
         self.has_power = not is_power
         self.is_paused = False
         self._inbox.clear()
-        self._has_unseen_failure = False
-        self._dials.clear()
         self.world.network.end_life(self.server_id, self.life, is_power=is_power)
         self.world.on_crash(self)
         self.life += 1
-        self.disk.crash(part_permille / 1000)
+        host.machine.crash(part_permille / 1000)
+        self.disk.crash(is_power=is_power)
+
+    def stop(self, then: Callable[[bool], None]) -> None:
+        """Shut the process down gracefully, and tell `then` whether that was clean. A late disk gets it killed."""
+        host, life = self.host, self.life
+        assert host is not None, "only a running process can stop"
+
+        async def resign() -> None:
+            if host.ensemble is not None:
+                await host.ensemble.resign()
+            self.world.scheduler.call_in(0, end)
+
+        def end() -> None:
+            if self.life == life:
+                is_clean = not self.disk.stall_us and self.do(SimulatedHost.finish)
+                self.world.counts["clean stops"] += is_clean
+                self.crash(0)
+                then(is_clean)
+
+        host.machine.start_soon(resign)
 
     def wipe(self) -> None:
         """Kill the process and erase its disk."""
@@ -212,19 +212,19 @@ class Node:
     def pause(self) -> None:
         """Pause the process."""
         self.is_paused = True
-        self._trace(LIFE, "is paused")
+        self.trace(LIFE, "is paused")
 
     def resume(self) -> None:
         """Resume the process and deliver the queued events. Its timer fires either first or last."""
         if not self.is_paused:
             return
         self.is_paused = False
-        self._trace(LIFE, "resumes")
+        self.trace(LIFE, "resumes")
         inbox, self._inbox = self._inbox, []
         host = self.host
         if host is None:
             return
-        if self._random.random() < 0.5:
+        if self.random.random() < 0.5:
             inbox.insert(0, (host.tick, ()))
         else:
             inbox.append((host.tick, ()))
@@ -236,17 +236,8 @@ class Node:
         host = self.host
         if host is not None and self.life == life:
             self.world.scheduler.call_in(self.world.case.tick_ms * 100, self._tick, life)
-            if not (self.is_paused or self._is_asleep()):
+            if not (self.is_paused or host.is_asleep_at(self.clock.now_ms)):
                 self._step(host.tick, ())
-                peer = host.peer
-                self.disk.files.needed_zxid = peer.needed_zxid
-                stored = life, min(peer.committed_zxid, peer.logged_zxid)
-                if self._recorded != stored and peer.role != LOOKING and not self.disk.condition.is_full:
-                    self._recorded, self.disk.epoch_starts = stored, peer.committed_starts
-
-    def _is_asleep(self) -> bool:
-        """Return whether the process skips its ticks now."""
-        return False
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -272,68 +263,58 @@ class Node:
         host = self.host
         assert host is not None, "only a running process receives events"
         try:
-            host.set_time(self.clock.now_ms, self.clock.time_ms)
+            host.member.set_clocks(self.clock.now_ms, self.clock.time_ms)
             event(*arguments)
-            effects = host.take_effects()
-        except DamageError as error:
-            self._trace(LIFE, f"finds damage: {error}")
-            if not self.disk.log.rotten:
-                self.observer.violate("code", self.server_id, 0, f"finds corruption on an intact disk: {error}")
-            self.is_damaged = True
-            self.crash(0)
+            host.settle()
+        except (StorageError, InvariantError, *CODE_ERRORS) as error:
+            self._on_error(error)
             return
-        except CODE_ERRORS as error:
-            self._report_exception(error)
-            return
-        peer = host.peer
-        if self.wanted is not None and peer.local_members is None and peer.logged_zxid >= peer.config.version:
-            self.wanted = None  # A real server's record of this waits in the disk's queue, behind the reconfig.
         for other, forked in host.peer.forked_peers.items():
             self.observer.found_fork(self.server_id, other, forked.fork.kind.name)
-        for effect in effects:
-            if self.host is not host:
-                return
-            self._carry_out(effect)
 
-    def _report_exception(self, error: BaseException) -> None:
-        frames = traceback.extract_tb(error.__traceback__)[-3:]
-        where = " < ".join(
-            f"{frame.name} ({frame.filename.rpartition('/')[2]}:{frame.lineno})" for frame in frames[::-1]
-        )
-        self.observer.violate("code", self.server_id, 0, f"{type(error).__name__}: {error} in {where}")
+    def _on_error(self, error: Exception) -> None:
+        """End the process. Only a bad disk excuses that, and then the server is started again."""
+        if isinstance(error, StorageError) and (self.disk.condition.is_full or not self.disk.trusted):
+            self.trace(LIFE, f"exits: {error}")
+            self.crash(0)
+            self.world.scheduler.call_in(_RESTART_US, self.boot)
+        elif isinstance(error, InvariantError):
+            self.observer.violate("code", self.server_id, error.zxid, f"stops itself: {error.invariant}: {error.text}")
+        else:
+            frames = traceback.extract_tb(error.__traceback__)[:-4:-1]
+            where = " < ".join(f"{one.name} ({one.filename.rpartition('/')[2]}:{one.lineno})" for one in frames)
+            self.observer.violate("code", self.server_id, 0, f"{type(error).__name__}: {error} in {where}")
+
+    def _on_role(self, effect: Lead | Follow | Look) -> None:
+        self.trace(_ROLE, show(effect))
+        self.world.role_changed(self, effect)
 
     # --- network events -------------------------------------------------------------------------------
 
-    @property
-    def is_choked(self) -> bool:
-        """Implements `Endpoint`, as do the following methods."""
-        if self.host is None or self.host.peer.backlog_bytes <= _CHOKED_BYTES or self.leads:
-            return False  # A real server stops reading only the link to its leader.
-        # As in a real server, segments stay within the leader's window. Only a snapshot arrives faster.
-        catch_up = self.host.peer.catch_up()
-        return (
-            bool(catch_up and catch_up.is_snapshot) or self.host.peer.backlog_bytes > 2 * self.world.case.window_bytes
-        )
+    def exchanges_votes_with(self, other: Node) -> bool:
+        """Return whether the two servers' handshake lets them exchange votes."""
+        return True
 
     def on_gossip(self, life: int, sender: int, data: bytes) -> None:
+        """Implements `Endpoint`, as do the following methods."""
         message = decode(data)
         self._trace_received(message, data)
         if self.host is not None and isinstance(message, Vote):
-            self.post(life, self.host.on_vote, message)
+            self.post(life, self.host.member.on_vote, message)
         elif self.host is not None:
-            self.post(life, self.host.on_lease_message, sender, message)
+            self.post(life, self.host.member.on_lease_message, sender, message)
 
     def on_link_accepted(self, life: int, wire: SimulatedLink) -> int:
         link = self._next_link
         self._next_link += 1
         if self.host is not None:
             # The network must know the link's number first, or a refusal would be lost.
-            self.world.scheduler.call_in(0, self.post, life, self.host.accepted, link)
+            self.world.scheduler.call_in(0, self.post, life, self.host.member.on_accepted, link)
         return link
 
     def on_link_dialled(self, life: int, link: int, server_id: int) -> None:
         if self.host is not None:
-            self.post(life, self.host.dialled, link, server_id)
+            self.post(life, self.host.member.on_dialled, link, server_id)
 
     def on_link_data(self, life: int, link: int, data: bytes) -> None:
         try:
@@ -344,11 +325,11 @@ class Node:
         assert not isinstance(message, Vote), "votes travel only as gossip"
         self._trace_received(message, data, link)
         if self.host is not None:
-            self.post(life, self.host.received, link, message)
+            self.post(life, self.host.member.on_message, link, message)
 
     def on_link_broken(self, life: int, link: int) -> None:
         if self.host is not None:
-            self.post(life, self.host.broke, link)
+            self.post(life, self.host.member.on_link_broken, link)
 
     def _trace_received(self, message: Any, data: bytes, link: int = 0) -> None:
         trace = self.world.trace
@@ -358,48 +339,45 @@ class Node:
 
     # --- disk events ----------------------------------------------------------------------------------
 
-    def disk_changed(self, effect: DiskEffect, removed: list[Segment]) -> None:
-        """Implements `DiskOwner`, as do the next two methods."""
-        observer = self.observer
-        self.world.counts[_ON_DISK[type(effect)]] += 1
-        if isinstance(effect, Append):
-            observer.appended(self.server_id, effect.segment)
-        elif isinstance(effect, Adopt) and effect.enrols:
-            observer.enrolled(self.server_id)
-        observer.disk_changed(self.server_id, removed)
-        self._trace(
-            _DISK, f"on disk: {show(effect)}" if self.world.trace.is_on and self.world.is_traced(effect) else ""
-        )
-        self._trigger_trap(effect, AFTER)
+    def disk_changed(self, appended: Sequence[Segment], removed: list[Segment]) -> None:
+        """Implements `DiskOwner`, as does the next method."""
+        for segment in appended:
+            self.observer.appended(self.server_id, segment)
+        self.observer.disk_changed(self.server_id, removed)
 
-    def disk_done(self, effects: list[DiskEffect]) -> None:
-        if self.host is not None:
-            self.post(self.life, self.host.disk_done, effects)
+    def checkpoint_written(self, image: Image) -> None:
+        self.world.counts["checkpoints"] += 1
+        self.trace(_DISK, f"on disk: the checkpoint of {image.mark.zxid:#x}")
+        try:
+            self.observer.digest(self.server_id, image.mark.zxid, image.load().digest)
+        except DamageError as error:
+            self.observer.violate("I15", self.server_id, image.mark.zxid, f"a checkpoint is not the tree: {error}")
 
-    def disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
-        self._trace(_DISK, f"not on disk: {show(effect)}: {text}" if self.world.trace.is_on else "")
-        if self.host is not None:
-            self._has_unseen_failure = True
-            self.post(self.life, self._see_failure, self.host, effect, is_full, text)
-
-    def _see_failure(self, host: SimulatedHost, effect: DiskEffect, is_full: bool, text: str) -> None:
-        self._has_unseen_failure = False
-        host.disk_failed(effect, is_full, text)
+    def on_disk_tasks(self, tasks: Sequence[Task], moment: str) -> bool:
+        """Observe a write BEFORE it begins or AFTER it has ended. Return whether the process is to crash here."""
+        world, condition = self.world, self.disk.condition
+        is_written = moment == AFTER and not (condition.is_full or condition.is_failing)
+        for task in tasks if moment == AFTER else ():
+            world.counts[_ON_DISK.get(type(task), "disk metadata")] += is_written
+            if type(task) is Adopt and task.enrols and self.disk.log.enrolment == ENROLLED:
+                self.observer.enrolled(self.server_id)
+            is_traced = world.trace.is_on and world.is_traced(task)
+            self.trace(_DISK, f"{'on' if is_written else 'given to a bad'} disk: {show(task)}" if is_traced else "")
+        return bool(self.traps) and any(self._trigger_trap(task, moment) for task in tasks)
 
     def set_trap(self, trap: CrashAt) -> None:
         """Arrange a crash at the disk effect that `trap` names."""
         self.traps.append((trap, trap.nth))
 
-    def _trigger_trap(self, effect: DiskEffect, moment: str) -> bool:
-        """Schedule a crash that waits for this effect. Return True if it must come before the effect is written."""
+    def _trigger_trap(self, task: Task, moment: str) -> bool:
         for index, (trap, left) in enumerate(self.traps):
-            if trap.moment == moment and isinstance(effect, DISK_EFFECTS[trap.effect]):
+            if trap.moment == moment and isinstance(task, DISK_EFFECTS[trap.effect]):
                 self.traps[index] = (trap, left - 1)
                 if left == 1:
                     del self.traps[index]
-                    # The disk may be in the middle of a call, so crash right after this step.
+                    # The process may be in the middle of a call, so crash right after this step.
                     self.world.scheduler.call_in(0, self._trapped, trap, self.life)
-                    return moment == BEFORE
+                    return True
         return False
 
     def _trapped(self, trap: CrashAt, life: int) -> None:
@@ -408,120 +386,16 @@ class Node:
             self.crash(0)
             self.world.scheduler.call_in(trap.down_ms * 1000, self.boot)
 
-    # --- effects ----------------------------------------------------------------------------------
-
-    def _carry_out(self, effect: Effect) -> None:
-        world = self.world
-        if isinstance(effect, Send):
-            self._send(effect.link, effect.message)
-        elif isinstance(effect, Notify):
-            other = world.nodes.get(effect.to)
-            if not world.site or other is None or can_reach(self, other) or can_reach(other, self):
-                world.network.send_gossip(self.server_id, effect.to, self._encode(effect.message))
-        elif self._has_unseen_failure and isinstance(effect, DiskEffect | SetEnsembleVersion):
-            pass  # A real disk's writer, too, drops all tasks until the server has seen the failure.
-        elif isinstance(effect, SetEnsembleVersion):
-            self.disk.ask(effect)
-        elif isinstance(effect, DiskEffect):
-            if self._trigger_trap(effect, BEFORE):
-                self.is_paused = True  # Nothing may run between this effect and the crash.
-            self.disk.ask(effect)
-        elif isinstance(effect, Gossip):
-            self.observer.sent(self.server_id, effect.vote)
-            other = world.nodes.get(effect.to)
-            if world.site and other is not None and not (can_reach(self, other) or can_reach(other, self)):
-                return
-            sent = world.network.gossip(self.server_id, effect.to, message_codec.encode(effect.vote))
-            if sent > PEER_VOTES_PER_SECOND_MAX:
-                self.observer.violate("code", self.server_id, 0, f"a flood of {sent} votes to server {effect.to}")
-        elif isinstance(effect, Dial):
-            self._dials[effect.link] = effect.server_id
-            other = world.nodes.get(effect.server_id)
-            if world.site and other is not None and not can_reach(self, other):
-                world.scheduler.call_in(_WRONG_ADDRESS_US, self.on_link_broken, self.life, effect.link)
-                return
-            world.network.dial(self, effect.link, effect.server_id)
-        elif isinstance(effect, CloseLink):
-            self._trace(_SAID, f"closes link ({effect.link}): {effect.reason}")
-            world.network.hang_up(self.server_id, self.life, effect.link)
-        elif isinstance(effect, SendSnapshot):
-            self._send_snapshot(self.life, effect)
-        elif isinstance(effect, Lead | Follow | Look):
-            self._trace(_ROLE, show(effect))
-            world.role_changed(self, effect)
-        elif isinstance(effect, LogLine):
-            self._trace(_ROLE, f"logs: {effect.text}")
-        elif isinstance(effect, Stop):
-            self._trace(_ROLE, show(effect))
-            self.observer.violate(
-                "code", self.server_id, effect.zxid, f"stops itself: {effect.invariant}: {effect.text}"
-            )
-        else:
-            raise AssertionError(f"{effect!r:.80} is not an effect that the world supports")
-
-    def _encode(self, message: Message) -> bytes:
-        if message != self._encoded[0]:
-            self._encoded = message, message_codec.encode(message)
-        return self._encoded[1]
-
-    def _send(self, link: int, message: LinkMessage) -> None:
-        world = self.world
-        self.observer.sent(self.server_id, message)
-        data = self._encode(message)
-        world.counts[_SENT[type(message)]] += 1
-        if isinstance(message, Join) and link in self._dials:
-            self.join = (self._dials[link], data)
-        if world.trace.is_on and world.is_traced(message):
-            world.trace.line(world.scheduler.now_us, self.server_id, f"-> ({link}) {show(message)}")
-        queued = world.network.send(self.server_id, self.life, link, data)
-        if queued > world.case.window_bytes + _QUEUE_SLACK_BYTES:
-            self.observer.violate(
-                "code", self.server_id, 0, f"{queued} bytes wait on link {link}, after {show(message)}"
-            )
-
-    def _send_snapshot(self, life: int, effect: SendSnapshot) -> None:
-        """Send the checkpoint. If it is too old for the learner, write a new one first."""
-        world, link = self.world, effect.link
-        if life != self.life or self.host is None:
-            return
-        image = self.disk.checkpoint or world.images.blank(world.config)
-        if image.zxid < effect.after_zxid or self.is_paused or not self.disk.files.check(SNAPSHOT):
-            if world.network.queued_bytes(self.server_id, life, link) is not None:
-                self.take_checkpoint(kept=len(self.disk.log))
-                world.scheduler.call_in(2 * _CHECKPOINT_US, self._send_snapshot, life, effect)
-            return
-        self._trace(_SAID, f"sends a snapshot of {image.zxid:#x} ({link})")
-        self._send(link, SnapshotBegin(messages.SNAPSHOT_BEGIN, image.zxid, image.crc, image.digest))
-        self._pump(life, link, image, world.images.rows(image))
-
-    def take_checkpoint(self, kept: int) -> bool:
-        """Start a checkpoint, if the server is running. It purges all but `kept` segments of the log before it."""
-        if self.host is None or self.is_paused:
+    def take_checkpoint(self, *, with_snapshot: bool) -> bool:
+        """Start a checkpoint, if the server is running."""
+        host = self.host
+        if host is None or self.is_paused or not host.applied[0]:
             return False
-        image = self.host.image()
-        if image.zxid == 0:
-            return False
-        self.disk.take_checkpoint(image, kept, _CHECKPOINT_US)
+        host.machine.start_soon(lambda: host.checkpoints.write(with_snapshot=with_snapshot))
         return True
 
-    def _pump(self, life: int, link: int, image: CheckpointImage, rows: list[tuple[bytes, bytes]]) -> None:
-        """Send a snapshot's rows as fast as the connection drains."""
-        world = self.world
-        if life != self.life or self.host is None:
-            return
-        queued = world.network.queued_bytes(self.server_id, life, link)
-        if queued is None:
-            return
-        if queued < _PUMP_BYTES and not self.is_paused:
-            chunk, rows = rows[:_CHUNK_ROWS], rows[_CHUNK_ROWS:]
-            self._send(link, SnapshotRows(messages.SNAPSHOT_ROWS, tuple(chunk)))
-            if not rows:
-                self._send(link, SnapshotEnd(messages.SNAPSHOT_END, world.images.sessions(image)))
-                self.post(life, self.host.snapshot_sent, link, image.zxid, image.crc)
-                return
-        world.scheduler.call_in(_PUMP_US, self._pump, life, link, image, rows)
-
-    def _trace(self, kind: int, text: str) -> None:
+    def trace(self, kind: int, text: str) -> None:
+        """Add an event of this server to the trace."""
         trace, now_us = self.world.trace, self.world.scheduler.now_us
         trace.event(now_us, kind, self.server_id, b"")
         if trace.is_on and text:
@@ -533,6 +407,76 @@ class Node:
     def leads(self) -> bool:
         """Whether it believes that it leads."""
         return self.host is not None and self.host.peer.role == LEADING
+
+
+class NodeLinks:
+    """The `Links` of a node's current process."""
+
+    def __init__(self, node: Node) -> None:
+        self._node, self._id, self._world, self._network = node, node.server_id, node.world, node.world.network
+        self._dialled = 0, 0  # the newest link that it has dialled, and to whom
+        self._encoded: tuple[Message | None, bytes] = None, b""
+
+    def _is_apart_from(self, server_id: int) -> bool:
+        other = self._world.nodes.get(server_id) if self._world.site else None
+        return other is not None and not (can_reach(self._node, other) or can_reach(other, self._node))
+
+    def _encode(self, message: Message) -> bytes:
+        if message != self._encoded[0]:
+            self._encoded = message, message_codec.encode(message)
+        return self._encoded[1]
+
+    def gossip(self, to: int, vote: Vote) -> None:
+        node, other = self._node, self._world.nodes.get(to)
+        node.observer.sent(self._id, vote)
+        if (other is None or node.exchanges_votes_with(other)) and not self._is_apart_from(to):
+            sent = self._network.gossip(self._id, to, message_codec.encode(vote))
+            if sent > PEER_VOTES_PER_SECOND_MAX:
+                node.observer.violate("code", self._id, 0, f"a flood of {sent} votes to server {to}")
+
+    def notify(self, to: int, message: LeaseMessage) -> None:
+        if not self._is_apart_from(to):
+            self._network.send_gossip(self._id, to, self._encode(message))
+
+    def dial(self, link: int, server_id: int) -> None:
+        node, other = self._node, self._world.nodes.get(server_id)
+        self._dialled = link, server_id
+        if self._world.site and other is not None and not can_reach(node, other):
+            self._world.scheduler.call_in(_WRONG_ADDRESS_US, node.on_link_broken, node.life, link)
+        else:
+            self._network.dial(node, link, server_id)
+
+    def send(self, link: int, message: LinkMessage) -> None:
+        node, world = self._node, self._world
+        node.observer.sent(self._id, message)
+        data = self._encode(message)
+        world.counts[_SENT[type(message)]] += 1
+        if type(message) is Join and link == self._dialled[0]:
+            node.join = self._dialled[1], data
+        if world.trace.is_on and world.is_traced(message):
+            world.trace.line(world.scheduler.now_us, self._id, f"-> ({link}) {show(message)}")
+        queued = self._network.send(self._id, node.life, link, data)
+        if queued > world.case.window_bytes + _QUEUE_SLACK_BYTES:
+            node.observer.violate("code", self._id, 0, f"{queued} bytes wait on link {link}, after {show(message)}")
+
+    def flush(self) -> None:
+        """Do nothing, because each message is sent at once."""
+
+    def pause(self, link: int, is_paused: bool) -> None:
+        self._network.pause(self._id, self._node.life, link, is_paused)
+
+    def hang_up(self, link: int, reason: str) -> None:
+        self._node.trace(_SAID, f"closes link ({link}): {reason}")
+        self._network.hang_up(self._id, self._node.life, link)
+
+    def is_open(self, link: int) -> bool:
+        return (self._id, self._node.life, link) in self._network.wires
+
+    async def wait_for_queue_space(self, link: int) -> bool:
+        node = self._node
+        while node.host is not None and self._network.queued_bytes(self._id, node.life, link) >= _BULK_BYTES:
+            await node.host.machine.sleep(_QUEUE_POLL_S)
+        return self.is_open(link)
 
 
 def can_reach(caller: Node, called: Node) -> bool:

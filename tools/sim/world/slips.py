@@ -7,6 +7,7 @@ reports to no checker and has no clients. Whatever it does to the healthy server
 from __future__ import annotations
 
 from collections.abc import Iterable
+from copy import copy as shallow_copy
 from dataclasses import replace
 from functools import partial
 from itertools import product
@@ -22,27 +23,26 @@ from tools.harness.plans import slips
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault
 from tools.sim.world import fault_injection
-from tools.sim.world.disk import CheckpointImage, SimulatedDisk
+from tools.sim.world.disk import Files, Image, SimulatedDisk, SimulatedLog
 from tools.sim.world.host import SimulatedHost
 from tools.sim.world.member_host import HostContext, MemberHost
 from tools.sim.world.node import Node
 from tools.sim.world.with_clients import ServingWorld, StepLimits
 from tools.sim.world.world import World
 from zkstore.consensus.effects import Follow, Lead, Look
-from zkstore.consensus.lineage import EpochStarts
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership, parse_member
-from zkstore.consensus.settings import PeerSettings
 from zkstore.model.acl import OPEN_ACL
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.frames import GOSSIP
-from zkstore.protocol.messages import FRESH, LOOKING
+from zkstore.protocol.messages import LOOKING
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import CreateRequest, ReconfigRequest
-from zkstore.protocol.segment import Segment
 from zkstore.replica import server_writes
 from zkstore.server.cluster import fork_advice
 from zkstore.storage.directory import DataDirectory
+from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.segment_chain import SegmentEnd
 
 _RESTORE_EPOCHS: Final = 1_000
 STEP_US: Final = 50_000
@@ -55,29 +55,21 @@ _DIRECTORY: Final = DataDirectory(Path("/data"), Path("/data"))
 class DiskCopy(NamedTuple):
     """What `cp -a` takes from a data directory."""
 
-    epochs: tuple[int, int]
-    ensemble_id: bytes | None
-    enrolment: int
-    epoch_starts: EpochStarts
-    checkpoint: CheckpointImage | None
-    start: LogPosition
-    segments: list[Segment]
+    log: SimulatedLog
+    files: Files
 
     @staticmethod
-    def of(disk: SimulatedDisk) -> DiskCopy:
+    def of(disk: SimulatedDisk | DiskCopy) -> DiskCopy:
         """Copy a disk."""
-        state = (disk.promised_epoch, disk.adopted_epoch), disk.ensemble_id, disk.enrolment, disk.epoch_starts
-        return DiskCopy(*state, disk.checkpoint, disk.log.start, disk.log.all())
+        log = shallow_copy(disk.log)
+        log.restart(log.start, log.segments)
+        return DiskCopy(log, replace(disk.files))
 
     def put_on(self, disk: SimulatedDisk) -> None:
         """Replace the contents of a stopped server's disk."""
         disk.wipe()
-        disk.promised_epoch, disk.adopted_epoch = self.epochs
-        disk.ensemble_id, disk.enrolment, disk.epoch_starts = self.ensemble_id, self.enrolment, self.epoch_starts
-        disk.checkpoint = self.checkpoint
-        disk.log.restart(self.start)
-        for segment in self.segments:
-            disk.log.append(segment)
+        disk.log, disk.files = DiskCopy.of(self)
+        disk.log.write, disk.log.removed = disk.write_metadata, []
 
 
 class CodeChecker(InvariantChecker):
@@ -117,15 +109,13 @@ class Elsewhere(OddWorld):
     def __init__(self, home: SlipWorld, copies: dict[int, DiskCopy], *, takes_new_id: bool) -> None:
         ids = tuple(copies)
         super().__init__(replace(home.case, seed=~home.case.seed, voters=ids, drifts_ppm=(0,) * len(ids), clients=0))
-        self._takes_new_id = takes_new_id
         for node in self.nodes.values():
             copies[node.server_id].put_on(node.disk)
+            if len(ids) == 1 and not takes_new_id:
+                node.disk.log.committed_epoch = node.disk.adopted_epoch  # So it keeps the id, as 0.4.0 did.
+                node.disk.segments_kept = 1 << 30  # Alone, it stores no lineage, so only its log shows the fork.
             node.observer = CodeChecker(home, node)
             node.clock.jump(home.scheduler.now_us // 1000)
-
-    def settings_of(self, node: Node) -> PeerSettings:
-        leaves = self._takes_new_id and node.disk.ensemble_id is not None
-        return super().settings_of(node)._replace(leaves_ensemble=leaves)
 
     def go_on(self, random: Random) -> None:
         """Write, and elect a few times, so that the copy's epoch may be below, at or above the original's."""
@@ -170,7 +160,7 @@ class OperatorWorld(OddWorld):
     def restart(self, node: Node, server_ids: Iterable[int]) -> None:
         """Restart a server with the lines of these servers."""
         node.crash(0)
-        node.wanted = self.lines_of(node, server_ids)
+        node.lines = self.lines_of(node, server_ids)
         node.boot()
 
     def block(self, pairs: list[tuple[int, int]]) -> None:
@@ -297,9 +287,10 @@ class SlipWorld(OperatorWorld):
         copies = {one.server_id: DiskCopy.of(one.disk) for one in self.nodes.values() if is_whole or one is node}
         if kind in (slips.RESTORE, slips.RESTORE_ALONE):
             assert node.host is not None, "all servers run"
-            image, epoch = node.host.image()._replace(crc=1), node.disk.adopted_epoch
-            epochs = epoch + _RESTORE_EPOCHS, epoch
-            copies[node.server_id] = DiskCopy(epochs, None, FRESH, (), image, (image.zxid, image.crc), [])
+            image, log, epoch = Image.of(node.host.replica.tree, 1), SimulatedLog(), node.disk.adopted_epoch
+            log.epochs = Epochs(epoch + _RESTORE_EPOCHS, epoch)
+            log.restart(SegmentEnd(image.mark.zxid, image.mark.crc))
+            copies[node.server_id] = DiskCopy(log, Files(image))
         if kind in (slips.OLD_DISK, slips.RESTORE):
             return copies[node.server_id]
         elsewhere = Elsewhere(self, copies, takes_new_id=kind == slips.LONE_START)
@@ -311,7 +302,7 @@ class SlipWorld(OperatorWorld):
     def _swap_disk(self, node: Node, copy: DiskCopy, kind: str) -> None:
         node.wipe()
         copy.put_on(node.disk)
-        node.wanted = self.lines_of(node, self.nodes)
+        node.lines = self.lines_of(node, self.nodes)
         if kind != slips.OLD_DISK:
             self._make_odd(node)
 
@@ -335,13 +326,13 @@ class SlipWorld(OperatorWorld):
                 self._make_odd(node)
                 self.later(slips.AWAY_MS + self.random.choice((0, 0, 500)), partial(self._come_back, node))
         self._give_lines(survivor, [])
-        assert survivor.wanted is not None
-        self.observer.forced(survivor.wanted)
+        assert survivor.lines is not None
+        self.observer.forced(survivor.lines)
         survivor.boot()
         self.later(slips.AWAY_MS - 200, partial(self.write_at, survivor))
 
     def _give_lines(self, node: Node, others: list[int]) -> None:
-        node.wanted = self.lines_of(node, (node.server_id, *others))
+        node.lines = self.lines_of(node, (node.server_id, *others))
 
     def _correct_lines(self, node: Node) -> None:
         self.restart(node, self.nodes)
@@ -444,5 +435,5 @@ def serves(node: Node) -> bool:
 
 def _admission(node: Node) -> PeerAdmission:
     admission = PeerAdmission(node.server_id, lambda server_id: True)
-    admission.ensemble_id = node.disk.ensemble_id or b""
+    admission.ensemble_id = node.disk.log.ensemble_id or b""
     return admission

@@ -80,7 +80,7 @@ class SplitWorld(OperatorWorld):
 
     def _logged(self, node: Node) -> set[bytes]:
         """Return the writes in a server's log. After a restart, it applies the last ones only under a leader."""
-        return {path for segment in node.disk.log.all() for path in self._acknowledged if path in segment.data}
+        return {path for segment in node.disk.log.segments for path in self._acknowledged if path in segment.data}
 
     def _write(self, side: list[Node]) -> None:
         """Leave a side idle, or give it txns that are no writes, or writes, or both."""

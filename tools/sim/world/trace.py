@@ -7,6 +7,7 @@ changes, each with its time and server.
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from hashlib import blake2b
 from struct import Struct
 from typing import Any, Final
@@ -47,6 +48,8 @@ def show(value: Any, name: str = "") -> str:
     """Format a message or effect briefly: zxids in hex, segments as ranges, and long bytes as their length."""
     if isinstance(value, Segment):
         return f"[{value.first_zxid:#x}..{value.last_zxid:#x} crc {value.crc:08x}]"
+    if isinstance(value, partial):
+        return value.func.__name__
     if isinstance(value, bytes):
         return value.hex() if len(value) <= _SHORT_BYTES else f"<{len(value)} bytes>"
     if isinstance(value, tuple) and hasattr(value, "_fields"):

@@ -28,8 +28,8 @@ from tools.sim.world.client_network import ClientNetwork
 from tools.sim.world.clock import Clock
 from tools.sim.world.health import Health
 from tools.sim.world.history_reads import SimulatedHistoryStore
-from tools.sim.world.host import SimulatedHost
-from tools.sim.world.member_host import OUTSTANDING_MAX, HostContext, MemberHost, ServingNode, TreeImages
+from tools.sim.world.host import OUTSTANDING_MAX, SimulatedHost
+from tools.sim.world.member_host import HostContext, MemberHost, ServingNode
 from tools.sim.world.mixed_versions import NEWER, OLDER, MixedNode
 from tools.sim.world.node import Node
 from tools.sim.world.rolling_upgrade import ManualOperator
@@ -46,6 +46,7 @@ from zkstore.model.stat import wrap32
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.replica.settings import ReplicaSettings, RequestLimits, SliceLimits
+from zkstore.server.host.startup import Configured
 
 TIMEOUTS_MS: Final = (1_000, 2_000, 4_000)
 _NUMBERED: Final = (b"/queue", b"/members", b"/tree")
@@ -166,13 +167,11 @@ class ServingWorld(World):
 
     # --- the servers ------------------------------------------------------------------------------
 
-    def make_images(self) -> TreeImages:
+    def make_first_tree(self) -> Tree:
         """Build the client network too, because this is the first hook that `World.__init__` calls."""
         self.client_network = ClientNetwork(self.scheduler, Random(f"doors {self.case.seed}"), self.case.socket_bytes)
         self._releases = VersionChecker(self.observer)
-        images = TreeImages(first_tree(self.case.children_created))
-        self._first = images.blank(self.config)
-        return images
+        return first_tree(self.case.children_created)
 
     def make_node(self, server_id: int, clock: Clock, random: Random) -> Node:
         """See `World`."""
@@ -214,34 +213,22 @@ class ServingWorld(World):
             go_over_ms=case.go_over_ms or limits.VERSION_SWITCH_DELAY_MS,
         )
         chance = Random(f"limits {case.seed} {node.server_id}")
-        host = MemberHost(
-            self.settings_of(node),
-            _with_slice_limits(
-                _with_flow_limits(settings, step, chance), Random(f"slices {case.seed} {node.server_id}")
-            ),
-            self.config_of(node),
-            node.disk,
-            self.context_of(node, step),
-            Random(f"passwords {case.seed} {node.server_id} {node.life}"),
-            node.life,
-            (node.clock.now_ms, node.clock.time_ms),
-        )
+        settings = _with_flow_limits(settings, step, chance)
+        settings = _with_slice_limits(settings, Random(f"slices {case.seed} {node.server_id}"))
+        configured = Configured(self.settings_of(node), self.config_of(node))
+        host = MemberHost(node, configured, settings, self.context_of(node, step))
         host.replica.window.bytes_max //= chance.choice((1, 1, 1, 1_000))
         if rate := chance.choice((0, 0, 0, 300)):
             host.replica.limiter.update([ClientLimit(Action.LIMIT, Target(Kind.SUBTREE, "/"), rate, None, "the seed")])
         host.peer.abilities = node.admission.abilities if isinstance(node, MixedNode) else self.abilities
+        if isinstance(node, MixedNode) and host.ensemble is not None:
+            node.admission.on_ability = host.ensemble.note_old_servers
         return host
 
     def context_of(self, node: Node, step: StepLimits) -> HostContext:
         """Return the environment of a node's next process."""
         return HostContext(
-            node.observer,
-            self.history,
-            self.client_network,
-            self._history_store,
-            self._first,
-            step.step_ns_max,
-            step.closed_paths_max,
+            self.history, self.client_network, self._history_store, step.step_ns_max, step.closed_paths_max
         )
 
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:

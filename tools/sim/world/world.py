@@ -14,23 +14,37 @@ from typing import Final
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.clients.reconfig import spec
 from tools.harness.plans.case import Case, LeaderRequest
-from tools.harness.plans.faults import LEADER, ClientsBlocked, ClientsCut, CrashAt, Fault, Middlebox, Replace, Roll
+from tools.harness.plans.faults import (
+    LEADER,
+    ClientsBlocked,
+    ClientsCut,
+    CrashAt,
+    Fault,
+    Middlebox,
+    Reconfigure,
+    Replace,
+    Roll,
+)
 from tools.harness.plans.lasting import LASTING
 from tools.sim.world import fault_injection
 from tools.sim.world.clock import Clock, Scheduler
 from tools.sim.world.dialling import DiallingNetwork
-from tools.sim.world.disk import DiskCondition, SimulatedDisk
-from tools.sim.world.host import HostImages, SimulatedHost
+from tools.sim.world.disk import DiskCondition, Image, SimulatedDisk
+from tools.sim.world.host import WRITTEN_PATH, SimulatedHost
 from tools.sim.world.network import Network, Route
 from tools.sim.world.node import Node
-from tools.sim.world.peer_host import BareImages, PeerHost
 from tools.sim.world.trace import Trace
 from zkstore.consensus import membership as memberships
 from zkstore.consensus.effects import Append, Follow, Lead, Look
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.settings import PeerSettings
+from zkstore.model import apply
+from zkstore.model.tree import Tree
+from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.protocol.messages import Ack, Commit, LeaderAck, Ping, Pong, Propose
 from zkstore.protocol.versions import DEFAULT_SUPPORT
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.server.host.startup import Configured
 
 SERVE_US_MAX: Final = 30_000_000
 """The time after the last fault within which the ensemble must serve and converge."""
@@ -38,10 +52,11 @@ SERVE_US_MAX: Final = 30_000_000
 _PROBE_US: Final = 100_000
 _QUIET_US: Final = 1_000_000
 _GROUPS: Final = 3
+_FILLER: Final = {b"/filler%d" % number: bytes(300) for number in range(40)}
 
 
 class World:
-    """A world that runs consensus only. Subclasses add clients.
+    """A world of servers without clients. Subclasses add those.
 
     Attributes:
         nodes: the machines, by server id.
@@ -50,15 +65,13 @@ class World:
         counts: the numbers of injected faults by kind, of role changes, and of requests.
     """
 
-    images: HostImages
-
     def __init__(self, case: Case, *, with_trace: bool = False) -> None:
         self.case = case
         self.scheduler = Scheduler()
         self.trace = Trace(is_on=with_trace)
         self.config = _membership(case, case.observers)
         self.observer = InvariantChecker(self.config)
-        self.images = self.make_images()
+        self._first = Image.of(self.make_first_tree(), 0)
         dials = case.plan == LASTING or any(isinstance(fault, Middlebox) for fault in case.faults)
         network = DiallingNetwork if dials else Network
         self.network = network(self.scheduler, Random(f"network {case.seed}"), 2_000 * case.tick_ms * case.sync_limit)
@@ -80,18 +93,23 @@ class World:
         random = Random(f"server {case.seed} {server_id}")
         node = self.make_node(server_id, Clock(self.scheduler, drift_ppm, random.randrange(10**6)), random)
         condition = DiskCondition(case.disk_us, case.disk_us)
-        node.disk = SimulatedDisk(self.scheduler, Random(f"disk {case.seed} {server_id}"), condition, self.images, node)
+        node.disk = SimulatedDisk(self.scheduler, Random(f"disk {case.seed} {server_id}"), condition, self._first, node)
         there, back = ({other: Route(case.latency_us, case.jitter_us) for other in self.nodes} for _ in range(2))
         self.network.join(node, there, back)
         self.observer.watch(server_id, node.disk)
         self.nodes[server_id] = node
         self.scheduler.call_at(random.randrange(50_000), node.boot)
         if case.checkpoint_ms:
+            node.disk.segments_kept = case.checkpoint_kept
             self.scheduler.call_at(random.randrange(case.checkpoint_ms * 1000), self._checkpoint, node)
 
-    def make_images(self) -> HostImages:
-        """Return the checkpoint format. This is called before any node exists."""
-        return BareImages()
+    def make_first_tree(self) -> Tree:
+        """Return the tree before the first txn, large enough to take a while as a snapshot. No node exists yet."""
+        tree = Tree.new()
+        for path, data in {WRITTEN_PATH: b"", **_FILLER}.items():
+            apply.create(tree, 0, CreateTxn(CREATE, 0, 0, 0, path, data, None, 0))
+        tree.seal()
+        return tree
 
     def make_node(self, server_id: int, clock: Clock, random: Random) -> Node:
         """Create a machine."""
@@ -99,8 +117,8 @@ class World:
 
     def make_host(self, node: Node) -> SimulatedHost:
         """Create a new server process for a node."""
-        settings = self.settings_of(node)
-        host = PeerHost(settings, self.config_of(node), node.disk, self.observer, node.life, node.clock.now_ms)
+        settings = ReplicaSettings(server_id=node.server_id, tick_ms=self.case.tick_ms, reconfig_enabled=True)
+        host = SimulatedHost(node, Configured(self.settings_of(node), self.config_of(node)), settings)
         host.peer.abilities = self.abilities
         return host
 
@@ -117,7 +135,7 @@ class World:
             in_flight_segments_max=case.in_flight_max,
             epoch_counter_max=case.epoch_counter_max,
             ability=self.abilities[node.server_id],
-            local_members=node.wanted,
+            reconfig_enabled=case.has_operator or any(isinstance(fault, Reconfigure) for fault in case.faults),
             is_standalone=len(case.servers) == 1,
         )
 
@@ -170,7 +188,8 @@ class World:
         self.scheduler.call_in(delay_ms * 1000, act)
 
     def _checkpoint(self, node: Node) -> None:
-        node.take_checkpoint(self.case.checkpoint_kept)
+        if node.host is not None and node.host.replica.tree.dirty_count and node.host.machine.is_tree_free:
+            node.take_checkpoint(with_snapshot=False)
         self.scheduler.call_in(self.case.checkpoint_ms * 1000, self._checkpoint, node)
 
     def _ask(self, ask: LeaderRequest) -> None:
@@ -193,10 +212,9 @@ class World:
             node.disk.heal()
             node.traps.clear()
             node.resume()
-            if node.host is not None and not node.disk.trusted:
-                node.crash(0)
+            if node.host is not None:
+                node.host.machine.hurry()
             node.boot()
-            node.do(_trust_disk)
         if self.case.loses_servers:
             fault_injection.lose_servers(self)
         self._probe()
@@ -266,11 +284,6 @@ class World:
         if self.is_calm and self.scheduler.now_us - self.case.calm_ms * 1000 > _QUIET_US:
             return not isinstance(message, Ping | Pong | Commit | Propose | Ack | LeaderAck | Append)
         return not isinstance(message, Ping | Pong | Commit)
-
-
-def _trust_disk(host: SimulatedHost) -> bool:
-    host.disk_ok()
-    return True
 
 
 def _membership(case: Case, observers: tuple[int, ...]) -> Membership:

@@ -43,7 +43,7 @@ from zkstore.server.cluster.leader_search import LeaderSearch
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.config.observed_ensemble import unused_id
 from zkstore.server.host.checkpoints import Checkpoints
-from zkstore.server.host.disk_tasks import MarkEpochSettled, Task
+from zkstore.server.host.disk_tasks import Task
 from zkstore.server.host.peers import AttemptLog
 from zkstore.server.host.role_metrics import RoleMetrics
 from zkstore.storage import history_archive
@@ -107,7 +107,7 @@ class ApachePeers:
         config: EnsembleConfig,
         *,
         dispatch: Callable[[Callable[[], None]], None],
-        record: Callable[[MarkEpochSettled], None],
+        record: Callable[[Callable[[], None]], None],
         certificates: Certificates | None = None,
         takeover: TakeoverHooks | None = None,
     ) -> None:
@@ -417,7 +417,8 @@ class ApachePeers:
             self._takeover.on_synced(self._leader, effect.epoch)
         self._is_installing = False
         self._wants_snapshot &= self._differs  # A mismatch may have been found during the sync.
-        self._record(MarkEpochSettled(effect.epoch if self._takeover is None else _NEVER_SETTLED))
+        epoch = effect.epoch if self._takeover is None else _NEVER_SETTLED
+        self._record(partial(self._store.log.set_committed_epoch, epoch))
         self.role_metrics.on_serving(self._replica.now_ms, leads=False, votes=self._takeover is not None)
         self.serving.set()
 

@@ -164,7 +164,7 @@ class Cluster:
                 self._checkpoints,
                 ensemble,
                 dispatch=self._dispatch,
-                record=lambda task: self._host.record(task),
+                record=lambda store: self._host.record(store),
                 certificates=self._certificates,
                 takeover=self.takeover if ensemble.successor is not None else None,
             )
@@ -178,7 +178,7 @@ class Cluster:
             boot.open_peer_port(ensemble, self._member.peer.own_line or ensemble.me),
             dispatch=self._dispatch,
             on_client_move=self._on_client_move,
-            record=lambda task: self._host.record(task),
+            record=lambda store: self._host.record(store),
             certificates=self._certificates,
             server_config=lambda: self.bound_config(),
         )

@@ -37,7 +37,6 @@ from zkstore.server.health.facts import Facts
 from zkstore.server.health.judgement import ELECTIONS_WINDOW_MS
 from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
-from zkstore.server.host.disk_tasks import MetadataTask
 from zkstore.server.host.ensemble import EnsembleHost
 from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.peers import MODES, AttemptLog
@@ -67,7 +66,7 @@ class EnsemblePeers:
         *,
         dispatch: Callable[[Callable[[], None]], None],
         on_client_move: Callable[[ServerLine, ServerLine], None],
-        record: Callable[[MetadataTask], None],
+        record: Callable[[Callable[[], None]], None],
         server_config: Callable[[], Config],
         certificates: Certificates | None = None,
     ) -> None:

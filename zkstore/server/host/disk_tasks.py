@@ -12,7 +12,6 @@ from zkstore.common import failpoints
 from zkstore.consensus import effects
 from zkstore.errors import ConfigError, DamageError, DiskFullError, LogRepairError, MissingFileError, StorageError
 from zkstore.model.tree import SessionRecord
-from zkstore.protocol.messages import EpochStart
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.server.host.interfaces import IncomingTree, Machine
 from zkstore.storage.durable_files import out_of_memory
@@ -27,36 +26,15 @@ class Probe(NamedTuple):
     """A write that changes nothing, to test whether the disk accepts writes again."""
 
 
-class MarkLinesOutdated(NamedTuple):
-    """Records that the server lines with this `Membership.members_crc` are outdated. See `consensus.local_config`."""
+class Metadata(NamedTuple):
+    """A call that stores metadata. Nothing waits for it, and no data depends on it, so its failure is ignored."""
 
-    members_crc: int
+    store: Callable[[], None]
 
-
-class MarkEpochSettled(NamedTuple):
-    """Records that this epoch's leader sends only committed txns. See `Log.committed_epoch`."""
-
-    epoch: int
-
-
-class MarkOldServers(NamedTuple):
-    """Records which members lack ClickHouse Keeper's requests. See `Member.old_servers`."""
-
-    server_ids: frozenset[int]
-
-
-class MarkEpochStarts(NamedTuple):
-    """Records the log's lineage, before a purge takes it. See `consensus.lineage`."""
-
-    starts: tuple[EpochStart, ...]
-
-
-MetadataTask: TypeAlias = MarkLinesOutdated | MarkEpochSettled | MarkOldServers | MarkEpochStarts
-"""Tasks that record metadata. Nothing waits for them."""
 
 _InstallTask: TypeAlias = effects.InstallBegin | effects.InstallRows | effects.InstallAll | effects.Install
 
-Task: TypeAlias = effects.DiskEffect | Probe | MetadataTask | effects.SetEnsembleVersion
+Task: TypeAlias = effects.DiskEffect | Probe | Metadata | effects.SetEnsembleVersion
 
 
 @dataclass(slots=True)
@@ -100,9 +78,7 @@ class Writer:
         started_ns = self._machine.precise_ns()
         recovered: Recovered | None = None
         try:
-            if self._pending_version is not None and not isinstance(
-                tasks[0], MetadataTask | effects.SetEnsembleVersion
-            ):
+            if self._pending_version is not None and not isinstance(tasks[0], Metadata | effects.SetEnsembleVersion):
                 self._record_version()
             if type(tasks[0]) is effects.Append:
                 failpoints.hit("write.before_append")
@@ -172,18 +148,9 @@ class Writer:
                 return self._install(task)
             case Probe():
                 log.set_epochs(log.epochs)
-            case MarkLinesOutdated():
+            case Metadata():
                 with suppress(StorageError):  # The next required write will report the error.
-                    log.set_overridden_members_crc(task.members_crc)
-            case MarkEpochSettled():
-                with suppress(StorageError):  # Only tools that inspect the directory need this value.
-                    log.set_committed_epoch(task.epoch)
-            case MarkOldServers():
-                with suppress(StorageError):  # After a restart, the next handshakes tell it again.
-                    log.set_old_servers(task.server_ids)
-            case MarkEpochStarts():
-                with suppress(StorageError):  # The next start finds in the log what is not purged by then.
-                    log.set_epoch_starts(task.starts)
+                    task.store()
             case effects.SetEnsembleVersion():
                 self._pending_version = task
                 with suppress(StorageError):  # The next task retries it.

@@ -16,7 +16,7 @@ from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import LEADING, LOOKING
 from zkstore.replica.member import Member
 from zkstore.server.host.checkpoints import Checkpoints
-from zkstore.server.host.disk_tasks import MarkEpochStarts, MarkLinesOutdated, MarkOldServers, MetadataTask, Task
+from zkstore.server.host.disk_tasks import Task
 from zkstore.server.host.interfaces import Links, Machine
 from zkstore.server.host.role_metrics import RoleMetrics
 from zkstore.server.host.snapshot_sender import SnapshotSender
@@ -54,7 +54,7 @@ class EnsembleHost:
         links: Links,
         lines: Membership,
         dispatch: Callable[[Callable[[], None]], None],
-        record: Callable[[MetadataTask], None],
+        record: Callable[[Callable[[], None]], None],
         start_soon: Callable[[Callable[[], Coroutine[Any, Any, None]]], None],
     ) -> None:
         self._member, self._machine, self._links = member, machine, links
@@ -78,24 +78,24 @@ class EnsembleHost:
         }
 
     def tick(self) -> None:
-        """Record that the server lines no longer apply, and the lineage."""
-        peer = self._peer
+        """Record that the server lines no longer apply, and the lineage before a purge takes it."""
+        peer, log = self._peer, self._machine.store.log
         if peer.is_catching_up:
             self._stored_starts = ()  # A snapshot may be about to erase them.
             return
         if self._lines_crc is not None and peer.local_members is None:
-            self._record(MarkLinesOutdated(self._lines_crc))
+            self._record(partial(log.set_overridden_members_crc, self._lines_crc))
             self._lines_crc = None
         if peer.role != LOOKING and (starts := peer.committed_starts) != self._stored_starts:
             self._stored_starts = starts
-            self._record(MarkEpochStarts(starts))
+            self._record(partial(log.set_epoch_starts, starts))
 
     def note_old_servers(self) -> None:
         """Remember which members are old, so that one that is down counts the same after a restart of this server."""
         old = self._member.old_servers()
         if old != self._member.were_old:
             self._member.were_old = old
-            self._record(MarkOldServers(old))
+            self._record(partial(self._machine.store.log.set_old_servers, old))
 
     async def resign(self) -> None:
         """Before shutdown, hand over the leadership if possible."""

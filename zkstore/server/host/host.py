@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol, cast, final, get_args
+from typing import Any, Final, Protocol, cast, final
 
 from zkstore.common import failpoints
 from zkstore.consensus.effects import (
@@ -40,7 +40,7 @@ from zkstore.replica.state import ReplicaState
 from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.disk import Disk, Thread
-from zkstore.server.host.disk_tasks import MetadataTask, Probe, Task, TaskReport
+from zkstore.server.host.disk_tasks import Metadata, Probe, Task, TaskReport
 from zkstore.server.host.interfaces import Machine
 from zkstore.server.runtime import memory
 
@@ -54,8 +54,8 @@ _NOTICEABLE_MS: Final = 5
 _PROBE_EVERY_MS: Final = 2_000
 _ERROR_LOG_INTERVAL_MS: Final = 10_000
 
-_REPORTED_OTHERWISE: Final = frozenset({Probe, Install, *get_args(MetadataTask), SetEnsembleVersion})
-"""Tasks that are not reported through `Member.on_disk_done`. Nothing waits for the last three."""
+_REPORTED_OTHERWISE: Final = frozenset({Probe, Install, Metadata, SetEnsembleVersion})
+"""Tasks that are not reported through `Member.on_disk_done`. Nothing waits for the last two."""
 
 
 class HostPeers(Protocol):
@@ -161,9 +161,9 @@ class Host:
             self._probe_at_ms = None
             self.disk.submit([Probe()])
 
-    def record(self, task: MetadataTask) -> None:
-        """Have the disk store metadata, without waiting for it."""
-        self.disk.submit([task])
+    def record(self, store: Callable[[], None]) -> None:
+        """Have the disk's thread make a call that stores metadata, without waiting for it."""
+        self.disk.submit([Metadata(store)])
 
     # --- the member's effects ---------------------------------------------------------------------
 
@@ -293,7 +293,7 @@ class Host:
         self.disk.before_load(None)
         self._member.replica.set_tree_readable(True)
         self._is_failing = True
-        if not isinstance(report.task, Probe | MetadataTask | SetEnsembleVersion):
+        if not isinstance(report.task, Probe | Metadata | SetEnsembleVersion):
             self._checkpoints.resume(self._replica.tree)
             self._member.on_disk_failed(report.task, isinstance(error, DiskFullError), str(error))
         now_ms = self._replica.now_ms

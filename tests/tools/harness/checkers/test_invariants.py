@@ -94,7 +94,7 @@ def test_a_wiped_server_may_start_over_without_a_violation(stage: Stage) -> None
     stage.log(TWO, on=(1, 2))
     observer.sent(2, Ack(messages.ACK, TWO.last_zxid))
     stage.disks[2].promised_epoch = stage.disks[2].adopted_epoch = 0
-    stage.disks[2].log.restart(BEGINNING)
+    stage.disks[2].log.cut(0)
     observer.wiped(2)
     stage.apply(TWO, on=(1,))  # Its acknowledgement was in flight.
     observer.booted(2, 0, 0)

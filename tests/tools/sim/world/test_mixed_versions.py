@@ -122,7 +122,7 @@ def test_an_empty_older_server_gets_the_tree_instead_of_txns_that_it_cannot_read
 def test_a_disk_that_stalls_from_upgrade_to_downgrade_and_then_is_full_records_the_higher_version(
     overflowing: Case,
 ) -> None:
-    case = replace(overflowing, calm_ms=4_500, go_over_ms=600, window_bytes=1 << 20)
+    case = replace(overflowing, calm_ms=6_000, go_over_ms=600, window_bytes=1 << 20)
     outcome = run(case, DiskStall(500, -2, 2_500), Roll(2_000, 3_000, False, False), DiskFull(2_999, -2, 300))
     assert (outcome.faults["orders done"], outcome.faults["version 6"]) == (1, 3)
 

@@ -20,7 +20,6 @@ class Server:
         self.life = 1
         self.is_up = True
         self.has_power = True
-        self.is_choked = False
         self.heard: list[object] = []
         self._bench = bench
 
@@ -165,16 +164,15 @@ def test_a_dial_fails_if_no_process_listens_or_the_route_is_blocked(bench: Bench
 
 def test_a_server_under_backpressure_reads_later(bench: Bench) -> None:
     bench.connect()
-    bench.two.is_choked = True
+    bench.net.pause(2, 1, 7, True)
     bench.say(b"a", b"b")
     bench.run()
     assert bench.two.heard == []
     assert bench.net.queued_bytes(1, 1, -1) == 2
-    bench.two.is_choked = False
+    bench.net.pause(2, 1, 7, False)
     bench.run()
     assert bench.two.heard == [(7, b"a"), (7, b"b")]
     assert bench.net.queued_bytes(1, 1, -1) == 0
-    assert bench.net.queued_bytes(1, 1, -9) is None
 
 
 def test_a_lossy_route_drops_duplicates_and_reorders_gossip(bench: Bench) -> None:
