@@ -263,10 +263,10 @@ def test_the_timers_script_drops_old_backups_only_after_a_good_one(tmp_path: Pat
     require("rclone")
     script = resources.files("zkstore.provisioning").joinpath("files/zkstore-backup").read_text()
     here, bucket = tmp_path / "my backups", tmp_path / "bucket"
-    old = [f"zkstore-2020{number:04d}.zkb" for number in range(50)]
-    for file in [*(here / name for name in (*old, "other")), bucket / "zkstore-2019.zkb", bucket / "other"]:
+    rotten, by_hand = "zkstore-20200101.zkb", "zkstore-before-upgrade.zkb"
+    for file in (here / rotten, here / "other", *(bucket / name for name in (rotten, by_hand, "zkstore-20190101.zkb"))):
         file.parent.mkdir(exist_ok=True)
-        file.touch()
+        file.write_text(file.parent.name)
     for file in bucket.iterdir():
         os.utime(file, (1, 1))
     environ = {"BACKUPS": str(here), "REMOTE": str(bucket), "HOME": str(tmp_path)}
@@ -276,12 +276,13 @@ def test_the_timers_script_drops_old_backups_only_after_a_good_one(tmp_path: Pat
         return subprocess.run(["sh", "-c", script, "sh", source], env=os.environ | environ, check=False).returncode
 
     assert run(tmp_path / "no server") == 1
-    assert (len(list(here.iterdir())), len(list(bucket.iterdir()))) == (51, 2)
+    assert (len(list(here.iterdir())), len(list(bucket.iterdir()))) == (2, 3)
 
     with Server(tmp_path / "data") as server, connect_blocking(server.address) as client:
         client.create("/app")
         assert run(server.data_dir) == 0
     *kept, new = sorted(file.name for file in here.iterdir())
-    assert kept == ["other", *old[3:]]
-    assert sorted(file.name for file in bucket.iterdir()) == [*kept, new]
+    assert kept == ["other", rotten]
+    assert sorted(file.name for file in bucket.iterdir()) == [rotten, new, by_hand]
+    assert (bucket / rotten).read_text() == "bucket"
     assert holds(bucket / new, b"/app")

@@ -23,7 +23,7 @@ from zkstore.errors import ConfigError, DirectoryUnusableError, MovedOnError, St
 from zkstore.offline.backup import backup_writer
 from zkstore.offline.backup.atomic_files import atomic_write, flush_for_reading_back
 from zkstore.offline.backup.backup_writer import BackupSummary
-from zkstore.offline.backup.rotation import Neighbour, Rotation
+from zkstore.offline.backup.rotation import RetryError, Rotation, require_room
 from zkstore.offline.inspection.report import Report
 from zkstore.storage import backup_markers
 
@@ -41,9 +41,9 @@ The backup of a running server has every write that was acknowledged before the 
 A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
 behind it is. --allow-stale takes what it has, for a rescue.
 
-With --keep, FILE is a directory. The new backup is verified and named by its time, host and zxid. Older ones are
-deleted as --keep and --keep-bytes say, and before the disk gets low on space, but never the last good one. A member
-that is stopped or behind fails, so the newest name has the newest data.
+With --keep, FILE is a directory. The new backup is verified and named by its time, host and zxid. Then older ones
+are deleted as --keep and --keep-bytes say, and if that ends a shortage of space. Damaged files and those of another
+history neither count nor go. A member that is stopped or behind fails, so the newest name has the newest data.
 
 The server is told of the backup, unless it is stale or you give --at, and warns when its newest backup gets too old.
 `zkstore manual backup` shows how to make backups on a schedule.
@@ -74,6 +74,7 @@ _UNRECORDED: Final = (
 )
 _ATTEMPTS: Final = 3
 """How often a backup begins, if the server purges what it is about to copy."""
+_RETRIES_FOR_ROOM: Final = 2
 
 
 def main(arguments: list[str]) -> int:
@@ -99,13 +100,14 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
     rotation = None
     if options.keep:
         rotation = Rotation(options.file, options.keep, options.keep_bytes, wall_ms())
-        rotation.relieve_disk()
+        if not _is_online(options):
+            rotation.relieve_disk(options.source, options.log_directory)
     write = _write_remote if _is_online(options) else _write
-    for attempts_left in reversed(range(_ATTEMPTS)):
+    for attempts_left in reversed(range(_ATTEMPTS + (_RETRIES_FOR_ROOM if rotation else 0))):
         try:
             written = write(options, report, rotation, progress_to_stderr("zkstore backup"))
             break
-        except MovedOnError:
+        except (MovedOnError, RetryError):
             if is_piped or not attempts_left:
                 raise
             report.parts.clear()
@@ -114,6 +116,11 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
         value |= {"kept": rotation.kept, "deleted": rotation.deleted}
         if rotation.deleted_for_space:
             report.warn(f"for lack of disk space, only {rotation.kept} of {options.keep} backups are kept")
+        if others := rotation.others:
+            report.warn(
+                f"{others[0]}{f' and {len(others) - 1} more' if others[1:] else ''}: damaged, unreadable or of another"
+                " history, so neither counted nor deleted. Use `zkstore verify`, and remove what you do not need"
+            )
     if report.findings:
         report.warn("this backup does not count as the last backup")
     done = "the backup was made"
@@ -146,9 +153,9 @@ def _write(
         write = partial(backup_writer.write, source, zxid=zxid, with_history=options.history, progress=progress)
         with _output(options.file, progress) if rotation is None else rotation.add(gethostname, progress) as file:
             if rotation is not None:
-                write = partial(write, make_room=rotation.room_maker(source.info))
+                write = partial(write, before_block=rotation.before_block)
             elif str(options.file) != "-":
-                write = partial(write, make_room=Neighbour(options.file.parent, source.info).require_room)
+                write = partial(write, before_block=partial(require_room, options.file.parent))
             written = write(file)
     if options.at is None and source.info.holder and not report.findings:
         try:
@@ -170,8 +177,8 @@ def _write_remote(
     if chroot := connect_string.parse(servers).chroot:
         raise ConfigError(f"a backup has the whole tree; name the servers without {chroot}")
     client = client_of(servers, options, timeout_ms=30_000, connect_timeout_ms=10_000, read_only=options.allow_stale)
-    make_room = (lambda *_: None) if rotation is None else rotation.room_maker(None)
-    job = remote_backup.RemoteBackup(client, servers, options.at, options.history, options.allow_stale, make_room)
+    on_block = (lambda *_: None) if rotation is None else rotation.before_block
+    job = remote_backup.RemoteBackup(client, servers, options.at, options.history, options.allow_stale, on_block)
     output = _output(options.file, progress)
     if rotation is not None:
         output = rotation.add(lambda: (client.server or connect_string.parse(servers).addresses[0]).host, progress)

@@ -117,7 +117,7 @@ class RemoteBackup(NamedTuple):
     at: str | None
     with_history: bool
     allows_stale: bool
-    make_room: Callable[[int, int], None]
+    before_block: Callable[[SourceInfo, int, int], None]
 
 
 class RemoteResult(NamedTuple):
@@ -178,7 +178,7 @@ async def _write(
                 with_history=job.with_history,
                 progress=progress,
                 znodes_expected=expected,
-                make_room=job.make_room,
+                before_block=job.before_block,
             )
 
         try:

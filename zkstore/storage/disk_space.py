@@ -13,6 +13,7 @@ _FULL_BYTES_MAX: Final = 64 << 20
 _FULL_DIVISOR: Final = 32
 _LOW_BYTES_MAX: Final = 2 << 30
 _LOW_DIVISOR: Final = 5
+_ALIKE_DIVISOR: Final = 100  # Others may write between two measurements.
 _ZNODE_BYTES: Final = 240  # What a snapshot takes for a znode, beside its path and data.
 _TREE_COPIES_MAX: Final = 5  # A checkpoint has up to three versions of a page, and two snapshots overlap.
 
@@ -26,6 +27,16 @@ def growth_bytes(used_bytes: int, tree_bytes: int, history_bytes_max: int) -> in
     """Return how much a data directory can still grow, although its tree does not."""
     largest_bytes = _TREE_COPIES_MAX * tree_bytes + history_bytes_max + history_bytes_max // PURGE_DIVISOR
     return max(largest_bytes - used_bytes, tree_bytes)
+
+
+def shares_space(one: Path, other: Path) -> bool:
+    """Return whether a write at one path takes space from the other. Raises OSError.
+
+    Btrfs's subvolumes and ZFS's datasets have device numbers of their own, and ZFS reports different totals too.
+    """
+    first, second = DiskSpace.at(one), DiskSpace.at(other)
+    is_alike = abs(first.free_bytes - second.free_bytes) <= first.free_bytes // _ALIKE_DIVISOR
+    return bool(first.total_bytes) and (is_alike or one.stat().st_dev == other.stat().st_dev)
 
 
 class DiskSpace(NamedTuple):
@@ -50,10 +61,13 @@ class DiskSpace(NamedTuple):
         """Whether the next writes may fail."""
         return self.free_bytes < self.full_bytes
 
+    def needed_bytes(self, tree_bytes: int) -> int:
+        """Return the free space that a server needs for its next writes, checkpoint and snapshot."""
+        return self.total_bytes and self.full_bytes + 2 * tree_bytes
+
     def low_bytes(self, tree_bytes: int) -> int:
-        """Return the free space below which an operator should act. The next checkpoint and snapshot must fit."""
-        share_bytes = min(self.total_bytes // _LOW_DIVISOR, _LOW_BYTES_MAX)
-        return self.total_bytes and max(share_bytes, self.full_bytes + 2 * tree_bytes)
+        """Return the free space below which an operator should act."""
+        return max(min(self.total_bytes // _LOW_DIVISOR, _LOW_BYTES_MAX), self.needed_bytes(tree_bytes))
 
     def __str__(self) -> str:
         return f"{mib_text(self.free_bytes)} of {mib_text(self.total_bytes)} free"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from io import BytesIO
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
@@ -75,15 +76,15 @@ def write(
     with_history: bool = False,
     progress: Callable[[str], None] = lambda _: None,
     znodes_expected: int | None = None,
-    make_room: Callable[[int, int], None] = lambda *_: None,
+    before_block: Callable[[SourceInfo, int, int], None] = lambda *_: None,
 ) -> BackupSummary:
     """Write a backup of `source` at `zxid`, or at its newest zxid. The file need not be seekable.
 
-    `znodes_expected` is the total for progress reports, if the source does not know it. `make_room` is called before
-    each write, with its size and the size that the tree is known to have by then. Raises DamageError if the source is
-    damaged, and StorageError if it does not cover `zxid`.
+    `znodes_expected` is the total for progress reports, if the source does not know it. `before_block` gets the
+    source's summary, a write's size, and the size that the tree is known to have by then. Raises DamageError if the
+    source is damaged, and StorageError if it does not cover `zxid`.
     """
-    writer = _Writer(file, progress, znodes_expected, make_room)
+    writer = _Writer(file, progress, znodes_expected, partial(before_block, source.info))
     view = source.whole_view(zxid)
     writer.put(backup_format.MAGIC)
     images: list[ImageEntry] = []
@@ -175,7 +176,7 @@ class _Writer:
         file: BinaryIO,
         progress: Callable[[str], None],
         znodes_expected: int | None,
-        make_room: Callable[[int, int], None],
+        before_block: Callable[[int, int], None],
     ) -> None:
         self._is_stream = not file.readable()  # Then each block is read back before it leaves.
         self.at = 0
@@ -183,13 +184,13 @@ class _Writer:
         self._file = file
         self._progress = progress
         self._znodes_expected = znodes_expected
-        self._make_room = make_room
+        self._before_block = before_block
         self._tree_bytes = 0
 
     def put(self, data: bytes) -> int:
         """Append to the file, and return the offset at which the data starts."""
         at = self.at
-        self._make_room(len(data), self._tree_bytes)
+        self._before_block(len(data), self._tree_bytes)
         self._file.write(data)
         self.at += len(data)
         return at

@@ -1,62 +1,61 @@
-"""Keeps backups within their budget, and out of the space that a server on the same disk needs.
+"""Keeps backups within their count and budget, and out of the space that a server on the same disk needs.
 
-Space is checked before each block is written, so no estimate of a backup's size is needed, and another program that
-fills the disk meanwhile is noticed. Old backups go first, but never the newest one that passes its check.
+Space is checked before each block is written, so another program that fills the disk meanwhile is noticed. Old backups
+go once the new one has passed its check. Before that, they go only if it cannot fit otherwise, as a dry run has shown.
+
+Only intact backups of the same history count, or are ever deleted. Their zxids order them, because clocks can jump.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from functools import cached_property, partial
+from itertools import count
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 from zkstore.errors import DamageError, DiskFullError, StorageError
-from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.offline.backup.atomic_files import atomic_write, flush_for_reading_back
-from zkstore.offline.inspection import checking
+from zkstore.offline.inspection import backup_format, checking
 from zkstore.offline.inspection.source import open_source
 from zkstore.offline.inspection.source_info import SourceInfo
-from zkstore.storage.disk_space import DiskSpace, growth_bytes, mib_text
-from zkstore.storage.durable_files import make_directory, to_storage_error
+from zkstore.storage.disk_space import DiskSpace, growth_bytes, mib_text, shares_space
+from zkstore.storage.durable_files import make_directory, storage_errors
 
 _NAME: Final = re.compile(r"zkstore-[0-9]{8}.*\.zkb")
 _BUDGET_DIVISOR: Final = 4
-_CLOCK_SKEW_MS: Final = 600_000
+_SLACK_BYTES: Final = 64 << 10  # Files take whole blocks, and the tree may grow after a dry run.
 
 
-class Neighbour:
-    """The server whose directory is backed up into `directory`. It matters only if it runs on that disk."""
+class RetryError(DiskFullError):
+    """The new backup has not fitted yet. Write it again."""
 
-    def __init__(self, directory: Path, info: SourceInfo | None) -> None:
-        self._directory, self._info = directory, None
-        if info is not None and info.holder:
-            # Subvolumes share their space, but have device numbers of their own.
-            totals = {DiskSpace.at(path).total_bytes for path in (info.path, info.log_path or info.path)}
-            self._info = info if DiskSpace.at(directory).total_bytes in totals - {0} else None
 
-    def needed_bytes(self, space: DiskSpace, tree_bytes: int, history_bytes_max: int) -> int:
-        """Return what must stay free for it. Of its budget for history, at most `history_bytes_max` counts."""
-        if self._info is None:
-            return 0
-        history_bytes = min(self._info.history_bytes_max or 0, history_bytes_max)
-        return space.full_bytes + growth_bytes(self._info.total_bytes, tree_bytes, history_bytes)
+class _Backup(NamedTuple):
+    zxid: int
+    path: Path
+    size_bytes: int
+    freed_bytes: int  # by its deletion
 
-    def require_room(self, block_bytes: int, tree_bytes: int) -> None:
-        """Raise DiskFullError if a single backup, which may be urgent, would put the server at risk soon."""
-        space = DiskSpace.at(self._directory)
-        needed_bytes = self.needed_bytes(space, tree_bytes, HISTORY_BYTES_MAX)
-        if needed_bytes and space.free_bytes - block_bytes < needed_bytes:
-            raise DiskFullError(
-                f"the backup would take space that the server on this disk needs: {space}, and"
-                f" {mib_text(needed_bytes)} must stay free",
-                where=self._directory,
-                advice="Write it to another disk, or to - for standard output",
-            )
+
+def require_room(directory: Path, info: SourceInfo, block_bytes: int, tree_bytes: int) -> None:
+    """Raise DiskFullError if the block would take space that the source's server needs."""
+    space = DiskSpace.at(directory)
+    if _runs_beside(directory, info) and space.free_bytes - block_bytes < space.needed_bytes(tree_bytes):
+        raise DiskFullError(
+            f"the backup would take space that the server on this disk needs: {space}, and"
+            f" {mib_text(space.needed_bytes(tree_bytes))} must stay free",
+            where=directory,
+            advice="Write it to another disk, or to - for standard output",
+        )
+
+
+def _runs_beside(directory: Path, info: SourceInfo) -> bool:
+    return bool(info.holder) and any(shares_space(directory, path) for path in (info.path, info.log_path or info.path))
 
 
 class Rotation:
@@ -68,115 +67,142 @@ class Rotation:
         path: the new file. Until it is complete, that is the same at each run, so drafts do not pile up.
         deleted: how many old backups have gone.
         deleted_for_space: how many of them went although they were within the count and the budget.
+        others: the files that are named like backups, but are damaged, unreadable or of another history.
     """
 
     def __init__(self, directory: Path, count_max: int, bytes_max: int | None, started_ms: int) -> None:
         self.path = directory / f"zkstore-{_host_text(socket.gethostname())}"
         self.deleted = self.deleted_for_space = 0
+        self.others: list[Path] = []
         self._directory, self._count_max, self._started_ms = directory, count_max, started_ms
-        self._written_bytes = 0
-        try:
+        self._info = SourceInfo(directory, "")  # that of the source, once a block is written
+        self._written_bytes = self._tree_bytes = 0
+        self._is_dry_run = False
+        self._old: list[_Backup] = []  # oldest first
+        with storage_errors(directory):
             make_directory(directory)
-            total_bytes = DiskSpace.at(directory).total_bytes
-            sizes = {path: path.stat().st_size for path in directory.iterdir() if _is_backup(path)}
-        except OSError as error:
-            raise to_storage_error(error, directory) from error
-        self._bytes_max = bytes_max or total_bytes // _BUDGET_DIVISOR or 1 << 63
-        # A name from a clock that was ahead would pass for the newest until its time has come.
-        future = _stem(started_ms + _CLOCK_SKEW_MS)
-        self._old = {path: sizes[path] for path in sorted(sizes, key=lambda path: (path.name < future, path.name))}
+            self._bytes_max = bytes_max or DiskSpace.at(directory).total_bytes // _BUDGET_DIVISOR or 1 << 63
 
     @contextmanager
     def add(self, host: Callable[[], str], progress: Callable[[str], None]) -> Iterator[BinaryIO]:
         """Yield the new file. Once it has passed its check, it gets its name, and the surplus is deleted.
 
-        Names sort by time, also where several hosts upload to one place.
+        Raises RetryError if it does not fit, and again after the dry run that follows, if that has made room.
         """
-        with atomic_write(self.path, lambda: self.path) as file:
-            yield file
-            draft = flush_for_reading_back(file)
-            if findings := checking.verify(draft, progress=progress).findings:
-                raise DamageError(f"the new backup fails its check: {findings[0].message}", advice="Check that disk")
-            with open_source(draft) as backup:
-                name = f"{_stem(self._started_ms)}-{_host_text(host())}-{backup.info.end.zxid:#x}.zkb"
-            self.path = self._directory / name
-        self._old.pop(self.path, None)  # A backup of the same second and zxid has been replaced.
-        while self._old and (len(self._old) >= self._count_max or self._is_over_budget):
-            self._delete(next(iter(self._old)))
+        self._written_bytes = 0
+        if self._is_dry_run:
+            with Path(os.devnull).open("wb") as nowhere:
+                yield nowhere
+            self._is_dry_run = False
+            self._make_room()
+            raise RetryError("the backup has not fitted", where=self._directory, advice="Run this again")
+        try:
+            with atomic_write(self.path, lambda: self.path) as file:
+                yield file
+                draft = flush_for_reading_back(file)
+                if findings := checking.verify(draft, progress=progress).findings:
+                    what = f"the new backup fails its check: {findings[0].message}"
+                    raise DamageError(what, advice="Check that disk")
+                with open_source(draft) as backup:
+                    self._find_old(backup.info)
+                    self.path = self._unused_name(host(), backup.info.end.zxid)
+        except DiskFullError as error:
+            self._is_dry_run = True
+            raise RetryError(error.problem, advice=error.advice) from error
+        with storage_errors(self._directory):
+            self._drop_surplus()
 
     @property
     def kept(self) -> int:
         """How many backups there are, with the new one."""
         return len(self._old) + 1
 
-    def room_maker(self, info: SourceInfo | None) -> Callable[[int, int], None]:
-        """Return the `make_room` of `backup_writer.write`. `info` is that of the source, if it is on this machine."""
-        self._written_bytes = 0
-        return partial(self._make_room, Neighbour(self._directory, info))
-
-    def relieve_disk(self) -> None:
-        """Delete old backups while the disk is low on space. A member with a full disk cannot sync for a new one."""
-        with suppress(DiskFullError):
-            self._make_room(Neighbour(self._directory, None), 0, 0)
-
-    def _make_room(self, neighbour: Neighbour, block_bytes: int, tree_bytes: int) -> None:
+    def before_block(self, info: SourceInfo, block_bytes: int, tree_bytes: int) -> None:
+        """Serve as the `before_block` of `backup_writer.write`."""
+        self._info, self._tree_bytes = info, tree_bytes
         self._written_bytes += block_bytes
-        while block_bytes and self._is_over_budget and self._delete_oldest():
-            pass
-        while (space := DiskSpace.at(self._directory)).total_bytes:
-            needed_bytes = neighbour.needed_bytes(space, tree_bytes, space.total_bytes // 2)
-            needed_bytes = max(needed_bytes, space.low_bytes(tree_bytes if needed_bytes else 0))
-            if space.free_bytes - block_bytes >= needed_bytes:
-                return
-            if not self._delete_oldest():
-                raise self._no_room(space, needed_bytes)
+        if not self._is_dry_run:
+            require_room(self._directory, info, block_bytes, tree_bytes)
+
+    def relieve_disk(self, source: Path, log_directory: Path | None) -> None:
+        """Delete old backups if they fill the disk of the source's server. A member must sync for a new backup."""
+        with storage_errors(self._directory):
+            if (space := DiskSpace.at(self._directory)).is_full:
+                with open_source(source, log_directory=log_directory) as opened:
+                    if _runs_beside(self._directory, opened.info):
+                        self._find_old(opened.info)
+                        self._free(space.full_bytes, self._old[:-1])
+
+    def _unused_name(self, host: str, zxid: int) -> Path:
+        """Names sort by time, also where several hosts upload to one place."""
+        times = (datetime.fromtimestamp(time_s, UTC) for time_s in count(self._started_ms // 1000))
+        names = (f"zkstore-{time:%Y%m%dT%H%M%SZ}-{_host_text(host)}-{zxid:#x}.zkb" for time in times)
+        return self._directory / next(name for name in names if not os.path.lexists(self._directory / name))
+
+    def _find_old(self, new: SourceInfo) -> None:
+        files = sorted(path for path in self._directory.iterdir() if _NAME.fullmatch(path.name) and path.is_file())
+        self._old = sorted(filter(None, (_if_continued(path, new) for path in files)))
+        self.others = sorted({*files} - {backup.path for backup in self._old})
+
+    def _make_room(self) -> None:
+        """Make room for what the dry run has measured. The newest backup stays, in case the new one fails."""
+        with storage_errors(self._directory):
+            space = DiskSpace.at(self._directory)
+            needed_bytes = space.needed_bytes(self._tree_bytes) if _runs_beside(self._directory, self._info) else 0
+            self._find_old(self._info)
+            if not self._free(needed_bytes + self._written_bytes + _SLACK_BYTES, self._old[:-1]):
+                for_server = f", and the server needs {mib_text(needed_bytes)}" if needed_bytes else ""
+                raise DiskFullError(
+                    f"there is no space for a backup of {mib_text(self._written_bytes)}: {space}{for_server}. Deleting"
+                    " old backups would not free enough",
+                    where=self._directory,
+                    advice="Free space on this disk, enlarge it, or keep the backups on another one",
+                )
+
+    def _drop_surplus(self) -> None:
+        """Apply the count and the budget. Then avoid the server's warning, and leave it room for its history."""
+        used_bytes = self._written_bytes + sum(backup.size_bytes for backup in self._old)
+        while self._old and (self.kept > self._count_max or used_bytes > self._bytes_max):
+            used_bytes -= self._old[0].size_bytes
+            self._delete(self._old[0])
+        space, info = DiskSpace.at(self._directory), self._info
+        is_beside = _runs_beside(self._directory, info)
+        self._free(space.low_bytes(self._tree_bytes if is_beside else 0), self._old[:])
+        if is_beside:
+            history_bytes = min(info.history_bytes_max or 0, space.total_bytes // 2)
+            self._free(space.full_bytes + growth_bytes(info.total_bytes, self._tree_bytes, history_bytes), self._old[:])
+
+    def _free(self, goal_bytes: int, backups: list[_Backup]) -> bool:
+        """Delete the first backups until that much is free. If all would not do, delete none, and return False."""
+        space = DiskSpace.at(self._directory)
+        lacking_bytes, doomed = goal_bytes - space.free_bytes if space.total_bytes else 0, []
+        for backup in backups:
+            if lacking_bytes > 0 and backup.freed_bytes:
+                lacking_bytes -= backup.freed_bytes
+                doomed.append(backup)
+        for backup in doomed if lacking_bytes <= 0 else ():
+            self._delete(backup)
             self.deleted_for_space += 1
+        return lacking_bytes <= 0
 
-    @property
-    def _is_over_budget(self) -> bool:
-        return sum(self._old.values()) + self._written_bytes > self._bytes_max
-
-    @cached_property
-    def _last_good(self) -> Path | None:
-        """If none passes, the check itself may be failing, so the newest stays."""
-        return next(filter(_is_intact, reversed(self._old)), next(reversed(self._old), None))
-
-    def _delete_oldest(self) -> bool:
-        oldest = next((path for path in self._old if path != self._last_good), None)
-        if oldest is not None:
-            self._delete(oldest)
-        return oldest is not None
-
-    def _delete(self, path: Path) -> None:
-        try:
-            path.unlink(missing_ok=True)
-        except OSError as error:
-            raise to_storage_error(error, path) from error
-        del self._old[path]
+    def _delete(self, backup: _Backup) -> None:
+        backup.path.unlink(missing_ok=True)
+        self._old.remove(backup)
         self.deleted += 1
 
-    def _no_room(self, space: DiskSpace, needed_bytes: int) -> DiskFullError:
-        kept = f". Only {self._last_good.name} is left" if self._last_good else ""
-        return DiskFullError(
-            f"there is no space for another backup: {space}, and {mib_text(needed_bytes)} must stay free{kept}",
-            where=self._directory,
-            advice="Free space on this disk, enlarge it, or keep the backups on another one",
-        )
 
-
-def _is_backup(path: Path) -> bool:
-    return bool(_NAME.fullmatch(path.name)) and path.is_file()
-
-
-def _is_intact(path: Path) -> bool:
-    try:
-        return not checking.verify(path).findings
-    except StorageError:
-        return False
-
-
-def _stem(time_ms: int) -> str:
-    return f"zkstore-{datetime.fromtimestamp(time_ms // 1000, UTC):%Y%m%dT%H%M%SZ}"
+def _if_continued(path: Path, new: SourceInfo) -> _Backup | None:
+    """Return the file if it is an intact backup of the history that `new` continues."""
+    with suppress(StorageError, OSError), path.open("rb") as file:
+        index = backup_format.read_checked_index(file, path)
+        if index.ensemble_id and new.ensemble_id:
+            is_same = index.ensemble_id.hex() == new.ensemble_id
+        else:
+            is_same = index.store_id == new.store_id
+        if is_same and index.images[-1].zxid <= new.end.zxid:
+            status = path.lstat()
+            return _Backup(index.images[-1].zxid, path, status.st_size, status.st_blocks * 512 * (status.st_nlink == 1))
+    return None
 
 
 def _host_text(host: str) -> str:

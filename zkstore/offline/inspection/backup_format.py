@@ -89,8 +89,7 @@ def pack_end(index_at: int) -> bytes:
     return _TAIL.pack(index_at, crc32(place)) + END
 
 
-def read(file: BinaryIO, at: int, kind: int, where: Path) -> Any:
-    """Return the content of the block at offset `at`, which must be of this kind. Raises DamageError."""
+def _read_packed(file: BinaryIO, at: int, kind: int, where: Path) -> bytes:
     try:
         file.seek(at)
         head = file.read(_HEAD.size)
@@ -104,6 +103,12 @@ def read(file: BinaryIO, at: int, kind: int, where: Path) -> Any:
         raise _damage(f"the block at byte {at} cannot be read ({error.strerror})", where) from error
     if crc32(packed, crc32(bytes((kind,)))) != crc:
         raise _damage(f"the checksum of the block at byte {at} does not match its content", where)
+    return packed
+
+
+def read(file: BinaryIO, at: int, kind: int, where: Path) -> Any:
+    """Return the content of the block at offset `at`, which must be of this kind. Raises DamageError."""
+    packed = _read_packed(file, at, kind, where)
     try:
         return msgpack.unpackb(decompress(packed), use_list=False, strict_map_key=False)
     except (ValueError, ZlibError) as error:
@@ -136,6 +141,15 @@ def read_index(file: BinaryIO, where: Path) -> Index:
         return _index(content)
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise _damage(f"the index of the backup cannot be read ({error!r})", where) from error
+
+
+def read_checked_index(file: BinaryIO, where: Path) -> Index:
+    """Like `read_index`, but also test every block's checksum. That finds rot, far faster than a check of the trees."""
+    index = read_index(file, where)
+    for entry in filter(None, (index.log, *index.images)):
+        for _, at in entry.blocks:
+            _read_packed(file, at, SEGMENTS if entry is index.log else ZNODES, where)
+    return index
 
 
 def format_of(file: BinaryIO) -> int:

@@ -26,6 +26,7 @@ spec:
         spec:
           {{- include "zkstore.pod" . | nindent 10 }}
           restartPolicy: Never
+          hostname: {{ $name }}  # It names the draft, so each job reuses the one that a killed job has left.
           containers:
             - name: backup
               {{- include "zkstore.image" . | nindent 14 }}
