@@ -444,3 +444,25 @@ def test_systemd_rates_the_exposure_of_a_service_at_two_or_less(init: Init, unit
     command = ["systemd-analyze", "security", "--offline=true", "--threshold=20", ENSEMBLE / "server-zk1" / unit]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and unit not in done.stderr, done
+
+
+@pytest.mark.parametrize(
+    ("first", "change", "joining"),
+    [
+        ("zk1", "--add zk2 zk3", {"zk2", "zk3"}),
+        ("zk1 zk2 zk3", "--replace zk1 zk4 --replace zk3 zk3", {"zk4", "zk3"}),
+        ("zk1 zk2 zk3", "--revoke zk2", set()),
+    ],
+)
+def test_only_new_hosts_are_no_founders_also_after_later_runs(init: Init, first: str, change: str, joining) -> None:
+    for arguments in (first, change, "--renew", "--client shop"):
+        init(arguments)
+    hosts = json.loads(files()["inventory.json"])["servers"]
+    counts = {host: files()[f"server-{host}/zoo.cfg"].count(b"\nzkstore.founders=none\n") for host in hosts}
+    assert counts == {host: int(host in joining) for host in hosts}
+
+
+def test_new_pods_leave_the_founding_to_the_first(init: Init) -> None:
+    for arguments in ("--kubernetes default", "--add zkstore-4", "--add zkstore-5"):
+        init(arguments)
+    assert files()["kubernetes/zoo.cfg"].count(b"\nzkstore.founders=1\n") == 1

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from itertools import chain
 
 from zkstore.consensus import effects as fx
+from zkstore.consensus import lineage
 from zkstore.consensus.effects import DiskEffect, Effect
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership, parse
@@ -132,7 +133,8 @@ class Disk:
 
     def state(self) -> DurableState:
         committed = max([self.start[0], *(one.digest_zxid for one in self.segments)])
-        return DurableState(self.promised, self.adopted, *self.end, committed, self.ensemble_id, self.enrolment)
+        state = DurableState(self.promised, self.adopted, *self.end, committed, self.ensemble_id, self.enrolment)
+        return state._replace(epoch_starts=lineage.recover((), self))
 
 
 class Node:

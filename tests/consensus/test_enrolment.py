@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.consensus.harness import Disk, Node, World, members
 from tests.consensus.script import ENSEMBLE, LeaderScript, LearnerScript
 from zkstore.consensus import effects as fx
 from zkstore.consensus.enrolment import declared, describe_unenrolled
 from zkstore.protocol import messages as m
 from zkstore.protocol.messages import ENROLLED, FRESH, LEADING, LEARNING, LOST
+from zkstore.protocol.versions import DEFAULT_SUPPORT
 
 LONG_MS = 60_000
 
@@ -91,6 +94,43 @@ def test_a_sole_voter_founds_an_ensemble_by_itself() -> None:
     world.start()
     world.run(500)
     assert leaders(world) == [1] and world[1].disk.enrolment == ENROLLED
+
+
+def with_founders(*founders: int) -> World:
+    world = make_world(1, 2, 3)
+    for node in world.nodes.values():
+        node.settings = node.settings._replace(is_founder=node.server_id in founders)
+    return world
+
+
+@pytest.mark.parametrize(("founders", "running"), [((1,), (2, 3)), ((1, 3), (2, 3)), ((1,), (1, 3)), ((), (1, 2, 3))])
+def test_a_server_that_is_no_founder_helps_no_empty_ensemble_begin(founders, running) -> None:
+    world = with_founders(*founders)
+    world.start(*running)
+    world.run(LONG_MS)
+    assert [node.disk.promised for node in world.nodes.values()] == [0, 0, 0]
+
+
+def test_one_founder_begins_a_first_installation_once_all_voters_are_there() -> None:
+    world = with_founders(1)
+    world.start(2, 3)
+    world.run(LONG_MS)
+    world.start(1)
+    world.run(500)
+    assert leaders(world) == [1]
+    assert [node.disk.enrolment for node in world.nodes.values()] == [ENROLLED] * 3
+
+
+@pytest.mark.parametrize("restored", [(1,), (1, 2)])
+def test_data_begins_an_ensemble_without_any_founder(restored: tuple[int, ...]) -> None:
+    world = with_founders()
+    for server_id in restored:
+        world[server_id].disk.start = (5, 77)
+    world.start(1, 2)
+    world[1].peer.abilities = world[2].peer.abilities = dict.fromkeys((1, 2), DEFAULT_SUPPORT)
+    world.run(6_000)
+    world.check_agreement()
+    assert world[2].disk.end == (5, 77)
 
 
 def test_an_ensemble_with_a_voter_without_weight_begins() -> None:

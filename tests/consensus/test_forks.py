@@ -246,3 +246,10 @@ def test_the_majority_outvotes_a_fork_that_sends_no_lineage() -> None:
     world.run(5_000)
     assert world.leader() is not odd
     assert [(world[n].applied, world[n].stops) for n in (1, 2)] == [(acknowledged, [])] * 2
+
+
+@pytest.mark.parametrize("member", [Lineage((FOUNDED,), make(1, 1), 0, 1, 1, 0), Lineage((), 0, 0, 1, 1, 0)])
+def test_an_ensemble_that_began_empty_is_foreign_to_data_even_before_its_first_commit(member: Lineage) -> None:
+    standalone = Lineage((EpochStart(0, 0, 0, False),), 5, 5, 0, 0, 0, is_outsider=True)
+    assert forks.find(member, standalone) == Fork(ForkKind.RESTORED)
+    assert forks.find(EMPTY._replace(promised_epoch=1), standalone) is None

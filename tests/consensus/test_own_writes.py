@@ -8,6 +8,7 @@ from tests.consensus.harness import Disk, make_chain
 from zkstore.consensus import lineage, own_writes
 from zkstore.consensus.own_writes import WriteCounter
 from zkstore.model import txns as t
+from zkstore.model.acl import READ_ACL
 from zkstore.model.paths import LAST_BACKUP
 from zkstore.model.zxid import make
 from zkstore.protocol.messages import Lineage, Writes
@@ -22,6 +23,9 @@ from zkstore.protocol.messages import Lineage, Writes
         (t.DeleteTxn(t.DELETE, 0, 0, 0, b"/container"), False),
         (t.ReconfigTxn(t.RECONFIG, 0, 0, 0, b""), False),
         (t.SetDataTxn(t.SET_DATA, 7, 0, 0, LAST_BACKUP, b"", 1), False),
+        (t.SetAclTxn(t.SET_ACL, 7, 0, 0, b"/", READ_ACL, 1), False),
+        (t.SetAclTxn(t.SET_ACL, 7, 1, 0, b"/", READ_ACL, 1), True),
+        (t.SetAclTxn(t.SET_ACL, 7, 0, 0, b"/a", READ_ACL, 1), True),
         (t.ReconfigTxn(t.RECONFIG, 7, 0, 0, b""), True),
         (t.DeleteTxn(t.DELETE, 7, 0, 0, b"/a"), True),
         (t.SetAclTxn(t.SET_ACL, 7, 0, 0, b"/a", (), 1), True),

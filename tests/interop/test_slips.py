@@ -301,3 +301,67 @@ def test_a_killed_server_keeps_its_last_commit_from_a_majority_that_was_set_back
     assert [reset.main([str(machine.data)]) for machine in old] == [0, 0]
     newest.start(), old[0].start(), old[1].start()
     assert old[0].names() == {"before", "later"}
+
+
+def found_without(old: Machine, pair: list[Machine], lines: tuple[int, ...]) -> None:
+    """Give the old server /before, and let the other two begin an ensemble while it is down."""
+    old.start(lines=lines, more="standaloneEnabled=false").create("/before")
+    old.process.stop()
+    for machine in pair:
+        machine.start(more="zkstore.closeRoot=true")
+
+
+@pytest.mark.parametrize("lines", [(), (1,)], ids=["standalone", "ensemble of one"])
+def test_servers_without_a_write_give_way_and_their_clients_get_the_data(stopped, lines) -> None:
+    old, *pair = stopped
+    found_without(old, pair, lines)
+    for _ in range(2):  # The empty ensemble gets the higher epoch.
+        pair[0].says("serves clients")
+        pair[0].process.stop()
+        pair[0].start(more="zkstore.closeRoot=true")
+    with pair[1].client() as client:
+        assert client.exists("/before") is None
+        old.start()
+        for machine in pair:
+            machine.says("(?s)this server gives way.*serves clients")
+    assert [machine.names() for machine in stopped] == [{"before"}] * 3
+    empty_epoch = int(re.findall(r"leads epoch (\d+)", pair[1].log.partition("gives way")[0])[-1])
+    with pair[0].client() as client:
+        assert client.set("/before", b"later").mzxid >> 32 > empty_epoch > 2
+
+
+def test_writes_that_were_deleted_again_keep_their_ensemble(stopped) -> None:
+    old, *pair = stopped
+    old.start(lines=()).create("/before")
+    old.process.stop()
+    pair[0].start()
+    with pair[1].start().client() as client:
+        client.delete(client.create("/gone"))
+    old.start().says("servers 2 and 3 alone hold 2 writes")
+    assert [machine.names() for machine in pair] == [set(), set()]
+    assert not any("gives way" in machine.log for machine in stopped)
+
+
+def test_a_start_completes_the_move_of_a_server_that_crashed_as_it_gave_way(three) -> None:
+    third = three[2]
+    third.process.stop()
+    (former := third.data / "former-2026-01-01T00-00-00").mkdir()
+    (third.data / "log").rename(former / "log")
+    assert third.start().names() == {"before"} and third.has_set_aside(b"/before")
+
+
+def test_servers_that_are_no_founders_say_what_they_wait_for(stopped, capsys) -> None:
+    old, *pair = stopped
+    old.start(lines=()).create("/before")
+    old.process.stop()
+    for machine in pair:
+        machine.start(more="zkstore.founders=none")
+    for machine in pair:
+        machine.says("waits to join the ensemble that exists. Start the servers that have the data")
+    assert zkstore(["status", f"127.0.0.1:{pair[0].port}"]) == 1
+    assert "waits to join the ensemble that exists, but cannot reach server 1" in " ".join(
+        capsys.readouterr().out.split()
+    )
+    old.start()
+    assert [machine.names() for machine in stopped] == [{"before"}] * 3
+    assert not any(list(machine.data.glob("former-*")) for machine in stopped)

@@ -100,6 +100,9 @@ spec:
                 server.1=zkstore-1.zkstore-headless:2888:3888;2181
                 server.2=zkstore-2.zkstore-headless:2888:3888;2181
                 server.3=zkstore-3.zkstore-headless:2888:3888;2181
+            # The other pods begin no ensemble without this one, so new pods wait for the ensemble that exists.
+            - name: ZKSTORE_FOUNDERS
+              value: "1"
             - name: ZKSTORE_ENSEMBLE_SECRET
               valueFrom:
                 secretKeyRef: {name: zkstore, key: ensemble-secret}

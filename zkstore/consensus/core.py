@@ -37,7 +37,7 @@ from zkstore.consensus.effects import (
     Stop,
     TruncateLog,
 )
-from zkstore.consensus.forks import ForkedPeers
+from zkstore.consensus.forks import EPOCH_GAP_MAX, ForkedPeers
 from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.consensus.membership import Membership, PeerAddress
 from zkstore.consensus.progress import StallKind
@@ -46,7 +46,7 @@ from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresse
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import new_tuple
-from zkstore.protocol.messages import ENROLLED, FRESH, Lineage, LinkMessage
+from zkstore.protocol.messages import ENROLLED, FRESH, LEARNING, Lineage, LinkMessage
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import VersionSupport
 
@@ -420,7 +420,11 @@ class Core:
     def is_forked_from(self, server_id: int, other: Lineage | None, *, leads: bool = False) -> bool:
         """Take the lineage in a server's message, and return whether the message has to be refused."""
         if other is not None:
+            known = self.forked.by_id.get(server_id)
             self.forked.compare(server_id, self.lineage, other, self.now_ms, leads=leads)
+            if known is not None and not other.last_zxid and known.empty_epoch <= self.promised_epoch + EPOCH_GAP_MAX:
+                # It has given way. The clients that it had cannot go back to a lower zxid.
+                self.highest_promise = max(self.highest_promise, known.empty_epoch)
             self.count_own_writes()
         return server_id in self.forked.by_id
 
@@ -436,8 +440,16 @@ class Core:
         return self.config.has_quorum(ids) and (self.pending is None or self.pending[1].has_quorum(ids))
 
     @property
+    def waits_to_join(self) -> bool:
+        """Whether this server is empty and no founder, so that it needs another one to lead."""
+        is_new = self.enrolment == FRESH and not self.adopted_epoch and self.end == BEGINNING
+        return is_new and not self.settings.is_founder
+
+    @property
     def declared_enrolment(self) -> int:
         """The enrolment state that this server reports to others."""
+        if self.waits_to_join:
+            return LEARNING
         return enrolment.declared(
             self.enrolment, is_of_ensemble=self.ensemble_id is not None, has_history=self.end != BEGINNING
         )

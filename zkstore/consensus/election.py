@@ -148,7 +148,7 @@ class FastLeaderElection:
 
         Args:
             adopted_epoch, last_zxid: The values on this server's disk.
-            may_stand: False if the disk rejects writes. The server then votes only for others.
+            may_stand: False if the server must not lead. It then votes only for others.
             first_choice: The server to vote for instead of this one, as named by a leader that is handing over.
             gone: Servers whose connection just broke. Their votes are not awaited unless they are heard from again.
         """

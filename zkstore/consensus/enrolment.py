@@ -4,7 +4,7 @@ A new server and a wiped one both have an empty disk, and a wiped server's vote 
 acknowledged (ZOOKEEPER-261). So a server is trusted only once its disk records that it is *enrolled*:
 
     FRESH      a new or wiped server, or one whose data never belonged to an ensemble
-    LEARNING   like FRESH, but an ensemble's history has started to arrive (only reported, never stored)
+    LEARNING   like FRESH, but it is no founder, or an ensemble's history has started to arrive (never stored)
     LOST       the server's data was corrupt and has been set aside
     ENROLLED   the server has everything that it has promised and acknowledged since its enrolment
 
@@ -23,9 +23,10 @@ have lost. That is the case once a quorum of other servers holds something that 
 epoch chosen after its Join, or a txn proposed after its Join. Any other would-be leader needs a member of that quorum,
 finds that member's history more recent than its own, and gives up.
 
-One risk remains. Founding cannot distinguish a first start with one slow server from an ensemble whose only server with
-data is down, while all running servers are new or wiped. It then starts a new ensemble, logs that, and picks a new
-ensemble id, so that no data is mixed when the old server returns.
+Founding cannot distinguish a first start with one slow server from an ensemble whose only server with data is down. So
+the operator can name the *founders*. Any other empty server never leads, and counts in case 3 only for a leader that
+has data. If an ensemble begins by mistake all the same, it has a new id, so that no data is mixed when the old server
+returns. It then gives way, unless a client has written to it (see `fork_notices`).
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ sender's `lineage`, and `find` compares it with the receiver's. The two then tel
 each holds alone.
 
 A side serves only with a quorum. After a forced change of members, both can have one, and `ForkedPeer.makes_us_wait`
-chooses. No clock has a say, lines that merely differ make no fork, and no server drops a txn because of one.
+chooses. No clock has a say, lines that merely differ make no fork, and no server drops a write because of one.
 """
 
 from __future__ import annotations
@@ -23,6 +23,9 @@ MEMORY_MS: Final = 10_000
 """How long a fork is remembered after its last message. Both sides repeat theirs far more often."""
 
 REPEAT_MS_MAX: Final = 1_000
+
+EPOCH_GAP_MAX: Final = 1 << 24
+"""Failed elections cannot put a promise this far ahead in years. Believing it could use up the ensemble's epochs."""
 
 NO_WRITES: Final = Writes(0, 0, 0)
 
@@ -66,8 +69,9 @@ def find(own: Lineage, other: Lineage) -> Fork | None:
 
 def _is_foreign(outsider: Lineage, member: Lineage) -> bool:
     """Return whether the member's ensemble cannot have begun with the outsider's data, or with a newer state of it."""
-    if not member.config_version:
-        return False
+    if not member.config_version:  # It knows of no commit, as after a crash. But it may have begun with an empty tree.
+        began_empty = not member.last_zxid or any(each.sets_members and not each.prev_zxid for each in member.starts)
+        return began_empty and member.adopted_epoch > 0 and not member.is_outsider
     first_epoch = min([epoch_of(member.config_version), *(each.epoch for each in member.starts if each.sets_members)])
     return outsider.promised_epoch >= first_epoch or lineage.has_commits_of(member, outsider) is False
 
@@ -103,6 +107,20 @@ class ForkedPeer(NamedTuple):
     theirs: Writes | None = None
     is_committing: bool = False
 
+    @property
+    def has_other_data(self) -> bool:
+        """Whether it may have writes, in a history that need not share any txn with this one."""
+        if self.lineage is None or self.theirs is None:
+            return False
+        # Restored data has no lineage, so its `shared_zxid` is only presumed.
+        return self.lineage.is_outsider if self.shared_zxid else self.theirs != NO_WRITES
+
+    @property
+    def empty_epoch(self) -> int:
+        """The last epoch of its ensemble, if that is unrelated to this one and has shown no write; else 0."""
+        is_empty = not self.shared_zxid and self.theirs in (None, NO_WRITES)
+        return self.lineage.promised_epoch if is_empty and self.lineage and not self.lineage.is_outsider else 0
+
     def makes_us_wait(self, *, has_leader: bool) -> bool:
         """Return whether this server must not serve even with a quorum, because then two trees would take writes.
 
@@ -131,12 +149,17 @@ class ForkedPeers:
         has_leader: This server has a leader, or has only just lost it.
         follows: It is in sync with another server, which decides for both: this log may lack the newest writes.
         is_outnumbered: This server is a sole voter, and a quorum of its `server.N` lines belongs to other ensembles.
+        all_writes: Those in the whole log. They are counted only while a peer `has_other_data`, up to the first.
+        gives_way_to: The server for whose data this one gives up its history. The owner must set that aside, and
+            begin again with an empty disk.
         source, served_ms: For this server's `Lineage`.
     """
 
     def __init__(self) -> None:
         self.by_id: dict[int, ForkedPeer] = {}
         self.has_leader = self.follows = self.is_outnumbered = False
+        self.all_writes: Writes | None = None
+        self.gives_way_to: int | None = None
         self.source: tuple[str, ...] = ()
         self.served_ms = 0
         self._counters: dict[int, WriteCounter] = {}  # by shared zxid
@@ -144,7 +167,7 @@ class ForkedPeers:
     @property
     def must_wait(self) -> bool:
         """Whether this server has to stay out of elections."""
-        return self.is_outnumbered or any(map(self.waits_for, self.by_id.values()))
+        return self.is_outnumbered or self.gives_way_to is not None or any(map(self.waits_for, self.by_id.values()))
 
     def waits_for(self, peer: ForkedPeer) -> bool:
         """Return whether this server gives way to that one."""
@@ -172,14 +195,19 @@ class ForkedPeers:
     def count(self, log: SegmentChain, own: Lineage, end_zxid: int) -> None:
         """Go on counting the writes that each forked peer lacks."""
         zxids = {peer.shared_zxid for peer in self.by_id.values() if peer.lineage is not None}
+        has_writes = self.all_writes is not None and self.all_writes.found > 0
+        if not has_writes and not log.start[0] and any(peer.has_other_data for peer in self.by_id.values()):
+            zxids.add(0)
         self._counters = {zxid: self._counters.get(zxid) or WriteCounter(zxid) for zxid in zxids}
         writes = {zxid: counter.advance(log, own, end_zxid) for zxid, counter in self._counters.items()}
+        self.all_writes = self.all_writes if has_writes else writes.get(0)
         for server_id, peer in self.by_id.items():
             self.by_id[server_id] = peer._replace(ours=writes[peer.shared_zxid] if peer.lineage else None)
 
     def on_log_replaced(self) -> None:
         """Start the counts again, because the log was truncated, or has made way for a snapshot."""
         self._counters.clear()
+        self.all_writes = None
 
     def addressed(self, own: Lineage, server_id: int) -> Lineage:
         """Add to this server's lineage what only a forked peer needs."""

@@ -8,8 +8,10 @@ from typing import Final
 from zkstore.consensus import lineage
 from zkstore.consensus.log_reader import SegmentChain
 from zkstore.errors import DamageError, FormatTooNewError
-from zkstore.model.paths import LAST_BACKUP
-from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, DELETE, ERROR, RECONFIG, Txn
+from zkstore.model.acl import READ_ACL
+from zkstore.model.paths import LAST_BACKUP, ROOT, parent_of
+from zkstore.model.quota_paths import QUOTA_ROOT
+from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, DELETE, ERROR, RECONFIG, SetAclTxn, Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import Lineage, Writes
 
@@ -20,6 +22,8 @@ def is_write(txn: Txn) -> bool:
     """Return whether a client may have changed the tree with this txn. An idle ensemble makes the others too."""
     if txn.kind in (CREATE_SESSION, CLOSE_SESSION, ERROR) or (txn.kind in (DELETE, RECONFIG) and not txn.session_id):
         return False
+    if isinstance(txn, SetAclTxn) and (txn.cxid, txn.acl, txn.aversion) == (0, READ_ACL, 1):
+        return txn.path not in (ROOT, parent_of(QUOTA_ROOT), QUOTA_ROOT)  # The first leader does this for closeRoot.
     return getattr(txn, "path", None) != LAST_BACKUP
 
 

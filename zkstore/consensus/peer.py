@@ -195,6 +195,11 @@ class Peer:
         return self._core.is_enrolled
 
     @property
+    def waits_to_join(self) -> bool:
+        """Whether this server is empty and no founder, so that it needs another one to lead."""
+        return self._core.waits_to_join
+
+    @property
     def has_lost_data(self) -> bool:
         """Whether this server's data was corrupt and set aside, and has not been replaced yet."""
         return self._core.enrolment == LOST
@@ -417,7 +422,7 @@ class Peer:
             core.forked.served_ms = self.time_ms
         else:
             self._roles.force_local_members()
-        self._fork_notices.tick()
+        self._fork_notices.tick(self.possible_peers)
         core.report_committed()  # The disk may have become late.
         self._roles.tick(self.possible_peers)
 

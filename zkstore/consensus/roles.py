@@ -354,7 +354,14 @@ class Roles:
             is_weak = core.disk_latency_ms >= SLOW_DISK_MS or core.failed_leader == core.server_id
             understates = is_weak and self._first_choice is None and not self._failures
             zxid = max(0, core.durable[0] - 1) if understates else core.durable[0]
-            self.election.start(core.now_ms, core.adopted_epoch, zxid, first_choice=self._first_choice, gone=self._gone)
+            self.election.start(
+                core.now_ms,
+                core.adopted_epoch,
+                zxid,
+                may_stand=not core.waits_to_join,
+                first_choice=self._first_choice,
+                gone=self._gone,
+            )
 
     def _standalone_epoch(self) -> int:
         """Return the epoch for a standalone server: 0 until the data has had an epoch or its zxids have run out."""

@@ -44,6 +44,7 @@ class PeerSettings(NamedTuple):
         window_bytes: The most unacknowledged bytes sent to one learner. It covers a fast network's bandwidth-delay
             product. A slower learner is served from the log.
         founding_ticks: How long a quorum of new servers waits for the others before it founds an ensemble.
+        is_founder: Whether an ensemble may begin with this server's empty disk (see `enrolment`).
         in_flight_segments_max: The limit for proposals that are not yet applied. At it, `Peer.can_propose` is False.
         in_flight_bytes_max: The same in bytes. It includes applied proposals that are not yet on the leader's disk.
         election: The timing of elections.
@@ -72,6 +73,7 @@ class PeerSettings(NamedTuple):
     epoch_counter_max: int = limits.EPOCH_COUNTER_MAX
     election: ElectionSettings = ElectionSettings()
     runs_ahead_of_disk: bool = True
+    is_founder: bool = True
 
     @property
     def init_ms(self) -> int:

@@ -42,7 +42,7 @@ LEADER_ACK: Final = 28
 (TOUCH, TOUCHED, EXPIRY_CHECK, EXPIRY_REPLY) = range(31, 35)
 """The message kinds. A number never changes its meaning, so a new message gets a new number."""
 
-VERSION: Final = 7
+VERSION: Final = 8
 """The protocol version of these messages. `versions` defines which versions a server speaks."""
 
 ENSEMBLE_ID_BYTES: Final = 16

@@ -132,6 +132,7 @@ class Folder:
         self.inventory.replace_server(old, new)
         self._revoke(server_folder(old))
         self._servers.start_first.add(new)
+        self._servers.joining.add(new)
         if old == new:
             self._files.put(f"{server_folder(new)}/server.pem", None)
 

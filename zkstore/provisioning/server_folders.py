@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from importlib import resources
@@ -21,6 +22,7 @@ KUBERNETES: Final = "kubernetes"
 KUBERNETES_SECRET: Final = f"{KUBERNETES}/secret.yaml"
 KUBERNETES_BOTH_SECRETS: Final = f"{KUBERNETES}/secret-first.yaml"
 _KEY_CHANGES: Final = "key-changes"
+_FOUNDERS: Final = "zkstore.founders"
 _DIGEST: Final = "DigestAuthenticationProvider.superDigest"
 
 
@@ -35,6 +37,7 @@ class ServerFolders:
     Attributes:
         new_units: the units and scripts of a new release, which replace those that were not edited.
         start_first: the hosts with a new key, which get their folders before the others refuse the old one.
+        joining: the hosts that begin with an empty disk, beside an ensemble that exists.
         take_lists: after `put`, whether all servers' settings name the lists of revoked certificates.
     """
 
@@ -45,6 +48,7 @@ class ServerFolders:
         self._former = former
         self.new_units: Mapping[str, str] = {}
         self.start_first: set[str] = set()
+        self.joining: set[str] = set()
         self.take_lists = True
 
     def put(self) -> None:
@@ -81,6 +85,7 @@ class ServerFolders:
             if host not in self._former.servers:
                 files.require_empty(folder, "Move it away, and run this again")
             if files.read(f"{folder}/zoo.cfg") is None:
+                self.joining |= {host} if "zoo.cfg" in edited else set()
                 for name, content in edited.items():
                     files.put_if_missing(f"{folder}/{name}", content or b"")
             for name, text in {**units, "myid": f"{number}\n"}.items():
@@ -115,7 +120,7 @@ class ServerFolders:
             )
 
     def _put_deployer(self) -> None:
-        """Put new hosts first. But they must not be a majority on their own, with an empty tree."""
+        """Put new hosts first, but no majority of them: a program of 0.6.0 or before ignores zkstore.founders."""
         servers = self._inventory.servers
         order, late = server_files.order_in(self._files.text(DEPLOYER, ""))
         old = [host for host in dict.fromkeys([*order, *self._former.servers]) if host in servers]
@@ -136,9 +141,17 @@ class ServerFolders:
         self._put_secret(folder)
         self._keys.put_trusted(folder)
         text = self._with_lists(folder, self._with_digest(name, text))
-        files.put(name, server_files.with_server_lines(text, str(self._files.path / name), inventory))
+        text = server_files.with_server_lines(text, str(self._files.path / name), inventory)
+        joins = any(host in self.joining or host not in self._former.servers for host in hosts)
+        files.put(name, self._with_founders(text) if joins else text)
         names = inventory.certificate_names(hosts)
         self._keys.certify(f"{folder}/server.pem", names[0], names)
+
+    def _with_founders(self, text: str) -> str:
+        """Keep new servers from beginning an ensemble. Pods share their settings, and the first one is never new."""
+        line = f"{_FOUNDERS}={1 if self._inventory.namespace else 'none'}"
+        text, count = re.subn(rf"(?mi)^[ \t]*{re.escape(_FOUNDERS)}\b.*", line, text)
+        return text if count else f"{text.rstrip()}\n{line}\n"
 
     def _put_secret(self, folder: str) -> None:
         name, secret = f"{folder}/secret", self._keys.secrets_in(keys.SECRET)[0]

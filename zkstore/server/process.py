@@ -5,6 +5,8 @@ SIGHUP            reload the TLS files and the users file; shut down if the term
 SIGQUIT           log the stack of each thread and continue, like a JVM (`kill -3`)
 
 During recovery there is nothing to finish, so SIGTERM and SIGINT exit immediately.
+
+A server that gives way to another one's data (see `consensus.fork_notices`) begins again within the same process.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ import time
 import traceback
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from dataclasses import replace
 from typing import Final
 
 import trio
@@ -26,6 +29,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.runtime import hosts_file, pid1
 from zkstore.server.runtime.systemd import ServiceManager
 from zkstore.server.service import Service, WordsFactory, open_service
+from zkstore.storage import directory, history_archive
 from zkstore.version import VERSION
 
 logger = logging.getLogger(__name__)
@@ -73,44 +77,74 @@ async def serve(
 
     signal.signal(signal.SIGHUP, hang_up)
     signal.signal(signal.SIGQUIT, _log_stacks)
+
+    async def obey(service: Service, signals: AsyncIterator[int], waiting: trio.CancelScope) -> None:
+        """Handle signals until one stops the server."""
+        async for number in signals:
+            if number != signal.SIGHUP or not has_terminal():
+                logger.info("%s: shutting down; send it again to exit immediately", signal.Signals(number).name)
+                waiting.cancel()
+                return
+            service.reload()
+
     try:
-        async with (
-            side_services(config) as attach,
-            open_service(config, words_of) as service,
-            trio.open_nursery() as nursery,
-        ):
-            attach(service)
-            # The receiver restores this handler when it closes, so a second SIGINT exits at once, however soon it
-            # comes.
-            signal.signal(signal.SIGINT, pid1.exit_handler())
-            with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
-                await nursery.start(service.run)
-                async with trio.open_nursery() as waiting:
-                    waiting.start_soon(_announce, service, config, announce, manager)
-                    waiting.start_soon(manager.ping_watchdog)
-                    waiting.start_soon(hosts_file.keep_current, config.data_dir)
-                    if pid1.is_pid1():
-                        waiting.start_soon(pid1.reap)
-                    async for number in signals:
-                        if number == signal.SIGHUP and has_terminal():
-                            service.reload()
-                            continue
-                        logger.info("%s: shutting down; send it again to exit immediately", signal.Signals(number).name)
-                        break
-                    waiting.cancel_scope.cancel()
-            signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Shells send another SIGHUP when their window closes.
-            manager.stopping()
-            if leave is not None:
-                with suppress(RuntimeError):  # The system may refuse to create another thread.
-                    threading.Thread(
-                        target=_exit_after_timeout, args=(service, leave), name="shutdown timer", daemon=True
-                    ).start()
-            service.stop()
+        is_stopped = False
+        while not is_stopped:
+            async with (
+                side_services(config) as attach,
+                open_service(config, words_of) as service,
+                trio.open_nursery() as nursery,
+            ):
+                attach(service)
+                # The receiver restores this handler when it closes, so a second SIGINT exits at once, however soon it
+                # comes.
+                signal.signal(signal.SIGINT, pid1.exit_handler())
+                with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
+                    await nursery.start(service.run)
+                    async with trio.open_nursery() as waiting:
+                        waiting.start_soon(obey, service, signals, waiting.cancel_scope)
+                        waiting.start_soon(_announce, service, config, announce, manager)
+                        waiting.start_soon(manager.ping_watchdog)
+                        waiting.start_soon(hosts_file.keep_current, config.data_dir)
+                        if pid1.is_pid1():
+                            waiting.start_soon(pid1.reap)
+                        try:
+                            await service.has_given_way.wait()
+                        finally:
+                            is_stopped = waiting.cancel_scope.cancel_called
+                        waiting.cancel_scope.cancel()
+                if is_stopped:
+                    _prepare_exit(service, manager, leave)
+                service.stop()
+            if not is_stopped:
+                config = _give_way(config, service)
         logger.info("stopped")
     finally:
         manager.close()
     if leave is not None:
         leave()
+
+
+def _prepare_exit(service: Service, manager: ServiceManager, leave: Callable[[], None] | None) -> None:
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Shells send another SIGHUP when their window closes.
+    manager.stopping()
+    if leave is not None:
+        with suppress(RuntimeError):  # The system may refuse to create another thread.
+            threading.Thread(
+                target=_exit_after_timeout, args=(service, leave), name="shutdown timer", daemon=True
+            ).start()
+
+
+def _give_way(config: Config, service: Service) -> Config:
+    """Set the history of a closed service aside, and return the settings with which it joins. Raises StorageError."""
+    assert config.ensemble is not None, "only a member has peers"
+    logger.warning(
+        "server %s has data of another ensemble, and no client has written to this one. So this server gives way, and"
+        " takes over that data. Its sessions end. Its former history is in %s, which you may delete",
+        service.member.peer.forks.gives_way_to,
+        history_archive.move(directory.locate(config.data_dir, config.data_log_dir)),
+    )
+    return replace(config, ensemble=replace(config.ensemble, is_founder=False))
 
 
 def _log_stacks(*_: object) -> None:

@@ -96,6 +96,7 @@ class Service:
         ports: its client ports.
         token: the token that authenticates its owner.
         cluster: its connections to the other servers.
+        has_given_way: set once it wants another member's data. The owner must stop it, and set its history aside.
         shutdown_marker: the clean-shutdown marker for the data directory; None until a graceful shutdown has finished.
     """
 
@@ -107,7 +108,7 @@ class Service:
         self.token = owner_token.new()
         self._store = store
         self.is_closing_sessions = False  # True while a stop waits for the sessions that have begun to close.
-        self._stopping = trio.Event()
+        self._stopping, self.has_given_way = trio.Event(), trio.Event()
         self._tick_ms = max(1, round(longest_sleep_s(config) * 1000))
         self._next_limit_check_ms = self._next_trim_ms = 0
         self._limit = memory.current_limit()
@@ -325,6 +326,8 @@ class Service:
         """Run the periodic work of the member, its peers and the client port, which have no timers of their own."""
         self._load_monitor.tick()
         self.member.tick()
+        if self.member.peer.forks.gives_way_to is not None:
+            self.has_given_way.set()
         self._limit_worker.enforcer.tick()
         self.cluster.peers.tick()
         self.host.tick()

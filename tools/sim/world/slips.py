@@ -47,6 +47,7 @@ from zkstore.storage.segment_chain import SegmentEnd
 _RESTORE_EPOCHS: Final = 1_000
 STEP_US: Final = 50_000
 _PREFIX: Final = b"/operator"
+_FIRST_PATH: Final = b"/first"  # An ensemble without any write would give way to an odd server.
 _FORWARDED: Final = "the others reach it through a forwarded port"
 _BY_NAME: Final = "it has names of its own for all hosts"
 _DIRECTORY: Final = DataDirectory(Path("/data"), Path("/data"))
@@ -234,6 +235,8 @@ class SlipWorld(OperatorWorld):
             leader = self.find(LEADER)
             if leader is not None and self.random.random() < self._txn_chance:
                 _propose_noop(leader)
+            if leader is not None and not written(leader, _FIRST_PATH):
+                _request(leader, Opcode.CREATE, CreateRequest(_FIRST_PATH, b"", OPEN_ACL, 0).encode())
             self.scheduler.call_in(STEP_US, self._step)
 
     def find(self, server: int) -> Node | None:
@@ -250,7 +253,7 @@ class SlipWorld(OperatorWorld):
             super()._inject(fault)
             return
         node = self.nodes.get(fault.server)
-        is_founded = all(one.host and one.host.peer.config.version for one in self.nodes.values())
+        is_founded = all(written(one, _FIRST_PATH) for one in self.nodes.values())
         has_time = fault.at_ms + slips.AWAY_MS + slips.BACK_MS < self.case.calm_ms  # A shrunk case may have none.
         if node is None or len(self.nodes) < 3 or not is_founded or not has_time:
             return
@@ -400,10 +403,10 @@ class SlipWorld(OperatorWorld):
             self.check("I14", node.disk.log.holds(*commit), node.server_id, commit[0], "has dropped a commit")
 
 
-def written(node: Node) -> set[bytes]:
+def written(node: Node, prefix: bytes = _PREFIX) -> set[bytes]:
     """Return the znodes of `write_at` that a running server has applied."""
     records = node.host.replica.tree.records if isinstance(node.host, MemberHost) else ()
-    return {path for path in records if path.startswith(_PREFIX)}
+    return {path for path in records if path.startswith(prefix)}
 
 
 def _request(node: Node, opcode: int, body: bytes) -> None:

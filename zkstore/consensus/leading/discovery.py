@@ -17,16 +17,25 @@ from zkstore import limits
 from zkstore.consensus import enrolment
 from zkstore.consensus.core import Core
 from zkstore.consensus.enrolment import EVERYBODY, FOUNDING, QUORUM
+from zkstore.consensus.forks import EPOCH_GAP_MAX
 from zkstore.consensus.leading.learner_handler import ASKED, BEFORE_ALL, JOINED, PLACED, LearnerHandler
-from zkstore.protocol.messages import ENROLLED, FRESH, LOST, NEW_EPOCH, REFUSAL, EpochAck, Join, NewEpoch, Refusal
+from zkstore.protocol.messages import (
+    ENROLLED,
+    FRESH,
+    LEARNING,
+    LOST,
+    NEW_EPOCH,
+    REFUSAL,
+    EpochAck,
+    Join,
+    NewEpoch,
+    Refusal,
+)
 
 GATHERING: Final = 0
 PROMISING: Final = 1
 ASKING: Final = 2
 ADOPTING: Final = 3
-
-EPOCH_GAP_MAX: Final = 1 << 24
-"""Failed elections cannot put a promise this far ahead in years. Believing it could use up the ensemble's epochs."""
 
 
 class Discovery:
@@ -68,7 +77,11 @@ class Discovery:
         if self.kind != QUORUM:
             enrolments = self._enrolments()
             self._needed = set(enrolments)
-            what = "a new ensemble begins" if set(enrolments.values()) == {FRESH} else "a new epoch begins"
+            what = (
+                "a new ensemble begins"
+                if not core.end[0] or {*enrolments.values()} == {FRESH}
+                else "a new epoch begins"
+            )
             core.log(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
         self.epoch = max([core.promised_epoch, core.highest_promise, *(join.promised_epoch for join in joins)]) + 1
         if self.epoch > limits.EPOCH_MAX:
@@ -122,8 +135,12 @@ class Discovery:
     def _enrolments(self) -> dict[int, int]:
         """Return the enrolment state that each participating voter reports."""
         core = self._core
-        joined = [(handle.server_id, handle.join) for handle in self._handles.values()]
-        enrolments = {server_id: join.enrolment for server_id, join in joined if join and core.is_voter(server_id)}
+        enrolments = {}
+        for join in (handle.join for handle in self._handles.values()):
+            if join is not None and core.is_voter(join.server_id):
+                # A server that is no founder waits for data, which this one has if it was standalone or restored.
+                has_waited = join.enrolment == LEARNING and join.lineage is not None and not join.lineage.last_zxid
+                enrolments[join.server_id] = FRESH if has_waited and core.end[0] else join.enrolment
         if core.is_voter(core.server_id):
             enrolments[core.server_id] = core.declared_enrolment
         return enrolments
@@ -186,6 +203,8 @@ class Discovery:
             # This member can never follow our epoch, so a new one is needed.
             core.highest_promise = max(core.highest_promise, join.promised_epoch)
             core.leave(reason)
+        elif core.highest_promise >= self.epoch:
+            core.leave(f"servers that have given way to this one have used epoch {core.highest_promise}")
         elif self.phase >= ASKING:
             handle.stage = ASKED
             handle.epoch = self.epoch

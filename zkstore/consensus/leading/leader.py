@@ -18,7 +18,7 @@ from zkstore.consensus import forks
 from zkstore.consensus.core import Core
 from zkstore.consensus.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
 from zkstore.consensus.leading.broadcast import Broadcast
-from zkstore.consensus.leading.discovery import EPOCH_GAP_MAX, GATHERING, Discovery
+from zkstore.consensus.leading.discovery import GATHERING, Discovery
 from zkstore.consensus.leading.handover import DiskMonitor, Handover, follower_latencies_ms
 from zkstore.consensus.leading.heartbeats import Heartbeats
 from zkstore.consensus.leading.learner_handler import PLACED, RELAYED, Claims, LearnerHandler
@@ -280,7 +280,7 @@ class Leader:
         elif peer.fork.kind is forks.ForkKind.FORCED and peer.theirs == forks.NO_WRITES and not other.has_leader:
             # Neither the omitted servers nor their clients can go back to a lower epoch or zxid.
             is_ahead = other.promised_epoch > self.epoch or other.last_zxid > max(core.end[0], self.epoch << 32)
-            if is_ahead and other.promised_epoch <= self.epoch + EPOCH_GAP_MAX:
+            if is_ahead and other.promised_epoch <= self.epoch + forks.EPOCH_GAP_MAX:
                 core.highest_promise = max(core.highest_promise, other.promised_epoch)
                 core.leave(f"server {server_id} has gone on to epoch {other.promised_epoch}, without any write")
 

@@ -39,6 +39,7 @@ from zkstore.protocol.messages import (
     Truncate,
 )
 from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import ENSEMBLE_VERSION_MAX
 
 _READ_BYTES: Final = 1 << 20
 # Applying this many txns costs a learner as much as receiving, writing and loading one znode.
@@ -124,7 +125,8 @@ class Synchronisation:
         the first, whose version is the start of an epoch, may have followed one of a higher version.
         """
         core, ability = self._core, self._core.abilities.get(handle.server_id)
-        is_older = ability is not None and ability.versions.most < core.settings.ability.versions.most
+        stored_version = min(core.settings.ability.versions.most, ENSEMBLE_VERSION_MAX)
+        is_older = ability is not None and ability.versions.most < stored_version
         return core.config.version if is_older and counter_of(core.config.version) else 0
 
     def _is_far_behind(self, zxid: int) -> bool:

@@ -29,7 +29,7 @@ install_on() {
     *) target=$host ;;
     esac
     ssh -n $patience "$host" "rm -rf $copy" || return
-    # While an old server is missing, new ones must not become a majority: they would begin with an empty tree.
+    # While an old server is missing, new ones must not become a majority: up to 0.6.0, they begin with an empty tree.
     case "${missed:+ $late }" in
     *" $host "*) ssh -n $patience "$host" test -e /etc/zkstore || return 255 ;;
     esac

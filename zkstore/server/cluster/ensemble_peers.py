@@ -34,7 +34,7 @@ from zkstore.server.cluster.peer_addresses import PeerAddresses
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.health.facts import Facts
-from zkstore.server.health.judgement import ELECTIONS_WINDOW_MS
+from zkstore.server.health.judgement import ELECTIONS_WINDOW_MS, HOW_TO_JOIN, WAITS_TO_JOIN
 from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.ensemble import EnsembleHost
@@ -147,6 +147,7 @@ class EnsemblePeers:
             unreachable={
                 one: links.problem_with(one) for one in others if one in links.missing or not links.reaches(one)
             },
+            waits_to_join=self._peer.waits_to_join,
             forks=self.fork_warnings(),
             fork_counts=fork_advice.counts(self._peer, links.foreign_ids),
             forked_ids=sorted({*self._peer.forked_peers, *links.foreign_ids}),
@@ -183,6 +184,8 @@ class EnsemblePeers:
             if self._peer.role == LOOKING:
                 ended = f". The last attempt ended: {self._last_failure}" if self._last_failure else ""
                 logger.warning("%s yet: %s%s", self._service_status, self._why_no_leader(), ended)
+                if self._peer.waits_to_join and not self._peer.is_catching_up:
+                    logger.warning("this server begins no ensemble: %s. %s", WAITS_TO_JOIN, HOW_TO_JOIN)
 
     async def resign(self) -> None:
         self._is_resigning = True

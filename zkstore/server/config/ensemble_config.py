@@ -30,6 +30,7 @@ class EnsembleConfig:
         membership: the members that a new data directory starts with, at version 0. A reconfig in the log overrides it.
         config_file: the zoo.cfg to update after a reconfig. None if reconfig is off or the lines come from elsewhere.
         standalone_enabled: if true, a reconfig must leave at least two voters; otherwise one is enough.
+        is_founder: whether an ensemble may begin with this server's empty data directory.
         init_limit, sync_limit: in ticks; see `consensus.settings.PeerSettings`.
         listens_everywhere: listen for peers on all interfaces, regardless of this server's own line.
         encryption: what the peer port accepts. It is EITHER while an ensemble migrates to TLS.
@@ -46,6 +47,7 @@ class EnsembleConfig:
     membership: Membership
     config_file: Path | None = None
     standalone_enabled: bool = True
+    is_founder: bool = True
     init_limit: int = INIT_LIMIT_TICKS
     sync_limit: int = SYNC_LIMIT_TICKS
     listens_everywhere: bool = False
@@ -121,6 +123,7 @@ def build(membership: Membership, server_id: int, settings: EnsembleSettings) ->
         server_id=server_id,
         membership=wildcard_hosts.on_one_machine(membership),
         standalone_enabled=settings.standalone_enabled,
+        is_founder=settings.founders is None or server_id in settings.founders or bool(settings.observe),
         init_limit=settings.init_limit,
         sync_limit=settings.sync_limit,
         listens_everywhere=settings.quorum_listens_everywhere or _names_all_interfaces(own_line),

@@ -36,6 +36,8 @@ class EnsembleSettings:
         "file with the server.N lines that the ensemble starts with")
     standalone_enabled: bool = setting(True, "standaloneEnabled", parse.boolean,
         "run standalone if there is only one server.N line; false makes an ensemble of one")
+    founders: frozenset[int] | None = setting(None, "zkstore.founders", parse.server_ids,
+        "ids of the servers that may begin a new ensemble, or none; by default all. The others wait to join one")
     init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", parse.whole_number(1),
         "ticks for each step in which an elected leader agrees on an epoch with a quorum")
     sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", parse.whole_number(1),

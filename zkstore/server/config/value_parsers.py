@@ -356,6 +356,15 @@ def words(text: str) -> frozenset[str]:
     return frozenset(word for word in re.split(r"[\s,;|\[\]\"']+", text) if word)
 
 
+def server_ids(text: str) -> frozenset[int]:
+    """Parse a list of server ids, or `none`."""
+    if text.lower() == "none":
+        return frozenset()
+    if not words(text) or not all(word.isdecimal() for word in words(text)):
+        raise ValueError("server ids such as 1,2,3, or none")
+    return frozenset(map(int, words(text)))
+
+
 def four_letter_words(text: str) -> frozenset[str] | Adjusted:
     """Parse the whitelist. An unknown word is dropped with a warning."""
     found = frozenset(word.lower() for word in words(text))

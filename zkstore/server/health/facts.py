@@ -69,7 +69,7 @@ class Facts(NamedTuple):
         member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
             are empty unless it is a member of a zkstore ensemble.
         omitted_ids: the members that an operator has removed from its server.N lines.
-        is_enrolled: see `consensus.enrolment`.
+        is_enrolled, waits_to_join: see `consensus.enrolment`.
         sync_ms: syncLimit.
         disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how long it has been far behind, and
             how long it has committed nothing as a leader.
@@ -105,6 +105,7 @@ class Facts(NamedTuple):
     votings: Sequence[Voting] = ()
     learners: Sequence[Learner] = ()
     is_enrolled: bool = True
+    waits_to_join: bool = False
     stored_zxid: int = 0
     sync_ms: int = 10_000
     disk_wait_ms: int = 0

@@ -16,6 +16,11 @@ from zkstore.server.health.kinds import FaultKind
 ELECTIONS_WINDOW_MS: Final = 600_000
 _ELECTIONS_MIN: Final = 4  # A rolling restart of three servers may cause three.
 
+WAITS_TO_JOIN: Final = "it is empty, and waits to join the ensemble that exists"
+HOW_TO_JOIN: Final = (
+    "Start the servers that have the data, with all server.N lines, and open the quorum port both ways. For a first"
+    " installation, start all voters. If all data is lost, restore a backup, or add this server to zkstore.founders"
+)
 _ASK_THERE: Final = "Run `zkstore status` on its machine, and read its log"
 _CHECK_LINK: Final = "Check the network between the servers: its speed, its losses, and that large packets pass (MTU)"
 _REPLACE_DISK: Final = "Check that disk, or replace the server: `zkstore manual ensemble`"
@@ -282,6 +287,9 @@ class _Judge:
             cure = "Its log says what it has found at each address"
         elif self._leader_id in facts.unreachable:
             why, cure = f"it cannot reach server {self._leader_id}, which leads", "Restore that connection"
+        elif facts.waits_to_join and self._leader_id is None:
+            missing = f", but cannot reach {servers_text(facts.unreachable)}" if facts.unreachable else ""
+            why, cure = WAITS_TO_JOIN + missing, HOW_TO_JOIN
         elif _lacks_quorum(facts):
             why = f"there is no quorum without {servers_text(facts.unreachable or self._voters)}"
             cure = "Cure the missing servers' faults. Only if they are lost for good: `zkstore manual recovery`"

@@ -30,7 +30,7 @@ from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.host import lone_start, startup, transfer_files
 from zkstore.server.runtime import network_interfaces, start_memory
 from zkstore.storage import directory as directory_
-from zkstore.storage import quarantine, restored_epochs
+from zkstore.storage import history_archive, quarantine, restored_epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
@@ -75,6 +75,7 @@ def _configured(config: Config, ensemble: EnsembleConfig, store: Store) -> start
         tick_ms=config.tick_ms,
         init_limit=ensemble.init_limit,
         sync_limit=ensemble.sync_limit,
+        is_founder=ensemble.is_founder,
         reconfig_enabled=config.reconfig_enabled,
         ability=versions.DEFAULT_SUPPORT._replace(
             versions=versions.SUPPORTED,
@@ -118,6 +119,8 @@ def open_store(
     if ensemble is None or not ensemble.membership.voters - {ensemble.server_id}:
         return _open_and_recover(config)
     directory = directory_.locate(config.data_dir, config.data_log_dir)
+    if history_archive.unfinished_move(directory) and not (directory.log / "data.mdb").exists():
+        history_archive.move(directory)  # A crash has interrupted a reset, or this server as it gave way.
     set_aside = quarantine.resume(directory)
     if set_aside is None:
         try:

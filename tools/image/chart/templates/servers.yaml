@@ -90,6 +90,9 @@ spec:
                 server.{{ add1 . }}={{ $name }}-{{ add1 . }}.{{ $name }}-headless:2888:3888;2181
                 {{- end }}
             {{- end }}
+            # The other pods begin no ensemble without this one, so new pods wait for the ensemble that exists.
+            - name: ZKSTORE_FOUNDERS
+              value: "1"
             - name: ZKSTORE_ENSEMBLE_SECRET
               valueFrom:
                 secretKeyRef: {name: {{ $name }}, key: ensemble-secret}
