@@ -40,7 +40,7 @@ DATA_NAMES: Final = (
 )  # fmt: skip
 """What is set aside with the log. Until the last one has gone, no server takes the directory for a new one."""
 
-_LOG_FILES: Final = ("data.mdb", "generation", "journal")
+LOG_FILES: Final = ("data.mdb", "generation", "journal")
 _ROOM_FACTOR: Final = 3  # A copy must leave the server room for its next checkpoints and snapshots.
 
 
@@ -83,7 +83,7 @@ def _copy(directory: DataDirectory, target: Path, *, with_tree: bool) -> Path:
         is_apart = directory.log.stat().st_dev != target.stat().st_dev
         log = (_make_log_home(directory, target) if is_apart else target) / "log"
         make_directory(log)
-        for name in _LOG_FILES:
+        for name in LOG_FILES:
             shutil.copy2(directory.log / name, log)
         _sync_recursively(log)
         if with_tree and directory.tree.exists():
@@ -112,7 +112,7 @@ def unfinished_move(directory: DataDirectory) -> Path | None:
     """Return the archive of an interrupted `move`: it lacks all that is still in the directory."""
     archive = newest_former(directory)
     pairs = [(directory.root / name, name) for name in DATA_NAMES if name != "opening"]
-    pairs += [(directory.log / name, f"log/{name}") for name in _LOG_FILES]
+    pairs += [(directory.log / name, f"log/{name}") for name in LOG_FILES]
     left = [name for path, name in pairs if path.exists()]
     return archive if archive and left and not any((archive / name).exists() for name in left) else None
 
@@ -162,7 +162,7 @@ def move_log(directory: DataDirectory, archive: Path, move_one: Callable[[Path, 
     moves = [(directory.log, log)]
     if _is_volume(directory.log):
         make_directory(log)
-        moves = [(directory.log / name, log / name) for name in _LOG_FILES]
+        moves = [(directory.log / name, log / name) for name in LOG_FILES]
     for source, target in moves:
         if source.exists():
             move_one(source, target)

@@ -38,7 +38,7 @@ from zkstore.storage.tree_image import ImageMark
 
 logger = logging.getLogger(__name__)
 
-_NAME: Final = re.compile("[0-9a-f]{16}")
+SNAPSHOT_NAME: Final = re.compile("[0-9a-f]{16}")
 _TEMP_NAME: Final = ".draft"
 _READ_BYTES: Final = 1 << 20
 
@@ -69,7 +69,7 @@ class Snapshots:
         """Return all snapshots, oldest first. Raises StorageError."""
         with storage_errors(self.path):
             names = self.path.iterdir() if self.path.is_dir() else ()
-            entries = [entry for entry in names if _NAME.fullmatch(entry.name)]
+            entries = [entry for entry in names if SNAPSHOT_NAME.fullmatch(entry.name)]
             return sorted(
                 Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_being_moved(entry)
             )

@@ -120,3 +120,25 @@ def test_an_empty_directory_is_no_data_directory(tmp_path: Path) -> None:
     with pytest.raises(DirectoryUnusableError, match="this directory is empty"):
         verify(tmp_path)
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("is_link", [True, False])
+@pytest.mark.parametrize("name", ["snapshots", "snapshots/*", "tree", "tree/data.mdb", "log/journal", "log-end"])
+def test_a_broken_link_or_the_wrong_kind_of_file_is_a_finding(
+    tmp_path: Path, history: History, name: str, is_link: bool
+) -> None:
+    path = min(tmp_path.glob(name))
+    was_directory = path.is_dir()
+    shutil.rmtree(path) if was_directory else path.unlink()
+    if is_link:
+        path.symlink_to(tmp_path / "unmounted")
+    else:
+        path.touch() if was_directory else path.mkdir()
+    assert str(path) in [finding.where for finding in verify(tmp_path).findings]
+
+
+def test_a_snapshot_under_another_name_is_named_as_unread(tmp_path: Path, history: History) -> None:
+    snapshot = min((tmp_path / "snapshots").iterdir())
+    shutil.copytree(snapshot, snapshot.with_suffix(".bak"))
+    report = verify(tmp_path).report
+    assert not report.findings and [".bak is not named by a zxid" in each for each in report.warnings] == [True]

@@ -241,9 +241,10 @@ def _replaced(sample: Sample, part: str, files: Mapping[str, bytes]) -> Iterator
 
 
 def _may_be_older(sample: Sample, chosen: Mapping[str, str]) -> bool:
-    """Return whether the log is the older one, and no other part reveals that."""
+    """Return whether the log, or else a clean shutdown's checkpoint, is the older one, and nothing reveals that."""
     tells: Sequence[str] = ("tree/", _SNAPSHOTS, "log-end", *(("clean",) if "clean" in sample.files else ()))
-    return chosen["log/"] == _OLDER and all(chosen[part] != _NOW for part in tells)
+    is_log_needless = chosen["log/"] == _MISSING and chosen["clean"] == chosen["tree/"] == _OLDER
+    return (chosen["log/"] == _OLDER or is_log_needless) and all(chosen[part] != _NOW for part in tells)
 
 
 def _below(files: Mapping[str, bytes], part: str) -> dict[str, bytes]:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from itertools import pairwise
 from pathlib import Path
 from struct import error as StructError
@@ -140,8 +140,10 @@ class _Check:
         self._check_replay(images)
         counts = self._files, self._images, self._znodes, self._segments, self._txns
         written = None
-        with suppress(StorageError):  # A running server may have replaced the tree.
+        try:
             written = None if self._report.findings else last_write(self._source, info.end.zxid)
+        except StorageError as error:
+            self._add(error, info.path)
         return CheckResult(*counts, info.awaiting, self._report, written)
 
     # --- internals --------------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import stat
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -25,7 +26,7 @@ from zkstore.storage.checked_json import read_shutdown_marker
 from zkstore.storage.directory import DataDirectory
 from zkstore.storage.lock import holder_of
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.storage.snapshots import Snapshots
+from zkstore.storage.snapshots import SNAPSHOT_NAME, Snapshots
 from zkstore.storage.tree_image import ImageMark
 
 SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None, Callable[[], None]]
@@ -75,6 +76,7 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         raise
     except StorageError as error:
         report.add(Kind.REDUNDANT, error)
+    _check_entries(layout, report)
     marked = _read_markers(layout, info)
     applied_zxid = backup_markers.read_committed(layout.root)
     images = _images(layout, info)
@@ -98,7 +100,7 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         text = f"no checkpoint or snapshot has the writes up to {info.start.zxid:#x}, where the log begins"
         report.add(Kind.DAMAGED, text, layout.tree)
     _measure(layout, log, images, info)
-    is_behind = marked is not None and marked.store_id.hex() == info.store_id and marked.zxid > info.end.zxid
+    is_behind = marked is not None and info.store_id in ("", marked.store_id.hex()) and marked.zxid > info.end.zxid
     _judge_end(info, losses, is_behind_marker=is_behind)
     # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
@@ -126,6 +128,25 @@ def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
 
 
 # --- the parts ------------------------------------------------------------------------------------
+
+
+def _check_entries(layout: DataDirectory, report: Report) -> None:
+    """Report what has the name of a part but is none, such as a broken link. Its reader would take it for missing."""
+    folders = [layout.log, layout.tree, layout.snapshots]
+    files = [layout.format, layout.clean, layout.root / end_marker.NAME, layout.tree / "data.mdb"]
+    files += [layout.log / name for name in history_archive.LOG_FILES]
+    with suppress(StorageError, OSError):  # `_images` reports it.
+        folders += [snapshot.path for snapshot in Snapshots(layout.snapshots).all()]
+        for file in sorted(layout.snapshots.glob("[!.]*/data.mdb")):
+            if not SNAPSHOT_NAME.fullmatch(file.parent.name):
+                report.warn(f"{file.parent} is not named by a zxid, so no server uses it, and it was not read")
+    for path in (*folders, *files):
+        with suppress(OSError):  # It is missing or unreadable, which its reader judges.
+            mode = path.lstat().st_mode
+            if stat.S_ISLNK(mode) and not path.exists():
+                report.add(Kind.REDUNDANT, f"this is a link to {path.readlink()}, and nothing is there", path)
+            elif stat.S_ISDIR(path.stat().st_mode) != (path in folders):
+                report.add(Kind.REDUNDANT, f"this should be a {'directory' if path in folders else 'file'}", path)
 
 
 def _judge_end(info: SourceInfo, losses: list[StorageError], *, is_behind_marker: bool) -> None:
@@ -341,9 +362,8 @@ def _measure(layout: DataDirectory, log: SegmentLog | None, images: list[tuple[i
             info.start = info.end = SegmentEnd(newest, 0)
     else:
         if log.end.zxid < newest:
-            info.report.add(
-                Kind.MISSING, f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}"
-            )
+            text = f"the log ends at {log.end.zxid:#x}, before the newest image of the tree, {newest:#x}"
+            info.report.add(Kind.MISSING, text, layout.log)
             info.end = SegmentEnd(newest, 0)
         if info.start.zxid == 0:
             images.append((0, EmptyImage))
