@@ -228,7 +228,10 @@ class SimulatedHost:
             self._schedule.after_event()
 
     def _take_turn(self) -> None:
-        self.host.batching.seal()
+        if self.replica.role.unsealed_count or self.peer.has_unsent_check:
+            self.host.batching.seal()
+        else:
+            self.host.run_effects()
 
     def finish(self) -> bool:
         """Finish a graceful shutdown, in no time. Return whether it is recorded as clean."""
