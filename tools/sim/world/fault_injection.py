@@ -18,6 +18,7 @@ from zkstore.consensus import reconfiguration
 from zkstore.consensus.membership import Membership, ServerLine, parse_member
 from zkstore.errors import ConfigError
 from zkstore.protocol.messages import ENROLLED
+from zkstore.storage.damage import LOG
 
 _GHOST_LINK = -1
 
@@ -128,9 +129,8 @@ def _inject_process_fault(
 
 def _can_spare(world: NodeWorld, node: Node) -> bool:
     """Return whether this server's disk can be wiped safely, because the other enrolled servers form a quorum."""
-    others = {
-        other.server_id for other in world.nodes.values() if other is not node and other.disk.log.enrolment == ENROLLED
-    }
+    enrolled = [other for other in world.nodes.values() if other.disk.log.enrolment == ENROLLED]
+    others = {other.server_id for other in enrolled if other is not node and not other.is_lost}
     configs = [world.observer.config]
     for host in [other.host for other in world.nodes.values() if other.host is not None]:
         configs.append(host.peer.config)
@@ -154,6 +154,14 @@ def lose_servers(world: NodeWorld) -> None:
             left.discard(server_id)
             world.nodes[server_id].crash(0)
             world.nodes[server_id].is_lost = True
+
+
+def restart_damaged_servers(world: NodeWorld) -> None:
+    """Restart the servers that still take their healed logs for damaged, unless the others can do without them."""
+    for node in world.nodes.values():
+        if node.host is not None and LOG in node.disk.damage and not _can_spare(world, node):
+            node.crash(0)
+            node.boot()
 
 
 def _inject_disk_fault(

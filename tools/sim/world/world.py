@@ -217,6 +217,7 @@ class World:
             node.boot()
         if self.case.loses_servers:
             fault_injection.lose_servers(self)
+        fault_injection.restart_damaged_servers(self)
         self._probe()
 
     def _probe(self) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan
+from tools.harness.plans.case import LeaderRequest
 from tools.sim.world.world import World
 
 
@@ -18,3 +19,20 @@ def test_a_server_starts_after_a_scrub_whichever_file_has_rotted(file: str) -> N
     world = World(replace(case, asks=tuple(ask for ask in case.asks if ask.at_ms < 1_700)))
     world.run()
     assert (world.observer.violations, world.counts["scrubs"], world.nodes[1].is_damaged) == ([], 1, False)
+
+
+def test_the_others_go_on_if_the_longest_log_has_rotted_after_its_commit_point() -> None:
+    asks = (LeaderRequest(1_000, 1, 20), LeaderRequest(1_510, 1, 20), LeaderRequest(9_000, 1, 20))
+    faults = (
+        fx.Partition(1_500, 100, (fx.LEADER,)),
+        fx.FileRot(1_550, fx.LEADER, fx.SEGMENT, 999, 400, 10),
+        *(fx.Crash(1_560, other, 3_000, 0, True) for other in (-1, -2)),
+    )
+    case = replace(plan.make(0, 3, is_bare=True), observers=(), spares=(), drifts_ppm=(0,) * 3, is_grouped=False)
+    world = World(replace(case, faults=faults, asks=asks, calm_ms=9_500, loses_servers=False))
+    commits: list[int] = []
+    for at_us in (8_900_000, 9_400_000):  # The bit is still flipped then.
+        world.scheduler.call_at(at_us, lambda: commits.append(len(world.observer.committed)))
+    world.run()
+    assert (world.observer.violations, world.counts["FileRot"]) == ([], 1)
+    assert commits[1] > commits[0]
