@@ -50,7 +50,19 @@ IMPORT_TEMP_NAME: Final = ".incoming"
 """The temporary directory in which an import or a restore builds a new data directory."""
 
 _OWN_NAMES: Final = frozenset(
-    {"format", "log", "tree", "tree.incoming", "tree.damaged", "snapshots", "lock", "clean", "opening", "myid"}
+    {
+        "format",
+        "log",
+        "tree",
+        "tree.incoming",
+        "tree.damaged",
+        "snapshots",
+        "lock",
+        "clean",
+        "opening",
+        "myid",
+        "log-end",
+    }
 )
 _REPLACED_NAMES: Final = ("tree", "tree.incoming", "tree.damaged", "snapshots")
 QUARANTINE_PREFIX: Final = "damaged-"
