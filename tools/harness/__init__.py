@@ -8,6 +8,7 @@ checkers/     validates such a recorded history
 plans/        generates a test case and its faults from a seed, and shrinks a failing case
 real_runs/    runs those clients and checkers against real servers
 fake_apache/  an in-memory imitation of an Apache ensemble
+habits        how the client libraries ping, give up and reconnect
 load          plain sockets that prepare and measure a load; `load_requests` builds its requests
 raw_client    a blocking client that sends arbitrary bytes
 sample_tree   fills a server with every kind of znode, and reads the tree back

@@ -8,7 +8,7 @@ from typing import Final
 
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients import reconfig
-from tools.harness.clients.client import ClientWorld, RecordingClient
+from tools.harness.clients.client import ClientSettings, ClientWorld, RecordingClient
 from zkstore.consensus import membership
 from zkstore.consensus.membership import Membership
 from zkstore.model.paths import CONFIG
@@ -53,15 +53,8 @@ class ReconfigClient:
         self._client = self._make_client()
 
     def _make_client(self) -> RecordingClient:
-        return RecordingClient(
-            self._world,
-            self._history,
-            self._random,
-            self._servers,
-            self,
-            timeout_ms=self._timeout_ms,
-            credential=reconfig.CREDENTIAL,
-        )
+        settings = ClientSettings(self._timeout_ms, reconfig.CREDENTIAL)
+        return RecordingClient(self._world, self._history, self._random, self._servers, self, settings)
 
     def start(self) -> None:
         """Connect, and start polling the membership."""

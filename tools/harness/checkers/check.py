@@ -51,6 +51,7 @@ def check(history: RunHistory, tolerances: Tolerances) -> Verdict:
         verdict.counts[rule] += count
     replay = Replay(history, verdict)
     replay.run()
+    verdict.applied = replay.applied
     for session in history.sessions.values():
         _check_order(session, replay.applied, verdict)
         if not tolerances.has_old_servers:

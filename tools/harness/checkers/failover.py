@@ -1,4 +1,4 @@
-"""Checks the three rules for sessions, and that clients do not notice a clean change of leader (S1 to S4).
+"""Checks the rules for sessions, and that clients do not notice a clean change of leader (S1 to S6).
 
 The checks know nothing of leases. They compare what the clients saw with the periods in which the machines and the
 network were in order, which `sim.world.health` records.
@@ -7,7 +7,8 @@ network were in order, which `sim.world.health` records.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from itertools import groupby, pairwise
 from typing import Final, NamedTuple
 
 from tools.harness.checkers.history import ClientSession, RunHistory
@@ -29,6 +30,8 @@ class Period(NamedTuple):
         reachable: the servers that run, and that clients can reach.
         blocked: the servers whose clients' packets are held up.
         has_late_news: whether a server may only now get what was sent long ago, after a pause for example.
+        absent: (server, why) for each that stands still, is cut off from its leader, or has none.
+        silent_epoch: the latest epoch, if no other server gets anything from its leader, not even a reset; or else 0.
     """
 
     since_us: int
@@ -39,10 +42,12 @@ class Period(NamedTuple):
     reachable: frozenset[int]
     blocked: frozenset[int]
     has_late_news: bool
+    absent: frozenset[tuple[int, str]] = frozenset()
+    silent_epoch: int = 0
 
 
 class FailoverChecker:
-    """Checks a finished run, in which all servers have kept connections through elections."""
+    """Checks a finished run. All rules but S5 need servers that keep connections through elections."""
 
     def __init__(self, case: Case, history: RunHistory, periods: Sequence[Period], observer: InvariantChecker) -> None:
         self._history = history
@@ -53,7 +58,7 @@ class FailoverChecker:
         self._sync_us = case.sync_limit * self._tick_us
         self._has_small_sockets = case.socket_bytes > 0
         self._drift = max(map(abs, case.drifts_ppm)) / 1e6
-        self._commit_us = _CLIENT_TRIP_US + 4 * (case.latency_us + case.jitter_us + case.disk_us)
+        self._commit_us = _CLIENT_TRIP_US + 4 * (case.latency_us + case.far_us + case.jitter_us + case.disk_us)
         self._closings = {closing.session_id: closing for closing in reversed(history.closings)}
 
     def check_sessions(self, *, may_lose_some: bool) -> None:
@@ -68,7 +73,8 @@ class FailoverChecker:
             if closing is not None and not closing.cxid and not session.has_sent_close:
                 self._check_not_early(session, end_us)
                 self._check_connections_lost(session, end_us)
-                if not may_lose_some:
+                self._check_time_to_move(session, closing.zxid >> 32, end_us)
+                if not may_lose_some and session.has_list and session.habits.name in ("Java", "zkstore"):
                     was_dead = session.refused_us < 0 <= session.silent_us <= end_us
                     self._check("S2", was_dead, session, f"has expired at {end_us} us, and its client was alive")
 
@@ -80,10 +86,61 @@ class FailoverChecker:
             self._observer.counts["S4"] += 1
             if not channel.is_lost or not all(channel.server_id in period.sound for period in before):
                 continue
+            if session.habits.pings == "idle" and lost_us - channel.heard_us >= session.timeout_us * 2 // 3:
+                continue  # The client has not asked for a sign of life.
             # If the leader is lost just as a session moves, nobody can tell whose writes the history has.
             moving = self._during(channel.opened_us, channel.opened_us + self._commit_us)
             was_moving = channel is not session.connections[0] and not all(period.epoch for period in moving)
             self._check("S4", was_moving, session, f"has lost {channel!r} at {lost_us} us")
+
+    def check_abandoned_writes(self, applied: Mapping[tuple[int, int], tuple[int, int]]) -> None:
+        """Check S5. A write was proposed no earlier than any write before it in the history was sent."""
+        calls = {(one.session.session_id, call.xid): call for one in self._history.connections for call in one.calls}
+        proposed_us = 0
+        for key, (zxid, code) in applied.items():
+            if (call := calls.get(key)) is None:
+                continue
+            channel, proposed_us = call.connection, max(proposed_us, call.called_us)
+            self._observer.counts["S5"] += 1
+            if code or not channel.has_sent_eof or proposed_us <= channel.closed_us + _CLIENT_TRIP_US:
+                continue
+            if self._was_blocked(channel.server_id, call.called_us, proposed_us):
+                continue
+            for period in self._periods:
+                # A write that is on a link arrives if the link survives, which it does for a little longer.
+                is_unread = period.since_us < call.called_us and (channel.server_id, "paused") in period.absent
+                limit_us = self._sync_us + (0 if is_unread else 5 * self._tick_us // 2)
+                until_us = period.since_us + int(limit_us * (1 + self._drift))
+                if not call.called_us <= until_us <= proposed_us:
+                    continue
+                absent = frozenset.intersection(*(each.absent for each in self._during(period.since_us, until_us)))
+                text = f"has left, and {call!r} was proposed as {zxid:#x} after {proposed_us} us; absent: {set(absent)}"
+                self._check("S5", channel.server_id not in dict(absent), channel.session, text)
+
+    def check_local_reads(self, held: Sequence[tuple[int, int]]) -> None:
+        """Check S6, given the session and the time of each read that a server has made wait for a quorum."""
+        self._observer.counts["S6"] += 1
+        for session_id, at_us in held:
+            session = self._history.sessions[session_id]
+            channel = next(each for each in reversed(session.connections) if each.opened_us <= at_us)
+            since_us, third_us = at_us - session.timeout_us // 3 - self._tick_us, session.timeout_us // 3
+            is_near = self._commit_us + self._drift * third_us < self._tick_us // 4
+            is_led = all(each.epoch and not each.has_late_news for each in self._during(since_us, at_us))
+            is_well = channel.server_id in self._working(since_us, at_us)
+            is_well = is_well and is_led and self._is_reachable(channel.server_id, since_us, at_us)
+            text = f"has waited for a quorum at {at_us} us, on {channel!r}"
+            self._check("S6", not (is_well and is_near and session.habits.pings_in_time), session, text)
+
+    def _check_time_to_move(self, session: ClientSession, epoch: int, end_us: int) -> None:
+        """Check that the successor of a silent leader has given the session syncLimit and its timeout."""
+        since_us = end_us - int((self._sync_us - self._tick_us + session.timeout_us) * (1 - self._drift))
+        periods = self._during(since_us, end_us)
+        runs = [list(run) for _, run in groupby(periods, lambda period: period.silent_epoch)]
+        for before, silence in pairwise(runs):
+            began_us, old = silence[0].since_us, silence[0].silent_epoch
+            is_clean = before[-1].epoch == old > 0 and self._working(began_us - self._tick_us, end_us)
+            if is_clean and old < epoch and silence[-1].since_us - began_us >= self._tick_us:
+                self._check("S2", False, session, f"has expired at {end_us} us; its leader fell silent at {began_us}")
 
     def _check_not_late(self, session: ClientSession, end_us: int) -> None:
         """Look for a timeout and a tick after the client's last word, in which a quorum worked and left it alive.
@@ -127,13 +184,19 @@ class FailoverChecker:
         error_us = _CLIENT_TRIP_US + int(2 * self._drift * (timeout_us + self._tick_us))
         for channel in session.connections:
             server_id, heard_us = channel.server_id, channel.heard_us
-            if any(server_id in period.blocked for period in self._during(heard_us - _RETRANSMISSION_US, heard_us)):
+            if self._was_blocked(server_id, heard_us, heard_us):
                 continue  # No server can help a reply that the network delivers late.
             lost_us = channel.closed_us if channel.closed_us >= 0 else self._history.ended_us
             text = f"has expired at {end_us} us; {channel!r} had a reply at {heard_us} us, and lasted to {lost_us} us"
-            self._check("S3", lost_us <= end_us + error_us, session, text)
-            if self._is_reachable(server_id, lost_us - timeout_us, lost_us):
+            self._check("S3", all(call.returned_us <= end_us + error_us for call in channel.calls), session, text)
+            is_running = self._is_reachable(server_id, lost_us - timeout_us, lost_us)
+            if session.habits.pings_in_time and (is_running or session.habits.gives_up == "reply"):
+                self._check("S3", lost_us <= end_us + error_us, session, text)
+            if session.habits.pings_in_time and is_running:
                 self._check("S2", lost_us + timeout_us // 3 <= end_us + error_us + self._tick_us // 4, session, text)
+
+    def _was_blocked(self, server_id: int, since_us: int, until_us: int) -> bool:
+        return any(server_id in period.blocked for period in self._during(since_us - _RETRANSMISSION_US, until_us))
 
     def _during(self, since_us: int, until_us: int) -> Sequence[Period]:
         first = max(0, bisect_right(self._starts_us, since_us) - 1)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from typing import Final, NamedTuple, Protocol
 
+from tools.harness.habits import OURS
 from zkstore import limits
 from zkstore.model.acl import Identity
 from zkstore.model.sessions import closing_session_id
@@ -114,11 +115,12 @@ class RecordedConnection:
         closed_us: when the client noticed that the connection had closed, or -1 while it is open.
         opened_us, heard_us: when the first and the last frame arrived.
         is_lost: whether it has closed or timed out, and not by the client's choice.
+        has_sent_eof: whether the client has closed its socket, which a machine that dies does not.
     """
 
     __slots__ = (
-        "calls", "closed_us", "heard_us", "identities", "is_lost", "number", "opened_us", "received", "requested_us",
-        "server_id", "session",
+        "calls", "closed_us", "has_sent_eof", "heard_us", "identities", "is_lost", "number", "opened_us", "received",
+        "requested_us", "server_id", "session",
     )  # fmt: skip
 
     def __init__(
@@ -129,7 +131,7 @@ class RecordedConnection:
         self.server_id = server_id
         self.identities = identities
         self.requested_us = self.opened_us = self.heard_us = asked_us
-        self.is_lost = False
+        self.is_lost = self.has_sent_eof = False
         self.closed_us = -1
         self.calls: list[Call] = []
         self.received: list[Call | SeenNotification] = []
@@ -147,29 +149,20 @@ class ClientSession:
         attempts: (time, server id) of each attempt to resume it.
         silent_us: when the client stopped for good, or -1.
         refused_us: when a reconnect was refused as expired, or -1. `refused_by` is the server that refused it.
+        habits, has_list: its client's library, and whether that tries all servers in turn.
         began_local: whether it started as a local session. `is_local` holds until a txn upgrades it at `created_us`.
     """
 
     __slots__ = (
-        "attempts",
-        "began_local",
-        "connections",
-        "created_us",
-        "heard_us",
-        "is_local",
-        "leader_us",
-        "password",
-        "refused_by",
-        "refused_us",
-        "session_id",
-        "silent_us",
-        "timeout_us",
-    )
+        "attempts", "began_local", "connections", "created_us", "habits", "has_list", "heard_us", "is_local",
+        "leader_us", "password", "refused_by", "refused_us", "session_id", "silent_us", "timeout_us",
+    )  # fmt: skip
 
     def __init__(
         self, session_id: int, timeout_us: int, password: bytes, asked_us: int, *, is_local: bool = False
     ) -> None:
         self.began_local = self.is_local = is_local
+        self.habits, self.has_list = OURS, True
         self.created_us = -1
         self.refused_by = 0
         self.session_id = session_id

@@ -46,7 +46,7 @@ FORKS: Final = {name: invariants.INVARIANTS[name] for name in ("F1", "F2", "F3",
 PROGRESS: Final = {name: invariants.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}
 """The invariants that hold while a fault lasts. `sim.world.lasting` checks them."""
 
-FAILOVER: Final = {name: invariants.INVARIANTS[name] for name in ("S1", "S2", "S3", "S4")}
+FAILOVER: Final = {name: invariants.INVARIANTS[name] for name in ("S1", "S2", "S3", "S4", "S5", "S6")}
 """The invariants of sessions and connections that outlive an election. `failover` checks them."""
 
 INVARIANTS: Final = {

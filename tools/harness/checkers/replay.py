@@ -200,6 +200,9 @@ class Replay:
                 verdict.violate("sessions", zxid, f"{call!r} was refused as expired while its session was alive")
             self._comparison.expected_replies[call] = txn.code, b""
             return
+        if call.opcode == Opcode.CLOSE_SESSION:  # It has the same xid as the writes before it, which all have txns.
+            verdict.violate("at most once", zxid, f"no client requested {txn!r}")
+            return
         if call.opcode == Opcode.RECONFIG:
             self._check_reconfig(zxid, txn, call)
             image = self._tree.records[_CONFIG]

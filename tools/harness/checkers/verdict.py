@@ -76,6 +76,7 @@ class Verdict:
     Attributes:
         counts: how often each rule was checked.
         seen: what occurred in the run: replies by opcode and code, kinds of txns, and events.
+        applied: see `Replay`.
         behind_us: the greatest staleness of any read.
         served_us: the time from the last fault to the first reply to a write, or -1 if there was none.
     """
@@ -84,6 +85,7 @@ class Verdict:
         self.violations: list[BrokenRule] = []
         self.counts: dict[str, int] = dict.fromkeys(RULES, 0)
         self.seen: Counter[str] = Counter()
+        self.applied: dict[tuple[int, int], tuple[int, int]] = {}
         self.behind_us = 0
         self.served_us = -1
 

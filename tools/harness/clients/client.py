@@ -1,8 +1,8 @@
 """A simulated client: a state machine that speaks the client protocol, as bytes, to any server of an ensemble.
 
-It behaves like ZooKeeper's own clients. It pings, pipelines, and drops a connection that is silent for two thirds of
-the session timeout. It then reconnects to another server with its session id, password and last zxid, authenticates
-again, and restores its watches. Its listener (see `workloads`) decides which requests to send.
+It pings, pipelines, and drops a silent connection, with the `habits` of one library. It then reconnects to another
+server with its session id, password and last zxid, authenticates again, and restores its watches. Its listener (see
+`workloads`) decides which requests to send.
 
     DISCONNECTED  between two connections
     CONNECTING    the ConnectRequest has been sent
@@ -16,11 +16,13 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from functools import partial
+from math import ceil, inf
 from random import Random
 from struct import Struct
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from tools.harness.checkers.history import Call, RecordedConnection, RequestRecord, RunHistory
+from tools.harness.habits import OURS, Habits
 from zkstore.errors import ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
@@ -115,7 +117,6 @@ _LENGTH: Final = Struct(">i")
 _REPLY: Final = Struct(">iqi")
 _REQUEST: Final = Struct(">iii")
 _CONNECT_TIMEOUT_US: Final = 1_500_000
-_RECONNECT_US_MAX: Final = 400_000
 _FAST_RECONNECT_US_MAX: Final = 2_000
 _SAME_SERVER_PROBABILITY: Final = 0.7
 
@@ -173,6 +174,23 @@ class ClientListener(Protocol):
         """Handle the end of the session, which also ends the client."""
 
 
+class ClientSettings(NamedTuple):
+    """What a program passes to its client, for each of its sessions.
+
+    Attributes:
+        is_loyal: whether it prefers its previous server when it reconnects.
+        repeats_xids: whether all requests on one connection carry the same xid.
+        one_address: returns the server behind its only address. Without that, it has a list of all servers.
+    """
+
+    timeout_ms: int
+    credential: bytes | None = None
+    is_loyal: bool = False
+    repeats_xids: bool = False
+    habits: Habits = OURS
+    one_address: Callable[[Random], int] | None = None
+
+
 class ClientState(IntEnum):
     """A client's connection state; see the module's docstring."""
 
@@ -224,9 +242,6 @@ class RecordingClient:
     """The client of one session, from its first connection to its end. It records everything in a `RunHistory`.
 
     `request` may be called only while `is_connected` is true.
-
-    Attributes:
-        repeats_xids: whether all requests on one connection carry the same xid.
     """
 
     def __init__(
@@ -236,38 +251,33 @@ class RecordingClient:
         random: Random,
         servers: Sequence[int],
         user: ClientListener,
-        *,
-        timeout_ms: int,
-        credential: bytes | None = None,
-        is_loyal: bool = False,
+        settings: ClientSettings,
     ) -> None:
-        """With `is_loyal`, the client prefers its previous server when it reconnects."""
         self._world = world
         self._history = history
         self._random = random
-        self._is_loyal = is_loyal
         self._servers = list(servers)
         random.shuffle(self._servers)
         self._listener = user
-        self._timeout_ms = timeout_ms
-        self._credential = credential
-        self._identities = () if credential is None else (Identity("digest", acls.digest_id(credential)),)
+        self._settings = settings
+        self._habits = settings.habits
+        self._address_count = 1 if settings.one_address else len(servers)
         self.state = ClientState.DISCONNECTED
         self.session_id = 0
         self.last_zxid = 0
         self._password = bytes(16)
-        self._timeout_us = timeout_ms * 1000
-        self.repeats_xids = False
-        self._xid = self._first_xid = 0
+        self._timeout_us = settings.timeout_ms * 1000
+        self._xid = self._first_xid = self._failures = 0
         self._timer_us = -1
         self._burst: list[bytes] | None = None
         self._link: FrameLink | None = None
         self._channel: RecordedConnection | None = None
         self._pending: deque[Call] = deque()
         self._pings: deque[Call] = deque()
-        self._connect_sent_us = self._sent_us = self._received_us = 0
+        self._connect_sent_us = self._sent_us = self._received_us = self._pinged_us = 0
         self._watches = ClientWatches()
         self._restoring: Call | None = None
+        self._last_read: Call | None = None
 
     @property
     def is_connected(self) -> bool:
@@ -296,7 +306,7 @@ class RecordingClient:
         self._xid += 1
         call = self._history.called(self._channel, self._xid, opcode, record, self._world.now_us)
         self._pending.append(call)
-        if self.repeats_xids:
+        if self._settings.repeats_xids:
             call.sent_xid = self._first_xid
         self._send(call.sent_xid, opcode, b"" if record is None else record.encode())
         return call
@@ -328,12 +338,19 @@ class RecordingClient:
         """Connect to the next server."""
         if self.state != ClientState.DISCONNECTED:
             return
-        if self._is_loyal and self.session_id and self._random.random() < _SAME_SERVER_PROBABILITY:
-            self._servers.insert(0, self._servers.pop())
-        server_id = self._servers.pop(0)
+        settings = self._settings
+        if self.session_id and self._world.now_us - self._received_us > self._timeout_us * self._habits.resumes:
+            self.stop()
+            self._listener.expired()
+            return
+        if settings.is_loyal and self.session_id and self._random.random() < _SAME_SERVER_PROBABILITY:
+            server_id = self.server_id
+        else:
+            server_id = settings.one_address(self._random) if settings.one_address else self._servers[0]
+        self._servers.remove(server_id)
         self._servers.append(server_id)
         self.state = ClientState.CONNECTING
-        self._connect_sent_us = self._received_us = self._sent_us = self._world.now_us
+        self._connect_sent_us = self._sent_us = self._pinged_us = self._world.now_us
         if not self.session_id:
             self._history.session_requested()
         else:
@@ -341,7 +358,7 @@ class RecordingClient:
         self._first_xid = self._xid + 1
         self._arm()
         link = self._link = FrameLink(self)
-        request = ConnectRequest(0, self.last_zxid, self._timeout_ms, self.session_id, self._password, False)
+        request = ConnectRequest(0, self.last_zxid, settings.timeout_ms, self.session_id, self._password, True)
         link.connection = self._world.connect(server_id, link)
         link.connection.send(jute.buffer(request.encode()))
 
@@ -352,10 +369,9 @@ class RecordingClient:
             self._channel.is_lost = True
         self._drop()
         self.state = ClientState.DISCONNECTED
-        # A short delay makes it likely to reach a server that lags behind the previous one.
-        away_us = self._random.choice((_FAST_RECONNECT_US_MAX, _RECONNECT_US_MAX))
-        # No server can save a client that sleeps through its last third. Java's sleeps for 1 s of at least 4.
-        away_us = min(self._random.randrange(100, away_us), self._timeout_us // 4)
+        self._failures += 1
+        away_us = self._random.randrange(100, _FAST_RECONNECT_US_MAX + 1000 * self._habits.pause_ms)
+        away_us += 0 if self._failures % self._address_count else 1000 * self._habits.round_pause_ms
         self._world.call_at(self._world.now_us + away_us, self._connect)
         if was_connected:
             self._listener.lost()
@@ -367,33 +383,46 @@ class RecordingClient:
             if link.connection is not None and not quietly:
                 link.connection.close()
         if self._channel is not None:
-            self._channel.closed_us = self._world.now_us
+            self._channel.closed_us, self._channel.has_sent_eof = self._world.now_us, not quietly
             self._channel = None
         self._pending.clear()
         self._pings.clear()
 
     @property
-    def _deadline_us(self) -> int:
-        """When to give the server up. A session's timeout has to be enough to try them all."""
-        if self.state == ClientState.CONNECTED:
-            return self._received_us + self._timeout_us * 2 // 3
-        share_us = self._timeout_us // len(self._servers) if self.session_id else _CONNECT_TIMEOUT_US
-        return self._connect_sent_us + min(share_us, _CONNECT_TIMEOUT_US)
+    def _deadline_us(self) -> float:
+        """When to give the server up, unless that depends on the next ping."""
+        habits = self._habits
+        if self.is_connected:
+            return self._received_us + self._timeout_us * 2 // 3 if habits.gives_up == "reply" else inf
+        if not self.session_id:
+            return self._connect_sent_us + _CONNECT_TIMEOUT_US
+        return self._connect_sent_us + self._timeout_us * (habits.connect or 1 / self._address_count)
+
+    @property
+    def _ping_us(self) -> int:
+        pings = self._habits.pings
+        since_us = max(self._pinged_us, self._sent_us * (pings != "clock"), self._received_us * (pings == "traffic"))
+        return since_us + self._timeout_us // 3
 
     def _arm(self) -> None:
-        due_us = self._deadline_us
-        self._timer_us = min(due_us, self._sent_us + self._timeout_us // 3) if self.is_connected else due_us
-        self._world.call_at(self._timer_us, partial(self._check_timers, self._timer_us))
+        if (due_us := min(self._deadline_us, self._ping_us if self.is_connected else inf)) < inf:
+            self._timer_us = ceil(due_us)
+            self._world.call_at(self._timer_us, partial(self._check_timers, self._timer_us))
 
     def _check_timers(self, timer_us: int) -> None:
-        """Ping after a third of the timeout without a request, and reconnect after two thirds without a reply."""
         if timer_us != self._timer_us or self.state in (ClientState.DISCONNECTED, ClientState.CLOSED):
             return
-        if self._world.now_us >= self._deadline_us:
+        now_us, habits = self._world.now_us, self._habits
+        is_ping_due = self.is_connected and now_us >= self._ping_us
+        # kazoo looks for the reply to its ping only while nothing else arrives.
+        misses_ping = self._pings and self._received_us <= self._sent_us and habits.gives_up == "ping"
+        if now_us >= self._deadline_us or (is_ping_due and misses_ping):
             self.reconnect()
             return
-        if self.is_connected and self._world.now_us - self._sent_us >= self._timeout_us // 3:
-            self.ping()
+        if is_ping_due:
+            self._pinged_us = now_us
+            if not (habits.pings == "idle" and self._pending):
+                self.ping()
         self._arm()
 
     def ping(self) -> None:
@@ -454,13 +483,18 @@ class RecordingClient:
         self._channel = self._history.connected(
             self.session_id, self._timeout_us, self._password, self._servers[-1], self._connect_sent_us, now_us
         )
-        self.state = ClientState.CONNECTED
+        self._channel.session.habits = self._habits
+        self._channel.session.has_list = self._address_count > 1 and not self._settings.is_loyal
+        self.state, self._failures = ClientState.CONNECTED, 0
         self._arm()
-        if self._credential is not None:
-            self._channel.identities = self._identities
-            self._send(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", self._credential).encode())
+        if (credential := self._settings.credential) is not None:
+            self._channel.identities = (Identity("digest", acls.digest_id(credential)),)
+            self._send(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", credential).encode())
         if self._watches:
             self._restoring = self.request(Opcode.SET_WATCHES2, self._watches.restoring(self.last_zxid))
+        if response.read_only:  # It reads once, and looks for a server that takes writes.
+            self._last_read = self.request(Opcode.EXISTS, PathWatchRequest(b"/", False))
+            return
         self._listener.connected()
 
     def _end(self) -> None:
@@ -482,6 +516,8 @@ class RecordingClient:
         if call.opcode == Opcode.CLOSE_SESSION:
             self._history.silenced(self.session_id, self._world.now_us)
             self._end()
+        elif call is self._last_read:
+            self.hop(quietly=False)
         elif call is not self._restoring:
             self._listener.replied(call)
 

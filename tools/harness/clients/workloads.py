@@ -6,7 +6,8 @@ another server, with or without closing the old connection, or it stops so that 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import accumulate
 from random import Random
 from typing import Any, Final
@@ -15,7 +16,7 @@ from tools.harness.checkers.expected_replies import NODE_EXISTS
 from tools.harness.checkers.history import Call, RunHistory
 from tools.harness.clients import history_reads, reconfig
 from tools.harness.clients.bulk import bulk
-from tools.harness.clients.client import ClientState, ClientWorld, RecordingClient
+from tools.harness.clients.client import ClientSettings, ClientState, ClientWorld, RecordingClient
 from tools.harness.clients.keeper import KEEPER_RECIPES
 from tools.harness.clients.recipes import (
     CREDENTIALS,
@@ -33,13 +34,12 @@ from tools.harness.clients.recipes import (
     probe_unreadable_znode,
     sync_then_read,
 )
+from tools.harness.habits import LIBRARIES
 from zkstore.protocol.keeper import FEATURE_FLAGS
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import CreateMode, Opcode
 
-_HOP: Final = 0.02
-_HOP_QUIETLY: Final = 0.02
+_REPEATS_XIDS: Final = 0.3
 _GREEDY_THINK_US: Final = 500_000
-_NEW_SESSION_US_MAX: Final = 2_000_000
 _CHOICES: Final = [recipe for recipe, _ in RECIPES]
 _IDLE: Final = 15
 _IDLE_ACTORS: Final = (1, 2)
@@ -55,10 +55,13 @@ class Actor:
 
     Attributes:
         idle_until_us: it begins no recipe, and goes on with none that sleeps, before this time.
+        patience_us: if set, it is restarted when a request takes longer, and leaves its session behind.
     """
 
+    hop_probability = 0.04
     vanish_probability = 0.01
-    idle_until_us = 0
+    restart_us_max = 2_000_000
+    idle_until_us = patience_us = 0
 
     def __init__(
         self,
@@ -66,22 +69,17 @@ class Actor:
         history: RunHistory,
         random: Random,
         servers: Sequence[int],
-        *,
-        timeout_ms: int,
-        credential: bytes | None,
+        settings: ClientSettings,
         think_us: int,
         weights: Sequence[int],
-        is_loyal: bool = False,
     ) -> None:
         self._world = world
-        self._history = history
         self._random = random
         self._servers = servers
-        self._timeout_ms = timeout_ms
-        self._credential = credential
+        self._settings = settings
+        self._make_client = partial(RecordingClient, world, history, random, servers, self, settings)
         self._think_us = think_us
         self._weights = weights
-        self._is_loyal = is_loyal
         self._recipe: Recipe | None = None
         self._replies: list[Call] = []
         self._due = 0
@@ -90,25 +88,15 @@ class Actor:
         self._resting = False
         self.client = self._make_client()
 
-    def _make_client(self) -> RecordingClient:
-        return RecordingClient(
-            self._world,
-            self._history,
-            self._random,
-            self._servers,
-            self,
-            timeout_ms=self._timeout_ms,
-            credential=self._credential,
-            is_loyal=self._is_loyal,
-        )
-
     def start(self) -> None:
         """Start the client."""
         self.client.start()
 
     def rest(self) -> None:
-        """Start no more recipes, but keep the connection alive."""
+        """Start no more recipes, but keep the connection alive. End a connect that its library would never give up."""
         self._resting = True
+        if self.client.state == ClientState.CONNECTING and self._settings.habits.connect:
+            self.client.reconnect()
 
     def die(self, *, quietly: bool) -> None:
         """Leave the session to expire, and start a new one later. With `quietly`, the machine dies too."""
@@ -156,12 +144,11 @@ class Actor:
         """Abandon the recipe, and start a new session after a random delay."""
         self._abandon()
         if not self._resting:
-            self._world.call_at(self._world.now_us + self._random.randrange(_NEW_SESSION_US_MAX), self._renew)
+            self._world.call_at(self._world.now_us + self._random.randrange(self.restart_us_max), self._renew)
 
     def _renew(self) -> None:
         if not self._resting:
-            before, self.client = self.client, self._make_client()
-            self.client.repeats_xids = before.repeats_xids
+            self.client = self._make_client()
             self.client.start()
 
     # --- running recipes ------------------------------------------------------------------------------
@@ -196,9 +183,9 @@ class Actor:
         if self._resting:
             return
         chance = self._random.random()
-        if chance < _HOP + _HOP_QUIETLY:
-            self.client.hop(quietly=chance < _HOP_QUIETLY)
-        elif chance < _HOP + _HOP_QUIETLY + self.vanish_probability:
+        if chance < self.hop_probability:
+            self.client.hop(quietly=chance < self.hop_probability / 2)
+        elif chance < self.hop_probability + self.vanish_probability:
             self.die(quietly=self._random.random() < 0.5)
         else:
             self._go(self._choose())
@@ -234,6 +221,12 @@ class Actor:
         else:
             self._due = len(step)
             self._send(step)
+            if self.patience_us:
+                self._world.call_at(self._world.now_us + self.patience_us, partial(self._give_up, self._replies))
+
+    def _give_up(self, replies: list[Call]) -> None:
+        if replies is self._replies:  # Each step collects its replies in a new list.
+            self.die(quietly=False)
 
     def _send(self, requests: Sequence[Request]) -> None:
         for opcode, record in requests:
@@ -264,6 +257,24 @@ class Operator(Actor):
         return reconfig.random_reconfig(self._servers, self._random)
 
 
+class Master(Actor):
+    """An actor that takes an ephemeral znode, only pings for longer than its timeout, and is then restarted."""
+
+    restart_us_max = 200_000
+
+    def connected(self) -> None:
+        """Stay until the recipe has run."""
+        self.vanish_probability = 0
+        super().connected()
+
+    def _choose(self) -> Recipe:
+        path = b"/master%d" % self._random.randrange(2)
+        yield (create(path, flags=CreateMode.EPHEMERAL),)
+        yield Wait(self._settings.timeout_ms * self._random.randrange(1_300, 2_000))
+        yield (get(Opcode.EXISTS, path),)
+        self.vanish_probability = 1
+
+
 class GreedyActor(Actor):
     """An actor that only does work in bulk, and often disappears with all that it holds."""
 
@@ -279,10 +290,10 @@ class GreedyActor(Actor):
 class HistoryProber(Actor):
     """An actor that tries to read what ACLs hide from it: past versions of znodes, and the changes since."""
 
-    def __init__(self, *arguments: Any, **settings: Any) -> None:
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
         self._zxids: list[int] = []
-        self._is_super = settings["credential"] == reconfig.CREDENTIAL
-        super().__init__(*arguments, **settings)
+        self._is_super = self._settings.credential == reconfig.CREDENTIAL
 
     def replied(self, call: Call) -> None:
         """Remember the reply's zxid as a target for history reads."""
@@ -320,7 +331,8 @@ class Workload:
 
     Half of the runs skew the recipes' weights, because many clients doing the same thing find bugs that an even mix
     misses. Some actors read only rarely, so their server may fall behind while they are idle. With `is_small`, no actor
-    writes large values, which could fill a disk budget on their own.
+    writes large values, which could fill a disk budget on their own. With a `balancer`, which picks a server that seems
+    ready, the clients have the habits of all libraries, and some know only its address, or one name for all servers.
     """
 
     def __init__(
@@ -338,7 +350,9 @@ class Workload:
         historians: int = 0,
         keeper_users: int = 0,
         greedy_clients: int = 0,
+        masters: int = 0,
         is_small: bool = False,
+        balancer: Callable[[Random], int] | None = None,
     ) -> None:
         weights = [weight for _, weight in RECIPES]
         if random.random() < 0.5:
@@ -351,38 +365,28 @@ class Workload:
         self._world, self._history = world, history
         idle = [weight * (recipe is sync_then_read) for recipe, weight in RECIPES]
         rarely = list(accumulate(idle))
-        self.actors = [
-            (RootCreator if number == 0 else Actor)(
-                world,
-                history,
-                Random(random.getrandbits(64)),
-                servers,
-                timeout_ms=random.choice(timeouts_ms),
-                credential=random.choice(CREDENTIALS),
-                think_us=think_us * (_IDLE if number in _IDLE_ACTORS else 1),
-                weights=rarely if number in _IDLE_ACTORS else added_up,
-                is_loyal=are_loyal,
-            )
-            for number in range(count)
-        ]
+        self.actors: list[Actor] = []
 
-        def add(kind: type[Actor], credentials: Sequence[bytes | None], think_us: int) -> None:
-            own_random, timeout_ms = Random(random.getrandbits(64)), random.choice(timeouts_ms)
-            credential = random.choice(credentials) if len(credentials) > 1 else credentials[0]
-            self.actors.append(
-                kind(
-                    world,
-                    history,
-                    own_random,
-                    servers,
-                    timeout_ms=timeout_ms,
-                    credential=credential,
-                    think_us=think_us,
-                    weights=added_up,
-                    is_loyal=are_loyal,
+        def add(kind: type[Actor], logins: Sequence[bytes | None], think_us: int, mix: list[int] = added_up) -> None:
+            timeout_ms = min(timeouts_ms) if kind is Master else random.choice(timeouts_ms)
+            settings = ClientSettings(timeout_ms, random.choice(logins), are_loyal)
+            if balancer is not None:
+                settings = settings._replace(
+                    repeats_xids=random.random() < _REPEATS_XIDS,
+                    habits=random.choice(LIBRARIES),
+                    one_address=random.choice((None, None, None, balancer, lambda chance: chance.choice(servers))),
                 )
-            )
+            self.actors.append(kind(world, history, Random(random.getrandbits(64)), servers, settings, think_us, mix))
+            self.actors[-1].patience_us = random.choice((0, 300 * timeout_ms)) if balancer and kind is Actor else 0
 
+        for number in range(count):
+            if number in _IDLE_ACTORS:
+                add(Actor, CREDENTIALS, think_us * _IDLE, rarely)
+                self.actors[-1].hop_probability *= _IDLE  # It moves as often as the others do.
+            else:
+                add(Actor if number else RootCreator, CREDENTIALS, think_us)
+        for _ in range(masters):
+            add(Master, CREDENTIALS, think_us)
         if has_operator:
             add(Operator, (reconfig.CREDENTIAL,), think_us)
         for _ in range(historians):

@@ -56,6 +56,8 @@ class Case:
             quorum can spare.
         disconnecting: the servers with `keepConnections=false`, which makes every election close all connections.
         idle_phases_ms: (from, until) of each time in which the clients only ping.
+        read_only_mode: whether a server without a leader serves reads.
+        far_server: the server that is `far_us` further from all others, or 0.
         socket_bytes: how much a server's socket takes before its client has read any, or 0 for no limit.
     """
 
@@ -98,6 +100,13 @@ class Case:
     disconnecting: tuple[int, ...] = ()
     idle_phases_ms: tuple[tuple[int, int], ...] = ()
     socket_bytes: int = 0
+    read_only_mode: bool = False
+    far_server: int = 0
+
+    @property
+    def far_us(self) -> int:
+        """The delay that distance adds to a message."""
+        return self.tick_ms * 40 if self.far_server else 0
 
     @property
     def servers(self) -> tuple[int, ...]:
@@ -145,6 +154,7 @@ class Case:
             f"{f' {list(self.disconnecting)} keep no connections,' * bool(self.disconnecting)}"
             f"{f' idle during {list(self.idle_phases_ms)} ms,' * bool(self.idle_phases_ms)}"
             f"{f' sockets of {self.socket_bytes} bytes,' * bool(self.socket_bytes)}"
+            f"{f' server {self.far_server} is far,' * bool(self.far_server)}{' read-only mode,' * self.read_only_mode}"
             f" calm from {self.calm_ms / 1000:.3f} s on"
         ]
         if self.program_faults:

@@ -9,7 +9,7 @@ from typing import Final
 from tools.harness.plans import faults as fx
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault
-from tools.harness.plans.typical import typical
+from tools.harness.plans.typical import typical, with_members
 from zkstore.limits import EPOCH_COUNTER_MAX
 
 CLEAN_CHANGES: Final = "clean changes of leader"
@@ -19,9 +19,8 @@ IN_A_ROW: Final = "elections in a row"
 
 
 def clean_changes(case: Case, random: Random) -> Case:
-    """Return a typical case in which the leader hands over, crashes, freezes or is cut off, again and again."""
-    voters = tuple(range(1, random.choice((3, 3, 5)) + 1))
-    observers = random.choice(((), (), (len(voters) + 1,)))
+    """Return a typical case in which one server after another hands over, crashes, freezes or is cut off."""
+    case = with_members(typical(case, random), random, random.choice((3, 3, 5)))
     planned: list[Fault] = []
     at_ms = random.randrange(1_500, 2_000)
     while at_ms < 12_000:
@@ -29,20 +28,18 @@ def clean_changes(case: Case, random: Random) -> Case:
         gap_ms = random.choice((5, 30, 100))
         choices: tuple[list[Fault], ...] = (
             [fx.Resign(at_ms + number * gap_ms) for number in range(random.randint(1, 4))],
-            [fx.Offer(at_ms, random.choice(voters))],
+            [fx.Offer(at_ms, random.choice(case.voters))],
             [fx.Crash(at_ms, LEADER, for_ms, random.choice((0, 1000)), False)],
             [fx.Crash(at_ms, LEADER, for_ms, 0, True)],
             [fx.Pause(at_ms, LEADER, for_ms)],
+            [fx.Pause(at_ms, -1, for_ms)],
             [fx.Partition(at_ms, for_ms, (random.choice((LEADER, LEADER, -1)),))],
         )
         planned += random.choice(choices)
         at_ms += random.randrange(500, 800) + (0 if isinstance(planned[-1], fx.Resign | fx.Offer) else for_ms + 800)
     case = replace(
-        typical(case, random),
+        case,
         plan=CLEAN_CHANGES,
-        voters=voters,
-        observers=observers,
-        drifts_ppm=(0,) * (len(voters) + len(observers)),
         tick_ms=500,
         think_us=random.choice((60_000, 200_000)),
         checkpoint_ms=0,  # A server that needs a snapshot closes its connections.

@@ -106,7 +106,7 @@ def _with_clients(case: Case) -> tuple[Case, list[Fault]]:
     case = replace(case, clients=clients, think_us=think_us, has_operator=random.random() < 0.25)
     planned = _client_faults(_Dice(case, random))
     random = Random(f"sessions of case {seed}")
-    are_local = random.random() < 0.2
+    are_local = random.random() < 0.3
     # They are rare because they send requests nonstop, which nearly doubles the time of a run.
     has_historians = Random(f"historians of case {seed}").random() < 0.15
     has_keeper_users = Random(f"keeper users of case {seed}").random() < 0.3
@@ -114,6 +114,8 @@ def _with_clients(case: Case) -> tuple[Case, list[Fault]]:
     if Random(f"greed of case {seed}").random() < 0.15:  # One removeRecursive would exceed their small limits.
         case = replace(case, greedy_clients=3, keeper_users=0)
     case = replace(case, local_sessions=are_local, upgrades_sessions=are_local and random.random() < 0.8)
+    far_server = random.choice(case.servers) if random.random() < 0.25 else 0
+    case = replace(case, read_only_mode=random.random() < (0.5 if are_local else 0.1), far_server=far_server)
     small_bytes = 200 if case.greedy_clients else 8 << 10  # Only the other cases have large values.
     case = replace(case, socket_bytes=Random(f"sockets of case {seed}").choice((0, 128 << 10, small_bytes)))
     random = Random(f"lines of case {seed}")

@@ -36,8 +36,6 @@ def typical(case: Case, random: Random) -> Case:
         has_operator=False,
         historians=0,
         greedy_clients=0,
-        local_sessions=False,
-        upgrades_sessions=False,
         go_over_ms=0,
         older=(),
         children_created=0,
@@ -48,9 +46,18 @@ def typical(case: Case, random: Random) -> Case:
     )
 
 
+def with_members(case: Case, random: Random, voter_count: int) -> Case:
+    """Return the case with so many voters, any of which the others can spare, and maybe with weights or an observer."""
+    voters, observers = tuple(range(1, voter_count + 1)), random.choice(((), (), (voter_count + 1,)))
+    weights = random.choice(((), (), ((1, 2),)))
+    case = replace(case, voters=voters, observers=observers, is_grouped=bool(weights), weights=weights)
+    return replace(case, drifts_ppm=(0,) * len(case.servers))
+
+
 def sick_disk(case: Case, random: Random) -> Case:
     """Return a typical case in which the leader's disk or a follower's gets slow, or stands still."""
-    case = replace(typical(case, random), think_us=60_000, calm_ms=9_000, epoch_counter_max=EPOCH_COUNTER_MAX)
+    case = with_members(typical(case, random), random, 3)
+    case = replace(case, think_us=60_000, calm_ms=9_000, epoch_counter_max=EPOCH_COUNTER_MAX)
     at_ms, server = random.randrange(1_500, 2_500), random.choice((LEADER, LEADER, -1, -2))
     for_ms = random.choice((1_500, case.calm_ms, case.calm_ms))
     factor = random.choice((30, 300, 2_000)) * 1000 // case.disk_us

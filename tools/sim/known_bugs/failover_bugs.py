@@ -1,24 +1,50 @@
-"""The mutants of connections that outlive an election."""
+"""The mutants of sessions, and of connections that outlive an election."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
+from random import Random
 from typing import Any
 
+from tools.harness.plans.case import Case
 from tools.harness.plans.failover import clean_changes
+from tools.harness.plans.faults import LEADER, Crash, Partition, Pause
 from tools.sim.known_bugs.mutant import Patches, mutant
+from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.commit import Committer
+from zkstore.replica.connection import NO_LEASE_MS, ClientConnection
 from zkstore.replica.failover.writes import HeldWrites
+from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.renewal import Leases
+from zkstore.replica.quorum_contact import QuorumContact
+
+_planted = partial(mutant, origin="planted in zkstore 0.6.0", seeds_max=20, is_bare=False, bias=clean_changes)
+_released = partial(_planted, origin="zkstore 0.6.0")
 
 
-@mutant(
-    "a write that has survived its leader is proposed again",
-    origin="planted in zkstore 0.6.0",
-    violates={"at most once"},
-    seeds_max=20,
-    is_bare=False,
-    bias=clean_changes,
-)
+def _follower_away(case: Case, random: Random, *, is_cut: bool = False, is_local: bool = True) -> Case:
+    """Let a follower stand still, or cut it off, for longer than syncLimit and several times."""
+    faults = [Partition(at, 2_700, (-1,)) if is_cut else Pause(at, -1, 2_700) for at in range(1_500, 12_000, 3_500)]
+    case = replace(clean_changes(case, random), faults=tuple(faults), calm_ms=12_000, think_us=60_000)
+    return replace(case, local_sessions=is_local, upgrades_sessions=is_cut)
+
+
+_follower_cut = partial(_follower_away, is_cut=True)
+
+
+def _busy_leaders_crash(case: Case, random: Random) -> Case:
+    faults = tuple(Crash(at_ms, LEADER, 100, 1000, False) for at_ms in range(1_500, 6_000, 400))
+    case = replace(clean_changes(case, random), faults=faults, calm_ms=6_000, idle_phases_ms=())
+    return replace(case, think_us=20_000, disk_us=4_000, latency_us=2_000)
+
+
+def _overlook_eof(patches: Patches) -> None:
+    patches.set(pending_connections, "on_eof", lambda replica, connection: None)
+    patches.set(ClientConnection, "left_ms", property(lambda self: None, lambda self, left_ms: None))
+
+
+@_planted("a write that has survived its leader is proposed again", violates={"at most once"})
 def doubled_write(patches: Patches) -> None:
     """A server does not find its client's write among the txns that it catches up on. The write happens twice."""
 
@@ -28,14 +54,7 @@ def doubled_write(patches: Patches) -> None:
     claim = patches.set(HeldWrites, "claim", overlook)
 
 
-@mutant(
-    "a held connection misses an event",
-    origin="planted in zkstore 0.6.0",
-    violates={"watch events"},
-    seeds_max=20,
-    is_bare=False,
-    bias=clean_changes,
-)
+@_planted("a held connection misses an event", violates={"watch events"}, bias=_busy_leaders_crash)
 def lost_event(patches: Patches) -> None:
     """The txns that a server catches up on send no events. Its clients never reconnect, so nothing makes up for it."""
 
@@ -46,17 +65,55 @@ def lost_event(patches: Patches) -> None:
     send = patches.set(Committer, "_send_event", send_unless_held)
 
 
-@mutant(
-    "a server that is cut off replies to pings",
-    origin="zkstore 0.5.0",
-    violates={"S3"},
-    seeds_max=20,
-    is_bare=False,
-    bias=clean_changes,
-)
+@_planted("a server that is cut off replies to pings", origin="zkstore 0.5.0", violates={"S3"}, bias=_follower_cut)
 def lying_ping(patches: Patches) -> None:
     """The server replied without a lease. Its client believed that it held its locks, while the others expired it."""
     patches.set(Leases, "begin", lambda self, connection, timeout_ms, since_ms: None)
 
 
-FAILOVER_MUTANTS = (doubled_write, lost_event, lying_ping)
+@_released("an old write comes back", violates={"S5"}, bias=_follower_away)
+def old_write_returns(patches: Patches) -> None:
+    """A server woke from a long pause, and read a write whose client had left. That overwrote a newer value."""
+    patches.set(QuorumContact, "_close_if_out_of_touch", lambda self: None)
+    _overlook_eof(patches)
+
+
+@_released("an upgraded session has no lease", violates={"S3"}, bias=_follower_cut)
+def upgrade_without_lease(patches: Patches) -> None:
+    """A local session got its lease only with the next report. Its server was cut off, and there were two masters."""
+
+    def forget_lease(replica: Any, connection: ClientConnection) -> Any:
+        upgraded, connection.lease_ms = upgrade(replica, connection), NO_LEASE_MS
+        return upgraded
+
+    upgrade = patches.set(sessions, "upgrade", forget_lease)
+
+
+@_released(
+    "a connect that was given up moves the session", violates={"S4"}, bias=partial(_follower_away, is_local=False)
+)
+def abandoned_connect(patches: Patches) -> None:
+    """A server woke, and resumed a session for a closed socket. That closed the client's connection elsewhere."""
+    _overlook_eof(patches)
+
+
+@_released("reads wait for a quorum before the next ping", violates={"S6"})
+def short_lease(patches: Patches) -> None:
+    """Requests were held from a quarter of the timeout on. Clients ping only after a third."""
+
+    def begin_short(self: Leases, connection: ClientConnection, timeout_ms: int, since_ms: int) -> None:
+        begin(self, connection, timeout_ms * 3 // 4, since_ms)
+
+    begin = patches.set(Leases, "begin", begin_short)
+
+
+@_released("a silent leader's clients have no time to move", violates={"S2"})
+def no_time_to_move(patches: Patches) -> None:
+    """Sessions expired on time after a silent leader. Busy kazoo clients, and balanced ones, were still there."""
+    patches.set(Expiry, "restart_timeouts", lambda self, at_ms: None)
+
+
+FAILOVER_MUTANTS = (
+    doubled_write, lost_event, lying_ping, old_write_returns, upgrade_without_lease, abandoned_connect, short_lease,
+    no_time_to_move,
+)  # fmt: skip

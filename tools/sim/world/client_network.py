@@ -2,7 +2,8 @@
 
 A client holds a `SimulatedSocket`. The server's `SimulatedListener` knows the same connection by a number. While a
 server is blocked, bytes are silently delayed, as with TCP retransmission. A server that loses power is silent too. Its
-clients find out by their own timeouts, or when it restarts and resets their connections.
+clients find out by their own timeouts, or when it restarts and resets their connections. While a server stands still,
+its kernel accepts connections, and keeps their bytes and their end of file.
 """
 
 from __future__ import annotations
@@ -93,6 +94,7 @@ class ClientNetwork:
     Attributes:
         counts: the numbers of connections made, of those broken by `cut`, of chunks delivered to servers, and of the
             times that a socket was full.
+        held_reads: the session and the time of each read that a server has made wait for a quorum.
     """
 
     def __init__(self, scheduler: Scheduler, random: Random, socket_bytes: int = 0) -> None:
@@ -104,6 +106,7 @@ class ClientNetwork:
         self._blocked: dict[int, int] = {}
         self._number = 0
         self.counts = dict.fromkeys(("connections", "cut", "bursts", "full"), 0)
+        self.held_reads: list[tuple[int, int]] = []
 
     @property
     def now_us(self) -> int:
@@ -131,6 +134,10 @@ class ClientNetwork:
     def join(self, server: SimulatedListener) -> None:
         """Register a server that clients can connect to, whether or not it is up."""
         self._servers[server.server_id] = server
+
+    def is_open(self, socket_id: int) -> bool:
+        """Return whether a server's kernel has not seen the end of a connection."""
+        return socket_id in self._sockets
 
     def send_to_client(self, socket_id: int, data: bytes) -> int:
         """Send bytes to a client, and return how many its socket has taken. They are dropped if it is gone."""

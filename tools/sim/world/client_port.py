@@ -6,13 +6,17 @@ from collections.abc import Callable
 from typing import Final
 
 from tools.sim.world.client_network import ClientNetwork
+from zkstore.net.clients.client_socket import is_owed_replies
+from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.replica.clients import pending_connections
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.loop import TurnLoop
 from zkstore.replica.replica import Replica
-from zkstore.replica.waiting import ConnectionState
+from zkstore.replica.waiting import ConnectionState, Hold
 
 _FIRST_PORT: Final = 1024
 _PORTS: Final = 60_000
+_NO_READS: Final = frozenset({*WRITES, Opcode.SYNC})
 
 
 class SimulatedClientPort:
@@ -32,6 +36,7 @@ class SimulatedClientPort:
         self._by_socket_id: dict[int, ClientConnection] = {}
         self._socket_id_of: dict[ClientConnection, int] = {}
         self._unread: dict[ClientConnection, bytes] = {}
+        self._unread_eofs: dict[ClientConnection, None] = {}
         self.held_bytes_max = 0
         self.has_sent = False
 
@@ -41,12 +46,12 @@ class SimulatedClientPort:
     @property
     def is_busy(self) -> bool:
         """Whether another turn has something to do."""
-        unread = self._unread
-        return self._replica.turns.is_busy or (bool(unread) and any(not each.is_paused for each in unread))
+        return self._replica.turns.is_busy or any(not each.is_paused for each in (*self._unread, *self._unread_eofs))
 
     def on_accepted(self, socket_id: int) -> None:
         """Open a connection for a new client."""
         connection = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + socket_id % _PORTS))
+        connection.left_ms = None if self._client_network.is_open(socket_id) else self._replica.now_ms
         self._by_socket_id[socket_id] = connection
         self._socket_id_of[connection] = socket_id
 
@@ -66,19 +71,33 @@ class SimulatedClientPort:
                 self._replica.touch(connection.session_id)
 
     def on_closed(self, socket_id: int) -> None:
-        """Close the connection of a client that has gone."""
-        connection = self._by_socket_id.pop(socket_id, None)
-        if connection is not None:
-            del self._socket_id_of[connection]
-            self._unread.pop(connection, None)
-            connection.on_socket_closed()
+        """Put the end of file into a client's socket, behind its bytes."""
+        if socket_id in self._by_socket_id:
+            self._unread_eofs[self._by_socket_id[socket_id]] = None
+
+    def _drop(self, connection: ClientConnection) -> None:
+        socket_id = self._socket_id_of.pop(connection)
+        del self._by_socket_id[socket_id]
+        self._unread.pop(connection, None)
+        self._unread_eofs.pop(connection, None)
+        connection.on_socket_closed()
+        self._client_network.hang_up(socket_id)
 
     def turn(self) -> None:
         """Take one turn, with the input of all sockets that are being read."""
         self.has_sent = False
         self._loop.begin()
-        if self._unread and (readable := [each for each in self._unread if not each.is_paused]):
-            self._replica.receive_all([(each, self._unread.pop(each)) for each in readable])
+        for connection in [each for each in self._unread_eofs if not (each.is_paused or each in self._unread)]:
+            del self._unread_eofs[connection]
+            if is_owed_replies(connection):
+                pending_connections.on_eof(self._replica, connection)
+            else:
+                self._drop(connection)
+        if arrivals := [(each, self._unread.pop(each)) for each in list(self._unread) if not each.is_paused]:
+            reading = [each for each, data in arrivals if _begins_with_read(each, data)]
+            self._replica.receive_all(arrivals)
+            network = self._client_network
+            network.held_reads += [(each.session_id, network.now_us) for each in reading if each.hold is Hold.QUORUM]
         self._loop.finish(())
 
     def settle(self) -> None:
@@ -96,6 +115,12 @@ class SimulatedClientPort:
             rest = data and data[self._client_network.send_to_client(socket_id, data) :]
             connection.out[:], connection.out_bytes = [rest] if rest else [], len(rest)
             self._replica.gate.on_sent(connection)
-            if connection.state == ConnectionState.ENDED and not rest:
-                self.on_closed(socket_id)
-                self._client_network.hang_up(socket_id)
+            is_reset = data and not self._client_network.is_open(socket_id)  # That is a closed socket's answer to data.
+            if is_reset or (connection.state == ConnectionState.ENDED and not rest):
+                self._drop(connection)
+
+
+def _begins_with_read(connection: ClientConnection, data: bytes) -> bool:
+    """Return whether the data begins with a read that has nothing of its own connection to wait for."""
+    is_idle = connection.state is ConnectionState.SERVING and not (connection.waiting or connection.inbox)
+    return is_idle and connection.hold is None and connection.opcode_at(data, 0) not in _NO_READS

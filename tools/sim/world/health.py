@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from typing import Final
 
 from tools.harness.checkers.failover import Period
@@ -57,8 +58,24 @@ class Health:
         blocked, is_late = self._clients.blocked, now_us < self._late_until_us
         reachable = frozenset(running - blocked)
         period = Period(now_us, config, frozenset(self._caught_up), works, epoch, reachable, blocked, is_late)
+        period = period._replace(absent=frozenset(self._absent()), silent_epoch=self._silent_epoch())
         if not self.periods or period[1:] != self.periods[-1][1:]:
             self.periods.append(period)
+
+    def _absent(self) -> Iterator[tuple[int, str]]:
+        for one, node in self._world.nodes.items():
+            if node.host is not None and not (peer := node.host.peer).has_quorum({one}):
+                route = self._world.network.routes.get((one, peer.leader_id or one))
+                reasons = {"paused": node.is_paused, "cut": route and route.blocked, "looking": peer.role == LOOKING}
+                yield from ((one, why) for why, holds in reasons.items() if holds)
+
+    def _silent_epoch(self) -> int:
+        world = self._world
+        epoch, leader = max(world.observer.leaders.items(), default=(0, 0))
+        if leader not in world.nodes:
+            return 0
+        is_cut = all(route.blocked for (sender, _), route in world.network.routes.items() if sender == leader)
+        return epoch if is_cut or world.nodes[leader].is_paused or not world.nodes[leader].has_power else 0
 
     def _is_sound(self, node: Node) -> bool:
         disk, condition = node.disk, node.disk.condition

@@ -6,6 +6,7 @@ all notifications arrive and the servers converge. The history is checked at the
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
@@ -56,7 +57,6 @@ _WORK_ON_US: Final = 2_000_000
 _FINAL_READS_US: Final = 1_000_000
 _QUIET_TICKS: Final = 3
 _ASKED_ONE_IN: Final = 8
-_REPEATS_XIDS: Final = 0.3
 _DIES_WITH_SERVER: Final = 0.2
 _KEEPS_SLICES: Final = 0.4
 _TINY_TURN_NS: Final = 3_000
@@ -147,23 +147,31 @@ class ServingWorld(World):
             historians=case.historians,
             keeper_users=case.keeper_users,
             greedy_clients=case.greedy_clients,
+            masters=(6 if case.upgrades_sessions else 1) if case.clients else 0,
             is_small=case.greedy_clients > 0,
+            balancer=self._balance,
         )
         self.scheduler.call_in(200_000, self.workload.start)
         self._fates = Random(f"fates {case.seed}")
-        for actor in self.workload.actors:
-            actor.client.repeats_xids = self._fates.random() < _REPEATS_XIDS
         for since_ms, until_ms in case.idle_phases_ms:
             self.scheduler.call_at(since_ms * 1000, self.workload.pause, min(until_ms, case.calm_ms) * 1000)
         self.may_lose_sessions = case.plan != CLEAN_CHANGES
         has_older = case.older or any(isinstance(one, Replace | Roll) and not one.is_later for one in case.faults)
-        keeps_connections = len(case.servers) > 1 and not (has_older or case.disconnecting)
-        self._health = Health(self, self.client_network) if case.clients and keeps_connections else None
+        self._keeps_connections = not (has_older or case.disconnecting)
+        self._health = Health(self, self.client_network) if case.clients and len(case.servers) > 1 else None
         self.observer.on_reconfig = self._look
 
     def _look(self, hit: int = 0) -> None:
         if self._health is not None:
             self._health.look(hit)
+
+    def _balance(self, random: Random) -> int:
+        """Pick a server like a balancer, which drops one only when it has not been ready for syncLimit."""
+        case, periods = self.case, self._health.periods if self._health else []
+        since_us = self.scheduler.now_us - 1000 * case.tick_ms * case.sync_limit
+        lately = periods[max(0, bisect_right(periods, since_us, key=lambda period: period.since_us) - 1) :]
+        ready = {one for each in lately for one in each.reachable if (one, "looking") not in each.absent}
+        return random.choice(sorted(ready) or case.servers)
 
     # --- the servers ------------------------------------------------------------------------------
 
@@ -210,6 +218,7 @@ class ServingWorld(World):
             container_check_interval_ms=2_000,
             local_sessions=case.local_sessions,
             local_sessions_upgrading=case.upgrades_sessions,
+            read_only_mode=case.read_only_mode,
             go_over_ms=case.go_over_ms or limits.VERSION_SWITCH_DELAY_MS,
         )
         chance = Random(f"limits {case.seed} {node.server_id}")
@@ -342,13 +351,17 @@ class ServingWorld(World):
                 serve_us=SERVE_US_MAX,
             )
             self.verdict = check(self.history, allowances)
-            self._check_failover()
+            self._check_failover(self.verdict)
         self.counts["full sockets"] += self.client_network.counts["full"]
 
-    def _check_failover(self) -> None:
-        if self._health is not None:
-            checker = FailoverChecker(self.case, self.history, self._health.periods, self.observer)
+    def _check_failover(self, verdict: Verdict) -> None:
+        if self._health is None:
+            return
+        checker = FailoverChecker(self.case, self.history, self._health.periods, self.observer)
+        checker.check_abandoned_writes(verdict.applied)
+        if self._keeps_connections:
             checker.check_sessions(may_lose_some=self.may_lose_sessions)
+            checker.check_local_reads(self.client_network.held_reads)
             if self.case.plan == CLEAN_CHANGES:
                 checker.check_connections_kept()
 

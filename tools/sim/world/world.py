@@ -94,7 +94,8 @@ class World:
         node = self.make_node(server_id, Clock(self.scheduler, drift_ppm, random.randrange(10**6)), random)
         condition = DiskCondition(case.disk_us, case.disk_us)
         node.disk = SimulatedDisk(self.scheduler, Random(f"disk {case.seed} {server_id}"), condition, self._first, node)
-        there, back = ({other: Route(case.latency_us, case.jitter_us) for other in self.nodes} for _ in range(2))
+        delays_us = {one: case.latency_us + case.far_us * (case.far_server in (one, server_id)) for one in self.nodes}
+        there, back = ({one: Route(delay_us, case.jitter_us) for one, delay_us in delays_us.items()} for _ in range(2))
         self.network.join(node, there, back)
         self.observer.watch(server_id, node.disk)
         self.nodes[server_id] = node

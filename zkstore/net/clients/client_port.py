@@ -44,6 +44,7 @@ from zkstore.net.clients.client_socket import (
     ClientSocket,
     Event,
     PortSettings,
+    is_owed_replies,
     is_steady,
     receive_all,
     send_all,
@@ -360,7 +361,7 @@ class ClientPort:
     @compiled
     def _handle_eof(self, client: ClientSocket) -> None:
         """Handle the client's end of file. The client may be gone, or may still be waiting for its replies."""
-        if client.is_half_closed or client.draining_until_ms is not None or not client.is_owed_replies():
+        if client.is_half_closed or client.draining_until_ms is not None or not is_owed_replies(client.connection):
             self._lose(client)
         else:
             client.is_half_closed = True
@@ -418,7 +419,7 @@ class ClientPort:
         if connection.state is _ENDED and not connection.out:
             self._finish(client)
             return
-        if client.is_half_closed and not client.is_owed_replies():
+        if client.is_half_closed and not is_owed_replies(client.connection):
             self._lose(client)
             return
         is_reading = self._replica.gate.on_sent(connection) and not client.is_half_closed

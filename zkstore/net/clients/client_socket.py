@@ -123,17 +123,17 @@ class ClientSocket:
         self.sent_bytes = before + sent - ends[count]
         return sent, True
 
-    def is_owed_replies(self) -> bool:
-        """Return whether the client is still owed any replies."""
-        connection = self.connection
-        has_requests = connection.waiting or connection.hold is not None or connection.state in _BEFORE_REPLY
-        return bool(connection.out or (has_requests and connection.state is not _ENDED))
-
     def discard_input(self) -> None:
         """Discard pending input. Closing with unread bytes sends a reset, which can overtake the last replies."""
         with suppress(OSError):
             for _ in range(_LAST_RECEIVES_MAX):
                 self.socket.recv(limits.RECEIVE_BYTES)
+
+
+def is_owed_replies(connection: ClientConnection) -> bool:
+    """Return whether the client is still owed any replies."""
+    has_requests = connection.waiting or connection.hold is not None or connection.state in _BEFORE_REPLY
+    return bool(connection.out or (has_requests and connection.state is not _ENDED))
 
 
 @compiled

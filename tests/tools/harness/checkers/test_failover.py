@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -12,15 +13,19 @@ from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.plans import plan as planning
 from tools.harness.plans.failover import clean_changes
 from zkstore.consensus import membership
+from zkstore.protocol.opcodes import Opcode
 
 CONFIG = membership.parse("\n".join(f"server.{one}=h{one}:2888:3888" for one in (1, 2, 3)))
 ALL = frozenset(CONFIG.voters)
 WELL = Period(0, CONFIG, ALL, True, 1, ALL, frozenset(), False)
 CUT_OFF = WELL._replace(sound=ALL - {1})
+CASE = replace(clean_changes(planning.make(0), Random(0)), latency_us=300, jitter_us=50, disk_us=100, far_server=0)
 NO_QUORUM = WELL._replace(sound=frozenset({2}))
 
 
-def violated(period: Period, closed_ms: int, expired_ms: int, *, is_dead: bool = False, tried: int = 0) -> set[str]:
+def violated(
+    period: Period, closed_ms: int, expired_ms: int, *later: Period, is_dead: bool = False, tried: int = 0
+) -> set[str]:
     """Check a session of 3 s, at a tick of 0.5 s, that was last active at server 1 at time 0."""
     history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
     channel = history.connected(7, 3_000_000, b"", 1, 0, 0)
@@ -29,9 +34,9 @@ def violated(period: Period, closed_ms: int, expired_ms: int, *, is_dead: bool =
         history.silenced(7, channel.closed_us)
     if tried:
         channel.session.attempts.append((channel.closed_us, tried))
-    history.closings.append(SessionClose(7, 1, expired_ms * 1000, 0, 0, 0))
+    history.closings.append(SessionClose(7, (period, *later)[-1].epoch << 32, expired_ms * 1000, 0, 0, 0))
     history.ended(60_000_000)
-    checker = FailoverChecker(clean_changes(planning.make(0), Random(0)), history, [period], observer)
+    checker = FailoverChecker(CASE, history, [period, *later], observer)
     checker.check_sessions(may_lose_some=True)
     checker.check_connections_kept()
     return {violation.invariant for violation in observer.violations}
@@ -56,3 +61,36 @@ def test_a_client_is_sent_away_in_time_and_before_its_session_expires() -> None:
 
 def test_a_server_of_the_quorum_loses_no_connection() -> None:
     assert violated(WELL, 2_000, 3_300) == {"S4"}
+
+
+def test_after_a_silent_leader_a_session_has_the_sync_limit_and_its_timeout() -> None:
+    silent = CUT_OFF._replace(since_us=1_000_000, epoch=0, silent_epoch=1)
+    later = silent, silent._replace(since_us=1_500_000, is_working=True, has_late_news=True)
+    later += (CUT_OFF._replace(since_us=1_510_000, epoch=2),)
+    verdicts = [violated(WELL, 0, expired_ms, *later, is_dead=True) for expired_ms in (5_900, 6_600, 7_600)]
+    assert verdicts == [{"S2"}, set(), {"S1"}]
+
+
+@pytest.mark.parametrize(
+    ("paused_ms", "is_last", "expected"), [(4_000, True, ["S5"]), (4_000, False, []), (2_000, True, [])]
+)
+def test_a_write_whose_client_has_left_is_not_proposed_after_a_long_pause(
+    paused_ms: int, is_last: bool, expected: list[str]
+) -> None:
+    history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
+    left, other = (history.connected(number, 3_000_000, b"", number, 0, 0) for number in (1, 2))
+    left.closed_us, left.has_sent_eof = 1_000_000, True
+    history.called(left, 1, Opcode.SET_DATA, None, 100_000)
+    history.called(other, 1, Opcode.SET_DATA, None, 5_000_000)
+    periods = [CUT_OFF._replace(absent=frozenset({(1, "paused")})), WELL._replace(since_us=paused_ms * 1000)]
+    applied = {(session_id, 1): (zxid, 0) for zxid, session_id in enumerate((2, 1) if is_last else (1, 2))}
+    FailoverChecker(CASE, history, periods, observer).check_abandoned_writes(applied)
+    assert [violation.invariant for violation in observer.violations] == expected
+
+
+@pytest.mark.parametrize(("period", "expected"), [(WELL, ["S6"]), (CUT_OFF, [])])
+def test_a_read_may_wait_for_a_quorum_only_after_a_fault(period: Period, expected: list[str]) -> None:
+    history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
+    history.connected(7, 3_000_000, b"", 1, 0, 0)
+    FailoverChecker(CASE, history, [period], observer).check_local_reads([(7, 900_000)])
+    assert [violation.invariant for violation in observer.violations] == expected

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from tools.harness.checkers.history import Call, RunHistory
-from tools.harness.clients.client import ClientState, ConnectionHandler, RecordingClient
+from tools.harness.clients.client import ClientSettings, ClientState, ConnectionHandler, RecordingClient
+from tools.harness.habits import LIBRARIES, Habits
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
@@ -119,18 +120,11 @@ class User:
 class Stage:
     """A client, its listener and its server."""
 
-    def __init__(self, credential: bytes | None = None) -> None:
+    def __init__(self, credential: bytes | None = None, **settings: Any) -> None:
         self.world, self.user = World(), User()
         self.history = RunHistory(report_us=0)
-        self.client = RecordingClient(
-            self.world,
-            self.history,
-            Random(1),
-            (1, 2, 3),
-            self.user,
-            timeout_ms=TIMEOUT_MS,
-            credential=credential,
-        )
+        wanted = ClientSettings(TIMEOUT_MS, credential, **settings)
+        self.client = RecordingClient(self.world, self.history, Random(1), (1, 2, 3), self.user, wanted)
         self.client.start()
 
     @property
@@ -160,7 +154,7 @@ def stage() -> Stage:
 
 
 def test_the_first_connection_asks_for_a_new_session(stage: Stage) -> None:
-    assert stage.server.connect_request() == ConnectRequest(0, 0, TIMEOUT_MS, 0, bytes(16), False)
+    assert stage.server.connect_request() == ConnectRequest(0, 0, TIMEOUT_MS, 0, bytes(16), True)
     stage.server.welcome()
     assert stage.client.is_connected
     assert stage.user.heard == ["connected"]
@@ -175,7 +169,7 @@ def test_a_reconnect_asks_another_server_for_the_same_session(stage: Stage) -> N
     assert stage.user.heard == ["connected", call.xid, "lost"]
     second = stage.next_server()
     assert second.server_id != first.server_id
-    assert second.connect_request() == ConnectRequest(0, 77, TIMEOUT_MS, 5, PASSWORD, False)
+    assert second.connect_request() == ConnectRequest(0, 77, TIMEOUT_MS, 5, PASSWORD, True)
 
 
 def test_pings_and_events_do_not_advance_the_last_seen_zxid(stage: Stage) -> None:
@@ -216,6 +210,29 @@ def test_the_client_leaves_a_server_that_is_silent_for_two_thirds_of_the_timeout
     stage.world.pass_time(TIMEOUT_MS)
     assert server.is_closed
     assert stage.user.heard == ["connected", "lost"]
+
+
+@pytest.mark.parametrize("habits", LIBRARIES, ids=lambda habits: habits.name)
+def test_a_client_that_keeps_sending_to_a_frozen_server_stays_only_if_its_library_does(habits: Habits) -> None:
+    stage = Stage(habits=habits)
+    server = stage.welcome()
+    for _ in range(8):
+        if stage.client.is_connected:
+            stage.client.request(Opcode.SYNC, PathRequest(b"/"))
+        stage.world.pass_time(TIMEOUT_MS // 4)
+    assert server.is_closed is (habits.name not in ("kazoo", "Node"))
+    assert any(xid == XID_PING for xid, _, _ in server.requests()) is (habits.name == "Go")
+    stage.world.pass_time(TIMEOUT_MS)
+    assert server.is_closed is (habits.name != "Node")
+
+
+def test_a_java_client_with_one_address_waits_there_for_its_whole_timeout_and_then_gives_its_session_up() -> None:
+    stage = Stage(habits=LIBRARIES[0], one_address=lambda random: 2)
+    stage.welcome()
+    stage.world.pass_time(5 * TIMEOUT_MS // 3)
+    assert [(server.server_id, server.is_closed) for server in stage.world.servers] == [(2, True), (2, False)]
+    stage.world.pass_time(TIMEOUT_MS // 3)
+    assert stage.user.heard == ["connected", "lost", "expired"]
 
 
 def test_the_client_leaves_a_server_that_does_not_complete_the_handshake(stage: Stage) -> None:
