@@ -70,7 +70,8 @@ def find(own: Lineage, other: Lineage) -> Fork | None:
 def _is_foreign(outsider: Lineage, member: Lineage) -> bool:
     """Return whether the member's ensemble cannot have begun with the outsider's data, or with a newer state of it."""
     if not member.config_version:  # It knows of no commit, as after a crash. But it may have begun with an empty tree.
-        began_empty = not member.last_zxid or any(each.sets_members and not each.prev_zxid for each in member.starts)
+        own_starts = {*member.starts} - {*outsider.starts}
+        began_empty = not member.last_zxid or any(each.sets_members and not each.prev_zxid for each in own_starts)
         return began_empty and member.adopted_epoch > 0 and not member.is_outsider
     first_epoch = min([epoch_of(member.config_version), *(each.epoch for each in member.starts if each.sets_members)])
     return outsider.promised_epoch >= first_epoch or lineage.has_commits_of(member, outsider) is False

@@ -268,6 +268,7 @@ async def test_the_data_of_a_standalone_server_can_start_an_ensemble(
         end = leader_of(services).replica.tree.zxid
         await until(lambda: all(service.replica.tree.zxid >= end for service in services.values()))
     for config in configs.values():
+        (config.data_dir / "log-end").unlink()  # It knows the member's epochs.
         store = Store.open(config.data_dir)
         store.log.set_epochs(Epochs(0, 0))
         store.log._put({b"ensemble_id": None})
