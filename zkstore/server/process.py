@@ -77,16 +77,6 @@ async def serve(
 
     signal.signal(signal.SIGHUP, hang_up)
     signal.signal(signal.SIGQUIT, _log_stacks)
-
-    async def obey(service: Service, signals: AsyncIterator[int], waiting: trio.CancelScope) -> None:
-        """Handle signals until one stops the server."""
-        async for number in signals:
-            if number != signal.SIGHUP or not has_terminal():
-                logger.info("%s: shutting down; send it again to exit immediately", signal.Signals(number).name)
-                waiting.cancel()
-                return
-            service.reload()
-
     try:
         is_stopped = False
         while not is_stopped:
@@ -102,7 +92,7 @@ async def serve(
                 with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                     await nursery.start(service.run)
                     async with trio.open_nursery() as waiting:
-                        waiting.start_soon(obey, service, signals, waiting.cancel_scope)
+                        waiting.start_soon(_obey, service, signals, has_terminal, waiting.cancel_scope)
                         waiting.start_soon(_announce, service, config, announce, manager)
                         waiting.start_soon(manager.ping_watchdog)
                         waiting.start_soon(hosts_file.keep_current, config.data_dir)
@@ -123,6 +113,18 @@ async def serve(
         manager.close()
     if leave is not None:
         leave()
+
+
+async def _obey(
+    service: Service, signals: AsyncIterator[int], has_terminal: Callable[[], bool], waiting: trio.CancelScope
+) -> None:
+    """Handle signals until one stops the server."""
+    async for number in signals:
+        if number != signal.SIGHUP or not has_terminal():
+            logger.info("%s: shutting down; send it again to exit immediately", signal.Signals(number).name)
+            waiting.cancel()
+            return
+        service.reload()
 
 
 def _prepare_exit(service: Service, manager: ServiceManager, leave: Callable[[], None] | None) -> None:

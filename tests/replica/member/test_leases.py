@@ -90,6 +90,19 @@ def test_a_follower_that_was_away_prolongs_no_dead_clients_session(ensemble: Ens
     assert TIMEOUT_MS < 5_100 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
 
 
+def test_a_follower_that_wakes_up_reports_no_client_that_it_has_heard_before_its_pause(ensemble: Ensemble) -> None:
+    client = ensemble[FOLLOWER].client(timeout_ms=18_000)
+    ensemble.pass_time(1_000)
+    for _ in range(2):  # The second request waits for the next report.
+        client.send.exists(b"/")
+        ensemble.turn()
+    assert client.session_id in ensemble[FOLLOWER].replica.leases.touched
+    ensemble[FOLLOWER].is_up = False
+    ensemble.pass_time(15_000)
+    ensemble[FOLLOWER].is_up = True
+    assert 15_000 + ms_until(ensemble, lambda: is_gone(ensemble, client)) <= 18_000 + TICK_MS
+
+
 @pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
 @pytest.mark.parametrize("moves", [True, False])
 def test_a_server_that_is_cut_off_sends_its_client_away_in_time(

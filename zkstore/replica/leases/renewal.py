@@ -198,6 +198,7 @@ class Leases:
     def on_resumed(self, paused_ms: int) -> None:
         """Answer no client whose session may have expired in a pause of this process, and blame no voter for it."""
         self.send_away(thirds=2)
+        self._forget_departed()
         self._confirmed_ms = self._replica.now_ms - max(0, self.unconfirmed_ms - paused_ms)
 
     @compiled
@@ -252,8 +253,12 @@ class Leases:
         since_ms = now_ms - voters.peer.settings.sync_ms
         self._passed_on = {ticket: each for ticket, each in self._passed_on.items() if each.sent_ms >= since_ms}
         self._newcomers = [each for each in self._newcomers if each.connection.state is ConnectionState.CONNECTING]
-        if self.unconfirmed_ms >= voters.peer.settings.suspicion_ms:  # A client that has left must not pass for active.
-            self.touched = {each: None for each in self.touched if each in self._replica.by_session}
+        if self.unconfirmed_ms >= voters.peer.settings.suspicion_ms:
+            self._forget_departed()
+
+    def _forget_departed(self) -> None:
+        """Report no client that has left. After a delay, it would pass for being active."""
+        self.touched = {each: None for each in self.touched if each in self._replica.by_session}
 
     def pass_on(self, voters: Voters, touch: Touch, reply: Callable[[Touched], None]) -> None:
         """As the leader, get a quorum for a learner that reaches none by itself."""
