@@ -33,7 +33,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST
 from zkstore.server.host import disk as disks
 from zkstore.server.host.disk import Disk, SyncLatency
-from zkstore.server.host.disk_tasks import Probe, Task, TaskReport
+from zkstore.server.host.disk_tasks import Metadata, Probe, Task, TaskReport
 from zkstore.server.host.machine import RealMachine, WriterThread
 from zkstore.storage import directory as directories
 from zkstore.storage.checkpoint import Checkpoint
@@ -442,6 +442,18 @@ def test_a_closed_disk_writes_to_no_descriptor(disk: Disk, tasks: list[Append], 
         assert disk.submit(tasks) == []
         assert first.tell() == second.tell() == 0
     assert not disk.is_busy
+
+
+def test_a_disk_that_is_closed_with_several_tasks_in_its_queue_does_them_and_ends(disk: Disk, store: Store) -> None:
+    is_running, may_end = threading.Event(), threading.Event()
+    disk.submit([Metadata(lambda: is_running.set() or may_end.wait(DEADLINE_S)), Promise(6), Promise(7)])
+    assert is_running.wait(DEADLINE_S)
+    wake = disk._thread.wake
+    disk._thread.wake = lambda: wake() or may_end.set()
+    closer = threading.Thread(target=disk.close, daemon=True)
+    closer.start()
+    closer.join(DEADLINE_S)
+    assert not closer.is_alive() and store.log.epochs.accepted == 7
 
 
 def commits(pace: SyncLatency, *times_ms: float) -> list[bool]:

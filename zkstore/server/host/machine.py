@@ -87,7 +87,8 @@ class WriterThread:
         while True:
             if disk.has_work():
                 if (tasks := disk.take()) and disk.execute(tasks):
-                    wake_and_wait(self._has_reports.sink, self._has_tasks.descriptor, 0 if disk.has_work() else -1)
+                    may_sleep = not (disk.has_work() or self._is_closing.is_set())  # Its wake-up may be used up.
+                    wake_and_wait(self._has_reports.sink, self._has_tasks.descriptor, -1 if may_sleep else 0)
             elif not self._is_closing.is_set():
                 wake_and_wait(-1, self._has_tasks.descriptor, -1)
             elif not disk.has_work():  # The last tasks may have come since the first look.
