@@ -60,7 +60,9 @@ def test_every_part_is_restored_or_lost_in_every_combination(sample: Sample, all
     assert {"log/ older", "tree/ older", "snapshots/ missing", "log/ older, tree/ older"} <= told
     assert len(told) > 3**3
     may_be_older = {damage.file for damage in all_ if damage.may_be_older}
-    assert all("log/ older" in text and "tree/" in text and "snapshots/" in text for text in may_be_older)
+    for text in may_be_older:
+        assert "log/ older" in text or ("log/ missing, tree/ older" in text and "clean older" in text)
+        assert "tree/" in text and "snapshots/" in text and "log-end" in text
     assert may_be_older
 
 
