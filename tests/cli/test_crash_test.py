@@ -30,9 +30,11 @@ from zkstore.testing.servers import Server
 pytestmark = pytest.mark.thorough
 
 _ACKNOWLEDGES_WITHOUT_WRITING = """
+from zkstore.storage.end_marker import EndMarker
 from zkstore.storage.journal import Journal
 Journal.write = lambda *_: None
-# A checkpoint that is ahead of the log would make the server notice the loss first, and refuse to start.
+# A marker or a checkpoint that is ahead of the log would make the server notice the loss first, and refuse to start.
+EndMarker.write = lambda *_: None
 import sys
 if "serve" in sys.argv:
     sys.argv += ["--checkpoint-txns=100000000", f"--history-bytes-max={1 << 32}"]
