@@ -31,4 +31,5 @@ def test_no_write_waits_for_a_disk_that_stands_still(server: int) -> None:
 @pytest.mark.python_alone
 def test_a_server_that_waits_for_its_own_disk_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(core, "LATE_DISK_MS", 60_000)
-    assert "D1" in {violation.invariant for violation in simulation.run(stalled(LEADER)).violations}
+    follower = stalled(-1)  # A leader would hand over, which can end the wait just in time.
+    assert "D1" in {violation.invariant for violation in simulation.run(follower).violations}
