@@ -33,7 +33,7 @@ def test_every_write_is_tracked_until_the_reader_sees_it(tmp_path: Path) -> None
         server.wait_until_serving()
         result = lag.run(server.address, server.address, 500, 0.4)
         assert server.processor_s() > 0
-        assert server.peak_mib() >= server.memory().resident_mib
+        assert 0 < server.memory().anonymous_mib < server.peak_mib()  # The resident size may grow between the reads.
     assert 0 < result.txns <= 200
     assert result.p50_ms <= result.p99_ms <= result.longest_ms
 
