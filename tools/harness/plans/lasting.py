@@ -10,7 +10,7 @@ from tools.harness.plans import faults as fx
 from tools.harness.plans import middleboxes
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault
-from tools.harness.plans.typical import typical
+from tools.harness.plans.typical import typical, with_members
 from zkstore.limits import EPOCH_COUNTER_MAX
 
 LASTING: Final = "a fault lasts"
@@ -38,11 +38,12 @@ _SYNC_LIMITS: Final = 8  # how long a fault lasts
 def lasting_fault(case: Case, random: Random, kind: str | None = None) -> Case:
     """Return a case with one such fault. Often an election falls into it, or it begins during one."""
     kind = kind or random.choice((*KINDS, *middleboxes.KINDS))
-    voters = tuple(range(1, random.choice((3, 3, 3, 5)) + 1))
+    has_clients = case.clients and Random(f"lasting clients {case.seed}").random() < 0.4
+    case = with_members(typical(case, random), random, random.choice((3, 3, 3, 5)))
     tick_ms = random.choice((1_000, 2_000))
     sync_limit = 5 if kind == LONG_CATCH_UP else random.choice((3, 5, 5))
     sync_ms, at_ms = tick_ms * sync_limit, random.randrange(2 * tick_ms, 3 * tick_ms)
-    server = -1 if kind in (LONG_CATCH_UP, DEAF) else random.choice((LEADER, LEADER, *voters))
+    server = -1 if kind in (LONG_CATCH_UP, DEAF) else random.choice((LEADER, LEADER, *case.servers))
     planned: list[Fault] = [fx.Lasting(at_ms, server, kind)]
     if kind in middleboxes.KINDS:
         planned = middleboxes.with_elections(fx.Middlebox(at_ms, server, _SYNC_LIMITS * sync_ms, kind), sync_ms, random)
@@ -50,16 +51,12 @@ def lasting_fault(case: Case, random: Random, kind: str | None = None) -> Case:
         for election_ms in (at_ms + random.randrange(-30, 30), at_ms + random.randrange(3 * sync_ms, 4 * sync_ms)):
             crash = fx.Crash(election_ms, LEADER, random.randrange(10, 200), 1000, False)
             planned += random.choice(([], [fx.Resign(election_ms)], [crash]))
-    # A long catch-up needs writes at a known rate.
-    has_clients = case.clients and kind != LONG_CATCH_UP and Random(f"lasting clients {case.seed}").random() < 0.4
     return replace(
-        typical(case, random),
+        case,
         plan=LASTING,
-        voters=voters,
-        drifts_ppm=(0,) * len(voters),
         tick_ms=tick_ms,
         sync_limit=sync_limit,
-        clients=5 if has_clients else 0,
+        clients=5 if has_clients and kind != LONG_CATCH_UP else 0,  # That needs writes at a known rate.
         think_us=tick_ms * 1000,
         keeper_users=0,
         asks=(),

@@ -8,7 +8,7 @@ from typing import Final
 
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import LEADER, Fault, Replace, Roll
-from tools.harness.plans.typical import typical
+from tools.harness.plans.typical import typical, with_members
 
 LAST_NUMBER: Final = (1 << 31) - 1
 """The last sequence number. After it, a queue's numbers turn negative or restart at 0."""
@@ -54,10 +54,11 @@ ROLLING_ONLY: Final = "replaced in peace"
 def rolling_only(case: Case, random: Random) -> Case:
     """Return a typical case with a rolling upgrade and a rolling downgrade."""
     down_ms, crashes = random.choice((100, 700)), random.random() < 0.5
+    case = with_members(typical(case, random), random, 3)
     return replace(
-        typical(case, random),
+        case,
         go_over_ms=200,
-        older=(1, 2, 3),
+        older=case.servers,
         plan=ROLLING_ONLY,
         faults=(Roll(1_500, down_ms, True, crashes), Roll(6_500, down_ms, False, crashes)),
     )
