@@ -58,7 +58,7 @@ def test_what_the_disk_loses_is_dropped() -> None:
 def test_a_failed_truncation_leaves_the_log_as_it_was() -> None:
     script = Script(*CHAIN)
     script.core.truncate((2, CHAIN[1].crc))
-    script.core.fail(fx.TruncateLog(2))
+    script.core.fail(fx.TruncateLog(2, CHAIN[1].crc))
     assert script.core.end[0] == 4 and script.all(fx.Dropped) == []
     assert script.core.is_end(3)
 

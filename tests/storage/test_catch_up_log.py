@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,8 +13,10 @@ from tests.storage.histories import History, create, rewrite_segment
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.protocol.segment import Segment
 from zkstore.storage.catch_up_log import CatchUpLog
+from zkstore.storage.damage import LOG
 from zkstore.storage.log import Log
 from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.store import Store
 
 EPOCH = 1 << 32
 
@@ -142,3 +145,37 @@ def test_what_was_fetched_before_a_truncation_is_not_returned(log: Log, history:
     wait_until(lambda: found.prefetch(0, 1 << 20))
     log.truncate_after(history.segments[1].last_zxid)
     assert found.read(0, 1 << 20) == history.segments[:2]
+
+
+@pytest.mark.parametrize("damaged", [(1,), (2,), (1, 2), (1, 2, 3)])
+def test_damaged_uncommitted_segments_can_be_sent_and_truncated(
+    tmp_path: Path, history: History, damaged: tuple[int, ...]
+) -> None:
+    with closing(Log(tmp_path)) as log:
+        log.append(history.segments)
+    for number in damaged:
+        rewrite_segment(tmp_path, number, b"nothing of the kind")
+    tail, complaints = history.segments[1:], list[str]()
+    with closing(Log(tmp_path)) as log:
+        found = CatchUpLog(log, complaints.append, lambda: [(segment, None) for segment in tail])
+        for segment in tail:
+            assert found.read(segment.prev_zxid, 1 << 20)[0] == segment
+            assert found.end_at_or_before(segment.last_zxid - 1) == (segment.prev_zxid, segment.prev_crc)
+        assert complaints and found.read(0, 1 << 20) == []
+        end = tail[0].last_zxid, tail[0].crc
+        log.truncate_after(*end)
+        assert found.end_at_or_before(3 * EPOCH) == end
+        assert found.read(end[0], 0) == []
+        log.append(tail[1:])
+        assert list(log.read(tail[1].last_zxid)) == tail[2:]
+
+
+def test_a_checkpoint_can_end_with_a_damaged_segment(tmp_path: Path, history: History) -> None:
+    with closing(Store.open(tmp_path)) as store:
+        store.append(history.segments)
+    rewrite_segment(tmp_path / "log", 2, b"nothing of the kind")
+    damaged = history.segments[2]
+    with closing(Store.open(tmp_path)) as store:
+        store.begin_checkpoint()
+        store.finish_checkpoint(damaged.last_zxid, 0, {})
+        assert store.checkpoint_mark.crc == damaged.crc and store.damage.places == [LOG]

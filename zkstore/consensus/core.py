@@ -252,7 +252,7 @@ class Core:
         self.end = point
         while self._ends and self._ends[-1] > point[0]:
             self._ends.pop()
-        self._enqueue(TruncateLog(point[0]), point)
+        self._enqueue(TruncateLog(*point), point)
 
     def install_begin(self, zxid: int, crc: int, digest: int) -> None:
         """Start installing a snapshot from the leader."""

@@ -106,6 +106,7 @@ class TruncateLog(NamedTuple):
     """Remove every segment that ends after `zxid` from the log."""
 
     zxid: int
+    crc: int | None = None  # The CRC at `zxid`, in case the disk cannot read that segment.
 
 
 class InstallBegin(NamedTuple):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, TypeAlias
 
 from zkstore.common import failpoints
@@ -16,6 +16,9 @@ from zkstore.storage.segment_chain import SegmentEnd
 _WAIT_S: Final = 0.02  # Enough for a read from a healthy disk. A slower one is picked up at the leader's next tick.
 _FETCHES_KEPT: Final = 8
 
+Uncommitted: TypeAlias = Callable[[], Iterable[tuple[Segment, object]]]
+"""Returns a replica's `pending`: the segments that it holds until their commit."""
+
 _Key: TypeAlias = tuple[int, int, RewrittenRange | None]
 _Fetch: TypeAlias = BackgroundCall[tuple[SegmentEnd | None, list[Segment]]]
 
@@ -27,13 +30,17 @@ class CatchUpLog:
     snapshot instead, which has its own checksum and does not depend on them. Shutting down would not help: this server
     would be elected again, and fail again. `on_damage` is called once for each damaged position.
 
+    No snapshot has the `uncommitted` segments, and an election must be able to send, commit or truncate them. So their
+    copies in memory stand in for damaged ones.
+
     After `prefetch`, the answers for that zxid come from memory. Without it, they are read in the caller's thread.
     """
 
-    def __init__(self, log: Log, on_damage: Callable[[str], None]) -> None:
+    def __init__(self, log: Log, on_damage: Callable[[str], None], uncommitted: Uncommitted = tuple) -> None:
         self._log = log
         self._on_damage = on_damage
-        self._damaged_zxid = 0  # the newest zxid at which damage was found
+        self._uncommitted = uncommitted
+        self._damage = log.generation, 0
         self._fetches: dict[_Key, _Fetch] = {}
 
     @property
@@ -45,6 +52,12 @@ class CatchUpLog:
     def end(self) -> SegmentEnd:
         """The last zxid and the CRC of the newest segment."""
         return self._log.end
+
+    @property
+    def _damaged_zxid(self) -> int:
+        """The newest zxid at which damage was found, or 0. A truncation may have removed the damage."""
+        generation, zxid = self._damage
+        return zxid if generation == self._log.generation else 0
 
     def prefetch(self, zxid: int, bytes_max: int) -> bool:
         """Read the segments after `zxid` in a thread, unless they are in memory. Return whether they are there."""
@@ -72,19 +85,23 @@ class CatchUpLog:
         """
         fetch = self._fetches.get(self._key(zxid))
         is_fetched = fetch is not None and fetch.wait() and zxid >= self._log.start.zxid
-        return fetch.result()[0] if fetch is not None and is_fetched else self._find_end(zxid)
+        end = fetch.result()[0] if fetch is not None and is_fetched else self._find_end(zxid)
+        if end is None and (held := self._from_memory(zxid)):
+            end = SegmentEnd(held[0].prev_zxid, held[0].prev_crc)
+        rewritten = self._log.rewritten
+        return None if end is not None and rewritten is not None and rewritten.contains(end.zxid) else end
+
+    def _from_memory(self, after_zxid: int) -> list[Segment]:
+        """Return the log's next segment after `after_zxid`, if it is uncommitted."""
+        if not self.start.zxid <= after_zxid < self.end.zxid:
+            return []
+        return [segment for segment, _ in self._uncommitted() if segment.prev_zxid <= after_zxid < segment.last_zxid]
 
     def _find_end(self, zxid: int) -> SegmentEnd | None:
         if zxid < self._damaged_zxid:
             return None
         try:
-            segment_end = self._log.end_at_or_before(zxid)
-            renewed = self._log.rewritten
-            return (
-                None
-                if segment_end is not None and renewed is not None and renewed.contains(segment_end.zxid)
-                else segment_end
-            )
+            return self._log.end_at_or_before(zxid)
         except DamageError as error:
             if zxid >= self._log.stored_start().zxid:  # Otherwise the segment has just been purged.
                 self._report_damage(error)
@@ -93,7 +110,8 @@ class CatchUpLog:
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         """Like `Log.read_some`, but return an empty list if the next segment is purged or damaged."""
         fetch = self._fetches.pop(self._key(after_zxid), None)
-        return fetch.result()[1] if fetch is not None and fetch.wait() else self._read(after_zxid, bytes_max)
+        segments = fetch.result()[1] if fetch is not None and fetch.wait() else self._read(after_zxid, bytes_max)
+        return segments or self._from_memory(after_zxid)
 
     def _read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         failpoints.hit("sync.history_read")
@@ -107,7 +125,7 @@ class CatchUpLog:
     def _report_damage(self, error: DamageError) -> None:
         damaged_zxid = error.zxid or self._log.end.zxid  # A damaged page does not say which segments it held.
         if damaged_zxid > self._damaged_zxid:
-            self._damaged_zxid = damaged_zxid
+            self._damage = self._log.generation, damaged_zxid
             self._on_damage(
                 f"{error.where}: the history is damaged at zxid {damaged_zxid:#x}. The served data is intact; servers"
                 " that need this part get a snapshot"

@@ -295,12 +295,18 @@ class Log:
         self.start = start or self.start
         return count
 
-    def truncate_after(self, zxid: int) -> None:
+    def truncate_after(self, zxid: int, known_crc: int | None = None) -> None:
         """Remove every segment after `zxid`, which must be the end of a segment or the log's start.
 
         A learner does this if its newest segments were never committed. Raises StorageError for any other `zxid`.
+        With the `known_crc` at `zxid`, it works even if the segment there is damaged.
         """
-        crc = self.crc_at(zxid)
+        try:
+            crc = self.crc_at(zxid)
+        except DamageError:
+            if known_crc is None:
+                raise
+            crc = known_crc
         if crc is None:
             raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be truncated there", where=self.path)
         with self._going_back():

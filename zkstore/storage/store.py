@@ -45,7 +45,7 @@ from zkstore.storage import (
 )
 from zkstore.storage import directory as directory_
 from zkstore.storage import snapshots as snapshots_
-from zkstore.storage.catch_up_log import CatchUpLog
+from zkstore.storage.catch_up_log import CatchUpLog, Uncommitted
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.damage import CHECKPOINT, LOG, KnownDamage, Part, Place
@@ -310,7 +310,12 @@ class Store:
         self, zxid: int, digest: int, sessions: dict[int, SessionRecord], counts: TreeCounts | None = None
     ) -> None:
         """Commit and sync the checkpoint at `zxid`, the end of a segment. Raises DiskFullError and GivenUpError."""
-        crc = self.log.crc_at(zxid)
+        try:
+            crc = self.log.crc_at(zxid)
+        except DamageError as error:  # The next segment has that CRC too, and an election may wait for this checkpoint.
+            self.report_damage(error)
+            end = self.log.end_at_or_before(zxid)
+            crc = end.crc if end is not None and end.zxid == zxid else None
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
         mark = ImageMark(zxid, digest, crc)
         self._has_checkpoint_overflowed = self.checkpoint.finish(mark, sessions, counts, self.snapshots.urgency)
@@ -407,9 +412,9 @@ class Store:
         elif self.damage.add(place):
             logger.error("the %s is damaged. %s. Keep the server running: it repairs this itself", place, text)
 
-    def catch_up_log(self) -> CatchUpLog:
+    def catch_up_log(self, uncommitted: Uncommitted = tuple) -> CatchUpLog:
         """Return a view of the log for learners, which reports the damage that it meets."""
-        return CatchUpLog(self.log, lambda text: self.report_damage(text, LOG))
+        return CatchUpLog(self.log, lambda text: self.report_damage(text, LOG), uncommitted)
 
     def report_repair(self, place: Place, how: str) -> None:
         """Log that damage is gone."""

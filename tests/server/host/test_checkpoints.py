@@ -14,11 +14,17 @@ import trio.testing
 
 from tests.server.host.passing_time import pass_time
 from tests.storage.histories import SESSION, History, create, same, send, set_data, tree_at
+from tools.harness.turns import SteppingClock
 from zkstore.errors import DamageError, DiskFullError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import MULTI, MultiTxn
+from zkstore.replica.replica import Replica
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.standalone import standalone_member
 from zkstore.server.host.checkpoints import Checkpoints
-from zkstore.server.host.machine import RealMachine
+from zkstore.server.host.host import Host
+from zkstore.server.host.machine import RealMachine, WriterThread
+from zkstore.server.host.peers import NoPeers
 from zkstore.server.runtime import memory
 from zkstore.storage import history_archive
 from zkstore.storage.store import HistoryGauge, Store
@@ -534,3 +540,20 @@ async def test_changes_all_over_a_large_tree_wait_for_up_to_three_intervals(
         await pass_time(mock_clock, 1)
         assert checkpoint_zxid(store) == expected
     nursery.cancel_scope.cancel()
+
+
+async def test_a_standalone_server_keeps_its_lineage_through_a_purge(
+    store: Store, history: History, fill: Fill
+) -> None:
+    replica = Replica(
+        Tree.new(), ReplicaSettings(), now_ms=0, time_ms=0, last_crc=0, clock=SteppingClock(), make_password=bytes
+    )
+    machine, member = RealMachine(store), standalone_member(replica)
+    checkpoints = Checkpoints(history.tree, machine, checkpoint_txns=10)
+    Host(member, machine, checkpoints, NoPeers(), WriterThread, machine.open_marker).close()
+    store.history_bytes_max = 1
+    for _ in range(3):
+        fill(5)
+        assert await checkpoints.write(with_snapshot=True)
+    assert store.log.start.zxid > 0
+    assert [(start.epoch, start.prev_zxid) for start in store.log.epoch_starts] == [(0, 0)]

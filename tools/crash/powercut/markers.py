@@ -65,7 +65,7 @@ class _StoragePatches:
         replace(Log, "set_epochs", marked("promise", _promises))
         replace(Log, "set_enrolment", marked("promise", lambda self, enrolment: (*self.epochs, enrolment)))
         replace(Log, "set_ensemble_id", marked("belong", lambda _, ensemble_id: ensemble_id))
-        replace(Log, "truncate_after", marked("cut", lambda _, zxid: zxid))
+        replace(Log, "truncate_after", marked("cut", lambda _, zxid, crc=None: zxid))
         replace(Log, "drop_before", marked("drop", lambda _, zxid, *__, **___: zxid))
         replace(Snapshots, "take", self._taking)
         replace(Snapshots, "remove", marked("remove", lambda _, zxid: zxid))

@@ -29,7 +29,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST
 from zkstore.server.host.interfaces import Row, Sessions
 from zkstore.storage import damage
-from zkstore.storage.catch_up_log import CatchUpLog
+from zkstore.storage.catch_up_log import CatchUpLog, Uncommitted
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, KnownDamage, Part, Place
 from zkstore.storage.directory import VersionState
 from zkstore.storage.log_metadata import Epochs
@@ -180,7 +180,7 @@ class SimulatedLog:
         self.end = _end_of(segment)
         self._added_bytes += len(segment.data)
 
-    def truncate_after(self, zxid: int) -> None:
+    def truncate_after(self, zxid: int, known_crc: int | None = None) -> None:
         if self.crc_at(zxid) is None:
             raise StorageError(f"no segment ends at {zxid:#x}")
         self.write(lambda: self.cut(zxid))
@@ -188,6 +188,7 @@ class SimulatedLog:
     def cut(self, zxid: int) -> list[Segment]:
         """Move the segments after `zxid` to `removed`, and return that."""
         index = self._index_after(zxid)
+        self.generation += 1
         self.removed += self.segments[index:]
         self._keep(self.segments[:index])
         return self.removed
@@ -241,9 +242,12 @@ def _end_of(segment: Segment) -> SegmentEnd:
 class _CatchUpLog(CatchUpLog):
     """The server's own view of the log, which reads without threads here."""
 
-    def __init__(self, disk: SimulatedDisk) -> None:
-        super().__init__(cast("Any", disk.log), lambda text: disk.report_damage(DamageError(text, where=Part.LOG)))
+    def __init__(self, disk: SimulatedDisk, uncommitted: Uncommitted) -> None:
+        super().__init__(cast("Any", disk.log), self._report, uncommitted)
         self._disk = disk
+
+    def _report(self, text: str) -> None:
+        self._disk.damage.add(LOG)
 
     def prefetch(self, zxid: int, bytes_max: int) -> bool:
         return zxid >= self.end.zxid or not self._disk.stall_us
@@ -350,8 +354,8 @@ class SimulatedDisk:
         files.checkpoint, files.clean_zxid, self.checkpoint_mark = image, 0, image.mark if image else None
         return Recovered(tree, log.last(), RecoveryReport("checkpoint", mark.zxid, replay.segments))
 
-    def catch_up_log(self) -> CatchUpLog:
-        return _CatchUpLog(self)
+    def catch_up_log(self, uncommitted: Uncommitted = tuple) -> CatchUpLog:
+        return _CatchUpLog(self, uncommitted)
 
     def tail(self, recovered: Recovered) -> list[Segment]:
         return self.log.read_some(recovered.tree.zxid)

@@ -18,7 +18,6 @@ from zkstore.consensus import reconfiguration
 from zkstore.consensus.membership import Membership, ServerLine, parse_member
 from zkstore.errors import ConfigError
 from zkstore.protocol.messages import ENROLLED
-from zkstore.storage.damage import LOG
 
 _GHOST_LINK = -1
 
@@ -154,14 +153,6 @@ def lose_servers(world: NodeWorld) -> None:
             left.discard(server_id)
             world.nodes[server_id].crash(0)
             world.nodes[server_id].is_lost = True
-
-
-def restart_damaged_servers(world: NodeWorld) -> None:
-    """Restart the servers that still take their healed logs for damaged, unless the others can do without them."""
-    for node in world.nodes.values():
-        if node.host is not None and LOG in node.disk.damage and not _can_spare(world, node):
-            node.crash(0)
-            node.boot()
 
 
 def _inject_disk_fault(

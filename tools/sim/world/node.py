@@ -53,7 +53,6 @@ from zkstore.protocol.messages import (
 from zkstore.protocol.segment import Segment
 from zkstore.server.host.disk_tasks import Task
 from zkstore.server.host.interfaces import Links
-from zkstore.storage.damage import LOG
 
 CODE_ERRORS: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
 """The exceptions that indicate a bug in the server's code."""
@@ -275,9 +274,7 @@ class Node:
 
     def _on_error(self, error: Exception) -> None:
         """End the process. Only a bad disk excuses that, and then the server is started again."""
-        disk = self.disk
-        cannot_truncate = isinstance(error, InvariantError) and error.text.endswith("is damaged") and LOG in disk.damage
-        if cannot_truncate or (isinstance(error, StorageError) and (disk.condition.is_full or not disk.trusted)):
+        if isinstance(error, StorageError) and (self.disk.condition.is_full or not self.disk.trusted):
             self.trace(LIFE, f"exits: {error}")
             self.crash(0)
             self.world.scheduler.call_in(_RESTART_US, self.boot)

@@ -218,7 +218,6 @@ class World:
             node.boot()
         if self.case.loses_servers:
             fault_injection.lose_servers(self)
-        fault_injection.restart_damaged_servers(self)
         self._probe()
 
     def _probe(self) -> None:
@@ -234,7 +233,7 @@ class World:
         node = self.find(LEADER)
         if node is not None and node.do(lambda host: host.write(1, 20)) and self._probed_from < 0:
             self._probed_from = len(observer.committed)
-        self.scheduler.call_in(_PROBE_US, self._probe)
+        self.scheduler.call_in(_PROBE_US + 4 * self.case.far_us, self._probe)  # The write must have reached them all.
 
     def _state(self) -> str:
         texts = []

@@ -60,7 +60,8 @@ def check_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
 def truncation_point(core: Core, leader: int, epoch: int, zxid: int) -> LogPosition | None:
     """Return the last segment end at or before `zxid`, to truncate to.
 
-    If that would discard committed txns, or the log is corrupt there, end the role or the server, and return None.
+    If that would discard committed txns, end the role or the server, and return None. Damage on disk is no obstacle,
+    because `history` also has the uncommitted segments in memory.
     """
     point = core.history.end_at_or_before(zxid)
     if point is not None and core.known_committed <= point[0]:

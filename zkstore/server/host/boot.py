@@ -64,7 +64,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
 def join_new_ensemble(config: Config, ensemble: EnsembleConfig, store: Store, member: Member) -> None:
     """Turn a member that followed an Apache ensemble into a member of the ensemble that has replaced it."""
     settings, state = startup.peer_state(_configured(config, ensemble, store), store, member.replica.tree)
-    member.take_over(settings, ensemble.membership, state, store.catch_up_log())
+    member.take_over(settings, ensemble.membership, state, store.catch_up_log(lambda: member.replica.pending))
     startup.record_version(store, member)
 
 

@@ -74,6 +74,7 @@ class Checkpoints:
     """Keeps a store's checkpoint close behind its in-memory tree.
 
     Attributes:
+        before_purge: runs in a thread before the log may lose its oldest segments.
         duration_ms: how long checkpoints took.
         lock: held while the checkpoint is written, copied or replaced.
         scrubbed: what a scrub is reading. Routine work leaves that unchanged, unless the log grows too much.
@@ -83,6 +84,7 @@ class Checkpoints:
     def __init__(
         self, tree: Tree, machine: Machine, *, checkpoint_txns: int, snapshot_every_s: float = SNAPSHOT_EVERY_S
     ) -> None:
+        self.before_purge: Callable[[], None] | None = None
         self.duration_ms = Summary()
         self.lock = machine.tree_lock
         self.scrubbed: Place | None = None
@@ -389,6 +391,8 @@ class Checkpoints:
                     return
 
     async def _run_step(self, step: Step) -> None:
+        if step is Step.PURGE and self.before_purge is not None:
+            await self._in_thread(self.before_purge)
         match step:
             case Step.REMOVE_DAMAGED_SNAPSHOTS:
                 await self._in_thread(self._machine.remove_damaged_snapshots)

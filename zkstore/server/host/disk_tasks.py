@@ -133,7 +133,7 @@ class Writer:
                 log.set_ensemble_id(task.ensemble_id)
             case effects.TruncateLog():
                 failpoints.hit("sync.cut.before")
-                log.truncate_after(task.zxid)
+                log.truncate_after(task.zxid, task.crc)
             case effects.InstallBegin():
                 self.close()
                 self._incoming = task, self._store.begin_incoming()

@@ -118,6 +118,8 @@ class Host:
         self._marker: Marker | None = None if is_standalone else open_marker()
         self._marked_zxid = -1
         self._checkpoints = checkpoints
+        if is_standalone:
+            checkpoints.before_purge = partial(startup.record_lineage, machine.store)
         self.batching = Batching(member, self.run_effects, machine.precise_ns)
         self._disk_tasks: list[Task] = []
         self._probe_at_ms: int | None = None

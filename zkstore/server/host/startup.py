@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from zkstore.consensus import lineage, local_config
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.settings import DurableState, PeerSettings
-from zkstore.errors import DiskFullError
+from zkstore.errors import DiskFullError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.model.zxid import epoch_of
 from zkstore.replica import standalone
@@ -65,7 +65,7 @@ def ensemble_member(
         # The data was imported or comes from a standalone server. One server decided all of it, including its epochs.
         log.set_epochs(Epochs(epoch, epoch))
     settings, state = peer_state(configured, store, recovered.tree)
-    history, tail = store.catch_up_log(), store.tail(recovered)
+    history, tail = store.catch_up_log(lambda: replica.pending), store.tail(recovered)
     member = make(settings, configured.lines, state, history, replica, tail, names_members=not configured.is_apaches)
     record_version(store, member)
     return member
@@ -93,6 +93,12 @@ def _epoch_starts(store: HostStore) -> lineage.EpochStarts:
     log = store.log
     _, after_zxid = log.rewritten if log.rewritten and log.takeover_state is not None else (0, 0)
     return lineage.recover(log.epoch_starts, store.catch_up_log(), after_zxid)
+
+
+def record_lineage(store: HostStore) -> None:
+    """Store the lineage of a standalone server's log, which shows a fork if the server meets an ensemble later."""
+    with suppress(StorageError):  # A full disk needs its purge more.
+        store.log.set_epoch_starts(_epoch_starts(store))
 
 
 def record_version(store: HostStore, member: Member, *, is_ending: bool = False) -> None:

@@ -125,10 +125,10 @@ def _snapshot_removal_not_synced(patch: Patch) -> None:
 
 
 def _truncation_keeps_generation(patch: Patch) -> None:
-    def cut(self: Log, zxid: int) -> None:
+    def cut(self: Log, zxid: int, known_crc: int | None = None) -> None:
         with patch.context() as once:
             once.setattr(Log, "_end_generation", Log._flush)
-            cutting(self, zxid)
+            cutting(self, zxid, known_crc)
 
     cutting = Log.truncate_after
     patch.setattr(Log, "truncate_after", cut)

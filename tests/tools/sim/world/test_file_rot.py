@@ -21,12 +21,14 @@ def test_a_server_starts_after_a_scrub_whichever_file_has_rotted(file: str) -> N
     assert (world.observer.violations, world.counts["scrubs"], world.nodes[1].is_damaged) == ([], 1, False)
 
 
-def test_the_others_go_on_if_the_longest_log_has_rotted_after_its_commit_point() -> None:
+@pytest.mark.parametrize("second_down_ms", [3_000, 9_000])
+def test_writes_go_on_if_the_longest_log_has_rotted_after_its_commit_point(second_down_ms: int) -> None:
     asks = (LeaderRequest(1_000, 1, 20), LeaderRequest(1_510, 1, 20), LeaderRequest(9_000, 1, 20))
     faults = (
         fx.Partition(1_500, 100, (fx.LEADER,)),
         fx.FileRot(1_550, fx.LEADER, fx.SEGMENT, 999, 400, 10),
-        *(fx.Crash(1_560, other, 3_000, 0, True) for other in (-1, -2)),
+        fx.Crash(1_560, -1, 3_000, 0, True),
+        fx.Crash(1_560, -2, second_down_ms, 0, True),
     )
     case = replace(plan.make(0, 3, is_bare=True), observers=(), spares=(), drifts_ppm=(0,) * 3, is_grouped=False)
     world = World(replace(case, faults=faults, asks=asks, calm_ms=9_500, loses_servers=False))
