@@ -57,6 +57,19 @@ class Authority:
         )
         return path
 
+    def client_of_intermediate(self, name: str, intermediate_until: datetime) -> Path:
+        """Issue a client certificate that outlasts the intermediate authority in its chain."""
+        middle = self._ca.create_child_ca()
+        key = load_pem_private_key(self._ca.private_key_pem.bytes(), None)
+        assert isinstance(key, ec.EllipticCurvePrivateKey)
+        long = x509.load_pem_x509_certificate(middle.cert_pem.bytes())
+        times = long.not_valid_before_utc, intermediate_until
+        short = x509.CertificateBuilder(long.issuer, long.subject, long.public_key(), 1, *times, list(long.extensions))
+        issued, path = middle.issue_cert(f"{name}@example.org", common_name=name), self.directory / f"{name}.pem"
+        chain = issued.cert_chain_pems[0].bytes() + short.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+        path.write_bytes(issued.private_key_pem.bytes() + chain)
+        return path
+
     def workload(self, name: str, *uris: str, not_after: datetime | None = None) -> Path:
         """Issue a client certificate without a subject, with its key."""
         authority = x509.load_pem_x509_certificate(self.ca_file.read_bytes())
@@ -102,7 +115,7 @@ class Authority:
         path.write_bytes(pkcs12.serialize_key_and_certificates(None, None, None, [certificate], sealing))
         return path
 
-    def revoke(self, client: Path) -> Path:
+    def revoke(self, client: Path, until: datetime | None = None) -> Path:
         """Write the revocation list anew, with only this client's certificate."""
         certificate = x509.load_pem_x509_certificate(parts(client.read_bytes())[1])
         key = load_pem_private_key(self._ca.private_key_pem.bytes(), None)
@@ -112,7 +125,7 @@ class Authority:
             x509.CertificateRevocationListBuilder()
             .issuer_name(certificate.issuer)
             .last_update(certificate.not_valid_before_utc)
-            .next_update(certificate.not_valid_after_utc)
+            .next_update(until or certificate.not_valid_after_utc)
             .add_revoked_certificate(entry)
             .sign(key, hashes.SHA256())
         )

@@ -47,6 +47,7 @@ from zkstore.server.client_ports import move_ports, open_ports, with_committed_a
 from zkstore.server.cluster.cluster import Cluster, after_takeover
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.health import access_rules
 from zkstore.server.history.workers import HistoryWorkers
 from zkstore.server.host import boot, crash_dump
 from zkstore.server.host.checkpoints import Checkpoints
@@ -212,6 +213,7 @@ class Service:
         view.warnings.forks = lambda: self.cluster.fork_warnings()  # A takeover replaces the function.
         view.own_facts.add_peers = lambda facts: self.cluster.add_facts(facts)
         view.own_facts.refusal, view.own_facts.disk_failure = self.port.refusal_of_all, lambda: self.host.disk.failure
+        view.own_facts.access_rules = lambda: access_rules.fingerprints(self._bound, auth)
         view.warnings.clients = self.port.client_certificates
         view.warnings.add_port("client", auth.certificates)
         view.warnings.add_port("quorum", auth.peer_certificates)

@@ -228,3 +228,10 @@ def test_voters_that_differ_in_inheriting_acls_are_named() -> None:
     assert judged({1: on, 2: on, 3: on}).notes == judged({}).notes == []
     [note] = judged({1: on, 2: on}).notes
     assert note.startswith("zkstore.inheritAcl is off on server 3")
+
+
+def test_anybody_learns_that_members_admit_different_clients_but_not_which_rule_differs() -> None:
+    health = judged({1: {"access_differences": {"CRL": [[1, 2], [3]]}}, 2: {"access_differences": {"CRL": [[2], [3]]}}})
+    [detailed], [public] = health.faults, judge(each.public() for each in health.facts.values()).faults
+    assert "the revoked clients" in detailed.cause and stoppable(health) == {1, 2, 3}
+    assert public.cause == "the members differ in whom they admit: servers 1 and 2 versus server 3"

@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests import small_disk
-from tests.authority import Authority
+from tests.authority import Authority, parts
 from tests.server.health.znode_writes import put
 from tests.waiting import wait_until
 from tools.harness.turns import SteppingClock
@@ -23,10 +23,11 @@ from zkstore.control import local_servers
 from zkstore.control.status.query import ONLY_TLS
 from zkstore.model.acl import ALL, SUPER, digest_id
 from zkstore.model.tree import Tree
+from zkstore.net.tls.certificates import Certificates, TlsSettings
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.config.config import Config
-from zkstore.server.health.warnings import NAMED_MAX, Warnings
+from zkstore.server.health.warnings import NAMED_MAX, Warnings, expiry_warnings
 from zkstore.storage import backup_markers
 from zkstore.storage.disk_space import DiskSpace
 from zkstore.testing.servers import Server
@@ -230,3 +231,22 @@ def test_a_client_is_named_while_it_is_connected_with_a_certificate_that_expires
             [public] = json.loads(get(server, "/commands/warnings"))["warnings"]
             assert (public["kind"], "shop" in public["message"]) == ("certificate", False)
         wait_until(lambda: "warning" not in status_of(server, capsys))
+        with connect(authority.client_of_intermediate("mail", expiry)):
+            assert f"expires at {expiry:%Y-%m-%d %H:%M} UTC; give it a new one" in status_of(server, capsys)
+
+
+def test_a_revocation_list_and_a_second_authority_are_warned_of_beside_the_certificate(tmp_path: Path) -> None:
+    authority, now = Authority(tmp_path), datetime.now(UTC)
+    first, second, third = (now + timedelta(days=days) for days in (30, 32, 34))
+    other = authority.server("other", not_after=first).read_bytes()
+    authority.ca_file.write_bytes(authority.ca_file.read_bytes() + parts(other)[1])
+    revoked = authority.revoke(authority.client("shop"), until=second)
+    settings = TlsSettings(authority.server("own", not_after=third), ca_file=authority.ca_file, crl_file=revoked)
+
+    def warned(on_day: int, days: int) -> list[str]:
+        found = expiry_warnings({"client": Certificates(settings)}, wall_ms() + on_day * 24 * HOUR_MS, days)
+        return [each.message.partition(" OU=")[0] for each in found]
+
+    assert warned(0, 21) == []
+    assert warned(20, 21) == ["the trusted authority", "the revocation list of", "the certificate"]
+    assert warned(33, 0) == ["the revocation list of"]

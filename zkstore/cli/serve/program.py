@@ -20,11 +20,13 @@ from zkstore.admin.four_letter_words import word_handlers
 from zkstore.cli.serve import hide_arguments
 from zkstore.cli.serve.flags import parse_flags
 from zkstore.common import failpoints
+from zkstore.common.clock import wall_ms
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.config import loading, settings, value_parsers
 from zkstore.server.config.config import Config
+from zkstore.server.health.warnings import expiry_warnings
 from zkstore.server.host import lone_start
 from zkstore.server.process import serve, stop_on_stdin_eof
 from zkstore.server.runtime import logs, output
@@ -86,11 +88,13 @@ def _check(command: str, config_path: Path | None, flags: dict[str, str]) -> int
     logs.configure(sys.stderr, "warning", os.environ)
     try:
         config, warnings = loading.load(config_path, flags, os.environ)
-        authentication.load(config)
+        auth = authentication.load(config)
     except ConfigError as error:
         print(f"zkstore {command}: {shorten(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)
         return 2
-    for warning in warnings:
+    ports = {"client": auth.certificates, "quorum": auth.peer_certificates}
+    expiring = expiry_warnings(ports, wall_ms(), config.certificate_warning_days)
+    for warning in (*warnings, *(each.message for each in expiring)):
         print(f"warning: {warning}", file=sys.stderr)
     print("the settings and their files can be loaded; the data and the ports were not checked")
     return 0

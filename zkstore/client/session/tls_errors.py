@@ -33,7 +33,9 @@ _REASONS: Final = {
     "TLSV1_ALERT_UNKNOWN_CA": _CERTIFICATE_REJECTED,
     "SSLV3_ALERT_BAD_CERTIFICATE": _CERTIFICATE_REJECTED,
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": _CERTIFICATE_REJECTED,
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "our certificate has expired: give a new one",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": (
+        "our certificate has expired, or its authority, or the server's revocation list: check their dates"
+    ),
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "our certificate was revoked: give a new one",
     # Before TLS 1.3, this alert covers anything that may be missing, including a certificate.
     "SSLV3_ALERT_HANDSHAKE_FAILURE": "the server requires a client certificate, or has no cipher in common with us",

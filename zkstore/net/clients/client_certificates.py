@@ -24,12 +24,14 @@ class ClientCertificates:
         self._counts: Counter[tuple[int, str]] = Counter()
         self._ended: set[tuple[int, str]] = set()
 
-    def add(self, connection: ClientConnection, certificate: bytes) -> None:
+    def add(self, connection: ClientConnection, certificate: bytes, intermediates: list[bytes]) -> None:
         """Authenticate a connection by its trusted certificate (DER). Raises ProtocolError."""
         authenticate_certificate(self._replica, connection, certificate)
         with suppress(ProtocolError):  # OpenSSL has accepted its dates.
             summary = summary_of(certificate)
-            key = self._by_connection[connection] = summary.not_after_ms, summary.name
+            first = min([summary, *map(summary_of, intermediates)], key=lambda each: each.not_after_ms)
+            name = summary.name if first is summary else f"{summary.name} (through its authority {first.name})"
+            key = self._by_connection[connection] = first.not_after_ms, name
             self._counts[key] += 1
 
     def remove(self, connection: ClientConnection) -> None:

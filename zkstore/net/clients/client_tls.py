@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+import sys
 from bisect import bisect_right
 from collections.abc import Callable
 from contextlib import suppress
@@ -31,8 +32,8 @@ _ERROR_MESSAGES: Final = {
 class ClientTls(TlsChannel):
     """The server side of one client's TLS connection.
 
-    `on_client` is called once after the handshake with the client's DER certificate, if the client presented one. It
-    may raise ProtocolError.
+    `on_client` is called once after the handshake with the client's DER certificate and its intermediates, if the
+    client presented one. It may raise ProtocolError.
     """
 
     _other_side = "the client"
@@ -40,14 +41,20 @@ class ClientTls(TlsChannel):
 
     __slots__ = ("_is_head_encrypted", "_on_client")
 
-    def __init__(self, context: ssl.SSLContext, on_client: Callable[[bytes], None]) -> None:
+    def __init__(self, context: ssl.SSLContext, on_client: Callable[[bytes, list[bytes]], None]) -> None:
         super().__init__(context, None)
         self._on_client = on_client
         self._is_head_encrypted = False
 
     def _check_certificate(self, certificate: bytes | None) -> None:
         if certificate is not None:
-            self._on_client(certificate)
+            self._on_client(certificate, self._intermediates())
+
+    def _intermediates(self) -> list[bytes]:
+        if sys.version_info >= (3, 13):
+            return self._tls.get_verified_chain()[1:-1]
+        chain = vars(self._tls)["_sslobj"].get_verified_chain() or []  # The method is not public yet.
+        return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain[1:-1]]
 
     def queue_outgoing(self, out: list[bytes]) -> int:
         """Insert pending handshake messages and alerts before the plaintext frames in `out`, and return their size."""

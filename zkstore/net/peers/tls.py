@@ -27,7 +27,7 @@ _ERROR_MESSAGES: Final = {
     "SSLV3_ALERT_BAD_CERTIFICATE": "the other server does not accept our certificate",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": (
         "our certificate has expired (ssl.quorum.keyStore.location), or that of its authority"
-        " (ssl.quorum.trustStore.location there)"
+        " (ssl.quorum.trustStore.location there), or the revocation list (zkstore.quorumTlsCrlFile there)"
     ),
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "our certificate was revoked (ssl.quorum.keyStore.location)",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the other server does not accept our certificate",

@@ -6,6 +6,7 @@ keep getting the last good certificate, and the error is logged.
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import re
 import ssl
@@ -21,7 +22,7 @@ import trio
 from zkstore.errors import ConfigError
 from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.net.listeners import ClientAuth
-from zkstore.net.tls.expiry import Expiry, first_expiry
+from zkstore.net.tls.expiry import Expiry, authority_expiries, first_expiry, is_self_signed
 from zkstore.net.tls.key_stores import REVOCATIONS, KeyFile, load_identity, load_trust, read_password
 from zkstore.net.tls.pem import Block
 from zkstore.net.tls.revocations import Revocations
@@ -145,13 +146,32 @@ class TlsSettings:
         return [path for path in every if path is not None]
 
 
+class Trust(NamedTuple):
+    """Whom a port admits, and until when.
+
+    Attributes:
+        expiries: those of the certificate in use that expires first, and of the revocation lists.
+        authorities: those of all trusted authorities. Some may have no clients any more.
+    """
+
+    expiries: list[Expiry]
+    authorities: list[Expiry]
+    authorities_hash: str = ""
+    revoked: Revocations | None = None
+
+    @property
+    def revoked_hash(self) -> str:
+        """Equal for ports that refuse the same certificates."""
+        return "" if self.revoked is None else self.revoked.hash
+
+
 class Certificates:
     """The current TLS contexts for new connections. The constructor raises ConfigError if the files are invalid.
 
     Attributes:
         context: the context for accepted connections.
         dialling_context: the context for outgoing connections, or None unless `dials` is set.
-        expiry: the certificate in use that expires first.
+        trust: what the files in use say.
         checks_names, checks_callers: copied from the settings. A connection makes these checks after its handshake.
         on_revocation: set by the port. It is called when the revocation lists have changed, to close connections.
     """
@@ -162,7 +182,7 @@ class Certificates:
         self.checks_names, self.checks_callers = settings.checks_names, settings.checks_callers
         self._files = FileWatch(settings.files)
         self.on_revocation: Callable[[Revocations], None] = lambda revoked: None
-        self.context, self.dialling_context, self.expiry, self._lists = self._load()
+        self.context, self.dialling_context, self.trust = self._load()
 
     async def watch(self) -> None:
         """Check the files for changes every few seconds, until cancelled."""
@@ -174,27 +194,39 @@ class Certificates:
         """Reload the files if any has changed. Open connections stay, unless their certificate is revoked."""
         if not self._files.has_changed() and not even_if_unchanged:
             return
-        former_lists = self._lists
+        former = self.trust
         try:
-            self.context, self.dialling_context, self.expiry, self._lists = self._load()
+            self.context, self.dialling_context, self.trust = self._load()
         except ConfigError as error:
             logger.error("the changed TLS files cannot be used, so the server keeps the previous ones. %s", error)
         else:
             logger.info(
                 "the server has reloaded the TLS files: new connections get %s", self._settings.certificate_file
             )
-        if self._lists != former_lists:
-            try:
-                revoked = Revocations(self._lists)
-            except ValueError as error:
-                logger.error("%s holds only for new connections: %s", self._settings.crl_file, error)
-            else:
-                self.on_revocation(revoked)
+        if self.trust.revoked is not None and self.trust.revoked_hash != former.revoked_hash:
+            self.on_revocation(self.trust.revoked)
 
-    def _load(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None, Expiry | None, list[Block]]:
+    def _load(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None, Trust]:
         """Load the contexts for both directions. If either fails, neither is used."""
-        context, expiry, lists = _load_context(self._settings, dials=False)
-        return context, load_context(self._settings, dials=True) if self._dials else None, expiry, lists
+        context, *blocks = _load_context(self._settings, dials=False)
+        return context, load_context(self._settings, dials=True) if self._dials else None, self._trust_of(*blocks)
+
+    def _trust_of(self, chain: list[Block], authorities: list[Block], lists: list[Block]) -> Trust:
+        expiries = [first] if (first := first_expiry(chain, authorities)) else []
+        if self._settings.client_auth is ClientAuth.NONE and not self._dials:
+            return Trust(expiries, [])
+        revoked = None
+        if lists:
+            try:
+                revoked = Revocations(lists)
+                expiries += revoked.expiries
+            except ValueError as error:
+                text = "%s holds only for new connections, and no warning precedes its expiry: %s"
+                logger.error(text, self._settings.crl_file, error)
+        # A member with a self-signed certificate needs only those of the others in its trust store.
+        own = chain[:1] if self._dials and is_self_signed(chain[0]) else []
+        trusted = "".join(sorted({each.text for each in (*authorities, *own)}))
+        return Trust(expiries, authority_expiries(authorities), hashlib.sha256(trusted.encode()).hexdigest(), revoked)
 
 
 def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContext:
@@ -202,7 +234,10 @@ def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContex
     return _load_context(settings, dials=dials)[0]
 
 
-def _load_context(settings: TlsSettings, *, dials: bool) -> tuple[ssl.SSLContext, Expiry | None, list[Block]]:
+def _load_context(
+    settings: TlsSettings, *, dials: bool
+) -> tuple[ssl.SSLContext, list[Block], list[Block], list[Block]]:
+    """Also return the server's chain, the trusted authorities and the revocation lists."""
     names = settings.names
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
     # Disable session resumption. Clients stay connected for hours, so it would save nothing, and it would let a TLS
@@ -230,7 +265,7 @@ def _load_context(settings: TlsSettings, *, dials: bool) -> tuple[ssl.SSLContext
         context.check_hostname = False  # See `Certificates.checks_names`.
     else:
         context.verify_mode = _VERIFY_MODES[settings.client_auth]
-    return context, first_expiry(chain, authorities), lists
+    return context, chain, authorities, lists
 
 
 # --- files ----------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Finds the certificate whose expiry will make a port's TLS handshakes fail first."""
+"""Finds the certificates whose expiry will make a port's TLS handshakes fail."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from zkstore.net.tls.pem import Block
 
 
 class Expiry(NamedTuple):
-    """When a certificate expires, and its subject, or what names it in place of one."""
+    """When a certificate expires, and its subject, or what names it in place of one. Of a list, that is its issuer."""
 
     time_ms: int
     subject: str
+    is_list: bool = False
 
 
 def first_expiry(chain: Iterable[Block], authorities: Iterable[Block]) -> Expiry | None:
@@ -29,6 +30,17 @@ def first_expiry(chain: Iterable[Block], authorities: Iterable[Block]) -> Expiry
     if trusted:
         needed.append(max(issuers or trusted, key=lambda each: each.not_after_ms))
     return min((Expiry(each.not_after_ms, each.name) for each in needed), default=None)
+
+
+def authority_expiries(authorities: Iterable[Block]) -> list[Expiry]:
+    """Return when the last certificate of each authority expires."""
+    expiries = sorted(Expiry(each.not_after_ms, each.name) for each in _summaries(authorities))
+    return list({each.subject: each for each in expiries}.values())
+
+
+def is_self_signed(certificate: Block) -> bool:
+    """Return whether a certificate is its own authority."""
+    return any(each.subject == each.issuer for each in _summaries([certificate]))
 
 
 def _summaries(blocks: Iterable[Block]) -> Iterator[CertificateSummary]:

@@ -66,6 +66,7 @@ class Facts(NamedTuple):
         run_id: random, and new at each start. It tells a clone from the original.
         is_old: its release states no facts, so that only `mode` is known.
         has_missed_probe: set by the server that has asked, if this one was not seen to store the txn of a `PROBE`.
+        access_differences: only of the server that has asked the others; see `access_rules.differences`.
         member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
             are empty unless it is a member of a zkstore ensemble.
         omitted_ids: the members that an operator has removed from its server.N lines.
@@ -98,6 +99,7 @@ class Facts(NamedTuple):
     is_old: bool = False
     is_stopping: bool = False
     has_missed_probe: bool = False
+    access_differences: Mapping[str, Sequence[Sequence[int]]] = {}
     epoch: int = 0
     leader_id: int | None = None
     member_ids: Sequence[int] = ()
@@ -150,11 +152,12 @@ class Facts(NamedTuple):
     def public(self) -> Facts:
         """Return what anybody may know: nothing that can name a host, a file or a certificate."""
         return self._replace(
+            access_differences={"": max(self.access_differences.values(), key=len)} if self.access_differences else {},
             disk_error=self.disk_error and "see its log",
             refused_addresses=[each for each in self.refused_addresses if each.endswith("/0")],
             why_no_leader="",
             forks=(),
-            expired=["a certificate has expired"] if self.expired else (),
+            expired=["a certificate has expired, or a revocation list has"] if self.expired else (),
             unreachable=dict.fromkeys(self.unreachable, ""),
             election_reason="",
         )

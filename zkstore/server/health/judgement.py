@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final, NamedTuple
 
 from zkstore.server.health.facts import LATE_MS, Facts, Voting
-from zkstore.server.health.kinds import FaultKind
+from zkstore.server.health.kinds import AccessRule, FaultKind
 
 ELECTIONS_WINDOW_MS: Final = 600_000
 _ELECTIONS_MIN: Final = 4  # A rolling restart of three servers may cause three.
@@ -25,7 +25,10 @@ _ASK_THERE: Final = "Run `zkstore status` on its machine, and read its log"
 _CHECK_LINK: Final = "Check the network between the servers: its speed, its losses, and that large packets pass (MTU)"
 _REPLACE_DISK: Final = "Check that disk, or replace the server: `zkstore manual ensemble`"
 _FREE_SPACE: Final = "Free space on that disk, or enlarge it. Delete no file of the data directory"
-_RENEW: Final = "Replace the certificate's file; no restart is needed. See `zkstore manual recovery`"
+_RENEW: Final = "Replace the expired file; no restart is needed. See `zkstore manual recovery`"
+_SAME_ACCESS: Final = (
+    "Give all servers the newest settings and files, which the majority may lack. With `zkstore init`, run deploy.sh"
+)
 _FORK_CURE: Final = f"{_ASK_THERE}. See Forks in `zkstore manual recovery`"
 _ONE_ID: Final = "Stop the server that is not at the address of that server.N line, or correct its myid"
 _MORE_MEMORY: Final = "Delete znodes, or raise the memory limit (zkstore.memoryBytesMax, or the container's)"
@@ -336,6 +339,12 @@ class _Judge:
             if target.endswith("/0"):
                 cure = f"Run `zkstore lift {target}` on a server's machine"
                 yield Fault(None, FaultKind.CONNECTIONS, f"an operator has refused all clients ({target})", cure)
+        differences = (each for facts in self._facts.values() for each in facts.access_differences.items())
+        fullest = dict(sorted(differences, key=lambda each: sum(map(len, each[1]))))
+        for name, groups in fullest.items():
+            what = AccessRule[name].value if name in AccessRule.__members__ else "whom they admit"
+            cause = f"the members differ in {what}: {' versus '.join(map(servers_text, groups))}"
+            yield Fault(None, FaultKind.ACCESS, cause, _SAME_ACCESS)
 
     def _notes(self) -> Iterator[str]:
         if refused := [each for each in self._best.refused_addresses if not each.endswith("/0")]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
+from enum import Enum, StrEnum
 
 
 class WarningKind(StrEnum):
@@ -33,3 +33,18 @@ class FaultKind(StrEnum):
     CERTIFICATE = "certificate"
     DUPLICATE_ID = "duplicate_id"
     FORK = "fork"
+    ACCESS = "access"
+
+
+class AccessRule(Enum):
+    """What must be equal on all members, so that they admit the same clients and servers. The names appear in JSON."""
+
+    SUPER = "super's password or the super users (superDigest, superUser)"
+    USERS = "the SASL users or their passwords (java.security.auth.login.config)"
+    LOGIN = "whether clients need a certificate or a login (clientPort, ssl.clientAuth, enforce.auth.*)"
+    ACL = "how they check ACLs (skipACL, letAnySaslUserDoX, DigestAuthenticationProvider.*)"
+    CA = "the authorities for clients (ssl.trustStore.location)"
+    CRL = "the revoked clients (zkstore.tlsCrlFile)"
+    SECRET = "the secrets that they accept (zkstore.ensembleSecretFile)"
+    PEER_CA = "the authorities for servers (ssl.quorum.trustStore.location)"
+    PEER_CRL = "the revoked servers (zkstore.quorumTlsCrlFile)"

@@ -26,6 +26,7 @@ class OwnFacts:
 
     Attributes:
         add_peers: adds what is known about the connections to the other members.
+        access_rules: returns `access_rules.fingerprints`.
         refusal: returns why the client port takes no connection at all.
         disk_failure: returns why and when the disk's last write has failed.
         memory_bytes: the memory in use, and its limit.
@@ -35,6 +36,7 @@ class OwnFacts:
         self._member, self._config, self._warnings = member, config, warnings
         self._run_id = secrets.token_hex(4)
         self.add_peers: Callable[[Facts], Facts] = lambda facts: facts
+        self.access_rules: Callable[[], dict[str, str]] = dict
         self.refusal: Callable[[], str | None] = lambda: None
         self.disk_failure: Callable[[], tuple[str, int] | None] = lambda: None
         self.memory_bytes = (0, 0)

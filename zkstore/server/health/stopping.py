@@ -27,7 +27,8 @@ def ok_to_stop(health: Health, ids: Set[int]) -> Verdict:
     others = health.voters - ids
     sound, unknown = others & health.sound, others & health.unknown
     if expired := {key for key, each in health.facts.items() if each.is_quorum_tls_expired} & sound:
-        return Verdict(False, f"no server can connect to {servers_text(expired)} again: a certificate has expired")
+        why = "a certificate has expired, or a revocation list has"
+        return Verdict(False, f"no server can connect to {servers_text(expired)} again: {why}")
     if health.would_write(sound):
         if any(each.kind is FaultKind.MEMORY and each.server_id in (None, *sound) for each in health.faults):
             return Verdict(False, "the others would keep a quorum, but refuse writes at their memory limit")

@@ -111,11 +111,11 @@ class Warnings:
         return counts
 
     def expiries(self) -> dict[str, Expiry]:
-        """Return the certificate that expires first at each port."""
-        return {port: each.expiry for port, each in self._certificates.items() if each.expiry is not None}
+        """Return the certificate or revocation list that expires first at each port."""
+        return {port: min(each.trust.expiries) for port, each in self._certificates.items() if each.trust.expiries}
 
     def expired(self) -> list[str]:
-        """Return a sentence for each certificate that has expired."""
+        """Return a sentence for each certificate or revocation list that has expired."""
         return [warning.message for warning in self._of_certificates(0)]
 
     async def run(self, sleep: Sleep = trio.sleep) -> None:
@@ -159,18 +159,7 @@ class Warnings:
             yield HealthWarning(WarningKind.BACKUP, text, time_ms=newest_ms)
 
     def _of_certificates(self, days: float) -> Iterator[HealthWarning]:
-        now_ms = self._replica.time_ms
-        ports: dict[Expiry, list[str]] = {}
-        for port, expiry in self.expiries().items():
-            if expiry.time_ms - now_ms < days * _DAY_MS:
-                ports.setdefault(expiry, []).append(port)
-        for (time_ms, subject), (*others, last) in sorted(ports.items()):
-            where = f"{', '.join(others)} and {last} ports" if others else f"{last} port"
-            text = (
-                f"the certificate {_shown(subject)} {'expires' if time_ms > now_ms else 'expired'} at"
-                f" {_time_text(time_ms)}; renew it for the {where}"
-            )
-            yield HealthWarning(WarningKind.CERTIFICATE, text, time_ms=time_ms)
+        return expiry_warnings(self._certificates, self._replica.time_ms, days)
 
     def _of_clients(self, names: bool, is_for_log: bool) -> Iterator[HealthWarning]:
         now_ms, days = self._replica.time_ms, self._config().certificate_warning_days
@@ -212,6 +201,29 @@ class Warnings:
                 return True
             path = parent_of(path)
         return False
+
+
+def expiry_warnings(by_port: Mapping[str, Certificates | None], now_ms: int, days: float) -> Iterator[HealthWarning]:
+    """Yield a warning for each certificate and revocation list that has expired, or does so within these days."""
+    ports: dict[Expiry, list[str]] = {}
+    needed: set[Expiry] = set()
+    for port, trust in ((port, each.trust) for port, each in by_port.items() if each is not None):
+        needed.update(trust.expiries)
+        # Trust stores often keep authorities that have expired long ago.
+        for expiry in {*trust.expiries, *(each for each in trust.authorities if each.time_ms > now_ms)}:
+            if expiry.time_ms - now_ms < days * _DAY_MS:
+                ports.setdefault(expiry, []).append(port)
+    for expiry, (*others, last) in sorted(ports.items()):
+        where = f"{', '.join(others)} and {last} ports" if others else f"{last} port"
+        when = f"{'expires' if expiry.time_ms > now_ms else 'expired'} at {_time_text(expiry.time_ms)}"
+        text = f"{_shown(expiry.subject)} {when}; renew it for the {where}"
+        if expiry.is_list:
+            text = f"the revocation list of {text}, or all certificates of that authority are refused"
+        elif expiry in needed:
+            text = f"the certificate {text}"
+        else:
+            text = f"the trusted authority {text}, or remove it if nobody has its certificates"
+        yield HealthWarning(WarningKind.CERTIFICATE, text, time_ms=expiry.time_ms)
 
 
 def _shown(name: str) -> str:

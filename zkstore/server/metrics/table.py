@@ -142,8 +142,11 @@ def _disks(server: Scrape) -> Mapping[str, DiskSpace]:
     return server.view.warnings.disks.spaces()
 
 
+_OWN_FAULTS: Final = [kind for kind in FaultKind if kind is not FaultKind.ACCESS]  # That takes the other members.
+
+
 def _faults(server: Scrape) -> Mapping[str, Value]:
-    return {kind.value: sum(fault.kind is kind for fault in server.health.faults) for kind in FaultKind}
+    return {kind.value: sum(fault.kind is kind for fault in server.health.faults) for kind in _OWN_FAULTS}
 
 
 def _can_go_back(server: Scrape) -> Value:
@@ -155,7 +158,7 @@ def _can_go_back(server: Scrape) -> Value:
 _OWN: Final = (
     Metric("zkstore_serving", GAUGE, "1 while the server serves clients", lambda server: int(server.view.is_serving())),
     Metric("zkstore_ready", GAUGE, "1 while /readyz succeeds", lambda server: int(not server.health.unready)),
-    Metric("zkstore_faults", GAUGE, f"faults that this server knows of, by kind: {', '.join(FaultKind)}",
+    Metric("zkstore_faults", GAUGE, f"faults that this server knows of, by kind: {', '.join(_OWN_FAULTS)}",
            _faults, label="kind"),
     Metric("zkstore_failures_tolerated", GAUGE,
            "how many more voters may fail, or -1 if too few are in sync; only the leader reports it",

@@ -13,6 +13,7 @@ import trio
 
 from zkstore import native
 from zkstore.replica import server_writes
+from zkstore.server.health import access_rules
 from zkstore.server.health.facts import PROBE, PROBE_S_MAX, Facts
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.load import load_report
@@ -23,6 +24,7 @@ from zkstore.version import ZOOKEEPER_VERSION
 REPORT: Final = "health"
 
 _FIGURES: Final = "figures"
+_RULES: Final = "rules"  # Only on request, because a server before 0.7.0 would pass them on to its caller.
 _DIGESTS_MAX: Final = 32
 _POLL_S: Final = 0.05
 
@@ -33,10 +35,13 @@ async def gather(
     """Return each member's report. This server's has `is_own`. For `probes`, see `facts.PROBE`."""
     peer = view.member.peer
     late = await _probe(view, rights, peer.leader_id) if probes and peer.leader_id is not None else set()
-    reports = await view.reports.listed(REPORT, rights, {_FIGURES: ""} if with_figures else {})
+    reports = await view.reports.listed(REPORT, rights, {_RULES: ""} | ({_FIGURES: ""} if with_figures else {}))
+    differences = access_rules.differences({each["server_id"]: each.pop(_RULES, {}) for each in reports})
     async with trio.open_nursery() as nursery:
         for each in reports:
             each["is_own"] = each["server_id"] == peer.settings.server_id
+            if each["is_own"] and differences:
+                each["facts"]["access_differences"] = differences
             if each.pop("is_unsupported", False):
                 nursery.start_soon(_ask_old_server, view, rights, each)
     for facts in (each["facts"] for each in reports if each["server_id"] in late and "facts" in each):
@@ -60,6 +65,8 @@ async def report(view: ServerView, rights: HttpRights, parameters: Mapping[str, 
     if PROBE in parameters and facts.mode == "leader":
         server_writes.propose_noop(view.member.replica)
         view.settle()
+    if _RULES in parameters:
+        fields[_RULES] = view.own_facts.access_rules()
     if _FIGURES in parameters:
         fields["warnings"] = load_report.warnings(view, rights)
         if view.is_serving():
