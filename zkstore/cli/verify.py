@@ -13,9 +13,10 @@ from typing import Any
 from zkstore.cli.common import terminal
 from zkstore.cli.common.apache_verdict import apache_repair_result, startup_fields, startup_text
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
+from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, VERIFY_STEPS, progress_to_stderr
 from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.verdict import Result, conclude
+from zkstore.cli.inspect.verification import ONLY_FILES
 from zkstore.common import sizes
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model.paths import text_of
@@ -60,7 +61,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _verify(options: argparse.Namespace, report: Report) -> Result:
-    progress, advice, apache = progress_to_stderr("zkstore verify"), "", {}
+    progress, advice, apache = progress_to_stderr("zkstore verify", VERIFY_STEPS), "", {}
     if is_own := any_source.is_own(options.directory, options.log_directory):
         try:
             checked = verify(options.directory, log_directory=options.log_directory, progress=progress)
@@ -80,6 +81,7 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     value = {name: getattr(checked, name) for name in ("segments", "txns", "images", "awaiting")} | apache
     value["last_write_ms"] = checked.last_write and checked.last_write.time_ms
     claim = f"all is well: {walked}" + (f"; {checked.last_write}" if checked.last_write else "")
+    claim += f"; {ONLY_FILES}"
     if apache:
         claim += "; Apache's settings and machine were not checked"
     return Result(advice, value if options.json else None, claim, done=f"checked {walked}", lists_findings=True)

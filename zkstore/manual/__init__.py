@@ -81,7 +81,7 @@ KEYWORDS: Final = {
     "testing": "test pytest fixture failpoint",
     "web-ui": "page web ui browser link",
     "history": "undo forget blame",
-    "inspect": "snapshot diff sqlite csv",
+    "inspect": "snapshot segment diff sqlite csv",
     "crash-testing": "crash crash-test sweep fault",
     "service": "init install deploy systemd production profile revoke rotate",
     "ensemble": "cluster quorum reconfig lead rebalance",

@@ -17,6 +17,7 @@ from zkstore.net.http.messages import Request
 from zkstore.net.http.routes import Route
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.tree_outline import outline
 from zkstore.offline.inspection.tree_usage import ephemerals_by_session
 from zkstore.offline.inspection.write_counts import count_writes
 from zkstore.offline.inspection.znode_versions import SessionTracker
@@ -35,7 +36,7 @@ def routes(app: WebApp) -> list[Route]:
         trees, at = app.reader(request).trees, parameters.moment_of(request)
         return await app.read(lambda: work(trees.source(), trees.resolve(at) if at else trees.end_zxid), is_past=True)
 
-    works = {"summary": _summary, "writers": _writers, "file-sessions": _sessions}
+    works = {"summary": _summary, "outline": _outline, "writers": _writers, "file-sessions": _sessions}
     return [Route("GET", f"/api/{name}", json_handler(partial(handle, work))) for name, work in works.items()]
 
 
@@ -59,6 +60,13 @@ def _summary(source: Source, zxid: int) -> dict[str, Any]:
         "total_bytes": info.total_bytes,
         "snapshots": [{"name": name, "zxid": zxids.text(at), "bytes": size_bytes} for name, at, size_bytes in images],
     }
+
+
+def _outline(source: Source, zxid: int) -> dict[str, Any]:
+    if not source.info.has_whole_tree:
+        return {"largest": [], "warnings": []}
+    found = outline(source.view(zxid))
+    return {"largest": found.largest_fields(), "warnings": found.warnings}
 
 
 def _writers(source: Source, zxid: int) -> dict[str, Any]:

@@ -20,7 +20,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     ("command", "told"),
     [
-        (["verify", "DIR"], ["100%: step 2/3: "]),
+        (["verify", "DIR"], ["66%, about ", "step 2/3: "]),
         (["diff", "DIR", "--from", "0x1"], ["100%: ", "znodes compared"]),
         (["backup", "DIR", "NEW"], ["100%: ", "znodes written"]),
         (["restore", "DIR", "NEW"], ["reading back: ", "trying a start on it: "]),

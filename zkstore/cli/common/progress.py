@@ -25,6 +25,8 @@ _DONE_OF_TOTAL: Final = re.compile(r"(\d[\d,]*) of (\d[\d,]*)(.*)")
 NEW_DIRECTORY_STEPS: Final = {"znodes written": 2.0, "reading back": 1.0, "trying a start": 1.0}
 """The steps of creating a data directory, with their relative durations."""
 
+VERIFY_STEPS: Final = {"step 1/3": 1.0, "step 2/3": 1.0, "step 3/3": 1.0}
+
 
 class ProgressMeter:
     """Shows one command's progress reports.

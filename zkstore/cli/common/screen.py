@@ -12,7 +12,7 @@ from datetime import datetime
 from typing import IO, Any, Final
 
 from zkstore.cli.common import terminal
-from zkstore.cli.common.progress import ProgressMeter
+from zkstore.cli.common.progress import VERIFY_STEPS, ProgressMeter
 from zkstore.model import escaping
 from zkstore.model.escaping import escape_line
 from zkstore.model.origins import Origin
@@ -87,7 +87,7 @@ class Screen:
     def meter(self) -> ProgressMeter:
         """Return a progress meter that writes to stderr."""
         delay_s = _PROGRESS_AFTER_S if self._errors.isatty() else _LOGGED_PROGRESS_AFTER_S
-        return ProgressMeter("zkstore inspect", {}, self._errors, delay_s)
+        return ProgressMeter("zkstore inspect", VERIFY_STEPS, self._errors, delay_s)
 
     def progress(self, what: str, total: int | None = None) -> Callable[[int], None]:
         """Return a progress callback, which takes the number of items read since its last call."""

@@ -36,6 +36,8 @@ COMMANDS: Final = {
     "du": ("zkstore.cli.inspect.sizes", "the size of each subtree below a znode"),
     "top": ("zkstore.cli.inspect.sizes", "the znodes with the most data, children or changes, or the largest subtrees"),
     "log": ("zkstore.cli.inspect.txn_log", "the txns, decoded"),
+    "segments": ("zkstore.cli.inspect.stored", "the log's segments, each with the txns of one sync to disk"),
+    "snapshots": ("zkstore.cli.inspect.stored", "the snapshots and the checkpoint"),
     "writes": ("zkstore.cli.inspect.writes", "who wrote most: by client, path, kind or minute"),
     "history": ("zkstore.cli.inspect.history", "every version of a znode, and what changed"),
     "blame": ("zkstore.cli.inspect.history", "who last changed a znode, and when"),
@@ -91,6 +93,10 @@ def main(arguments: Sequence[str]) -> int:
         print(_help())
         return 0 if _wants_help(arguments) else 2
     command = "summary" if name is None else arguments[name]
+    if command not in COMMANDS and arguments[place] in COMMANDS:
+        meant = shlex.join(["zkstore", "inspect", command, arguments[place]])
+        terminal.print_error(f"zkstore inspect: the path comes first, then the command: {meant}")
+        return 2
     if command not in COMMANDS:
         terminal.print_error(f"zkstore inspect: unknown command {command!r}; choose from {', '.join(COMMANDS)}")
         return 2

@@ -8,14 +8,16 @@ from typing import Any, Final
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, path_text, size_text, table, time_text
 from zkstore.cli.common.terminal import counted
-from zkstore.cli.inspect.arguments import view_of
+from zkstore.cli.inspect.arguments import read_progress, view_of
 from zkstore.common.durations import duration_text
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.sessions import without_tombstones
+from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import ImageInfo, SourceInfo
+from zkstore.offline.inspection.tree_outline import Outline, outline
 from zkstore.offline.inspection.view import View
 from zkstore.storage.log_metadata import ErasureRecord
 from zkstore.storage.tree_image import TreeCounts
@@ -23,6 +25,9 @@ from zkstore.storage.tree_image import TreeCounts
 _PACE_SPAN_MS: Final = 60_000
 _REPLAY_TXNS_MAX: Final = 20_000
 """The most txns that a summary replays after the checkpoint, unless --full is given. More would take too long."""
+
+_OUTLINE_ZNODES_MAX: Final = 300_000  # A tree of this size is read in a second or two.
+_OUTLINE_BYTES_MAX: Final = 256 << 20
 
 
 def add_arguments(parser: Parser, name: str) -> None:
@@ -38,12 +43,35 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         counts = view.counts
         if counts is None and options.full:
             counts = view.count()
+    found = None if view is None else _outline(source, view, options, screen)
     if screen.is_json:
-        screen.value(_value(info, view, counts))
+        screen.value(_value(info, view, counts, found))
     else:
-        for line in _lines(info, view, counts, screen):
+        for line in _lines(info, view, counts, found, screen):
             screen.line(line)
     return 0
+
+
+def _outline(source: Source, view: View, options: argparse.Namespace, screen: Screen) -> Outline | None:
+    """Return None if that would take long. Apache's tree has been read as a whole anyway."""
+    size_bytes = source.info.total_bytes if view.counts is None else view.counts.data_bytes
+    is_large = (view.znodes_expected or 0) > _OUTLINE_ZNODES_MAX or size_bytes > _OUTLINE_BYTES_MAX
+    if is_large and not options.full and not isinstance(source, ApacheSource):
+        return None
+    try:
+        return outline(view, read_progress(view, screen))
+    except StorageError as error:  # The rest of the summary is still of use.
+        source.report.warn(f"the znodes could not be read: {error}")
+        return None
+
+
+def _outline_rows(found: Outline | None) -> list[tuple[str, str]]:
+    if found is None:
+        return [("largest", "not checked; --full shows what fills the tree, and what is too large for clients")]
+    cells = [
+        (size_text(each.size_bytes), counted(each.znodes, "znode"), path_text(each.path)) for each in found.largest
+    ]
+    return [("largest", line) for line in table(cells)]
 
 
 def _view(source: Source, options: argparse.Namespace) -> View | None:
@@ -71,16 +99,19 @@ def _txns_after(info: SourceInfo, image: ImageInfo) -> int:
     return zxids.counter_of(info.end.zxid)
 
 
-def _lines(info: SourceInfo, view: View | None, counts: TreeCounts | None, screen: Screen) -> list[str]:
+def _lines(
+    info: SourceInfo, view: View | None, counts: TreeCounts | None, found: Outline | None, screen: Screen
+) -> list[str]:
     rows = [(info.kind, str(info.path))]
     if view is not None:
-        rows += _tree_rows(info, view, counts)
+        rows += _tree_rows(info, view, counts) + _outline_rows(found)
     elif not info.has_whole_tree:
         rows.append(("znodes", "unknown: there is no snapshot"))
     rows += _history_rows(info)
     rows += [("disk", _disk_text(info)), ("formats", _formats_text(info))]
     rows += [("store id", info.store_id)] if info.store_id else []
     rows += [("ensemble id", info.ensemble_id)] if info.ensemble_id else []
+    rows += [("warning", screen.colour(text, "yellow")) for text in found.warnings] if found else []
     lines = table(rows)
     return [
         screen.colour(line[: len(row[0])], "bold") + line[len(row[0]) :] for line, row in zip(lines, rows, strict=True)
@@ -135,9 +166,14 @@ def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
         rows.append(("history", _history_text(info)))
     elif span_ms is not None:
         rows.append(("history", duration_text(span_ms)))
+    journal_bytes = sum(len(segment.data) for segment in info.journal)
     if info.has_segments:
-        waiting = f", {counted(info.awaiting, 'segment')} more in the journal" if info.awaiting else ""
-        rows.append(("log", f"txns after {zxids.text(info.start.zxid)}: {size_text(info.log_used_bytes)}{waiting}"))
+        rows.append(
+            ("log", f"txns after {zxids.text(info.start.zxid)}: {size_text(info.log_used_bytes + journal_bytes)}")
+        )
+    if info.journal:
+        newest = f"{counted(info.awaiting, 'segment')} of that log, {size_text(journal_bytes)}"
+        rows.append(("journal", f"{newest}: new segments are synced to this file, and move into LMDB later"))
     if info.epochs is not None:
         rows.append(("epochs", f"accepted {info.epochs.accepted}, current {info.epochs.current}"))
     if info.checkpoint is not None:
@@ -210,7 +246,7 @@ def _formats_text(info: SourceInfo) -> str:
     return ", ".join(f"{what} {version}" for what, version in sorted(info.formats.items()))
 
 
-def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None) -> dict[str, Any]:
+def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None, found: Outline | None) -> dict[str, Any]:
     value: dict[str, Any] = {
         "path": str(info.path),
         "kind": info.kind,
@@ -239,7 +275,7 @@ def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None) -> di
         "pasts": list(map(str, info.pasts)),
         "total_bytes": info.total_bytes,
         "troubles": [finding.message for finding in info.report.findings],
-        "warnings": info.report.warnings,
+        "warnings": [*info.report.warnings, *(found.warnings if found else ())],
         "snapshot_files": [
             {"zxid": zxids.text(zxid), "name": name, "size_bytes": size} for zxid, name, size in info.snapshot_files
         ],
@@ -252,6 +288,7 @@ def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None) -> di
             "data_bytes": None if counts is None else counts.data_bytes,
             "ephemerals": None if counts is None else counts.ephemerals,
             "sessions": len(without_tombstones(view.sessions)),
+            "largest": found and found.largest_fields(),
         }
     return value
 

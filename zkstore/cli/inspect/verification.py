@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from typing import Final
 
 from zkstore.cli.common.apache_verdict import startup_fields, startup_text
 from zkstore.cli.common.screen import Screen
@@ -10,6 +11,8 @@ from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result
 from zkstore.offline.any_source import check
 from zkstore.offline.inspection.source import Source
+
+ONLY_FILES: Final = "`zkstore inspect PATH` warns of znodes that are too large for clients"
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
@@ -35,4 +38,5 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     if checked.files:
         walked += f", {counted(checked.files, 'LMDB file')}"
     claim = f"all is well: {walked}" + (f"; {checked.last_write}" if checked.last_write else "")
+    claim += f"; {ONLY_FILES}"
     return Result(startup_text(source), claim=claim, done=f"checked {walked}", lists_findings=True)

@@ -169,7 +169,7 @@ def _journal_alone(layout: DataDirectory, info: SourceInfo) -> JournalAlone | No
     info.stranded = log.stranded
     if not log.unflushed:
         return None
-    info.start, info.end, info.has_segments, info.awaiting = log.start, log.end, True, len(log.unflushed)
+    info.start, info.end, info.has_segments, info.journal = log.start, log.end, True, log.unflushed
     return log
 
 
@@ -191,7 +191,7 @@ def _open_log(layout: DataDirectory, info: SourceInfo, losses: list[StorageError
     info.epochs = log.epochs
     info.ensemble_id = "" if log.ensemble_id is None else log.ensemble_id.hex()
     info.start, info.end = log.start, log.end
-    info.has_segments, info.awaiting = log.has_segments, len(log.unflushed)
+    info.has_segments, info.journal = log.has_segments, log.unflushed
     info.log_used_bytes, info.log_file_bytes = log.used_bytes, log.size_bytes
     info.history_bytes_max, info.forgotten = log.history_bytes_max, log.forgotten
     info.stranded = log.stranded

@@ -59,7 +59,7 @@ class SourceInfo:
         first_time_ms, last_time_ms: the times of the log's first and last txn.
         has_segments: whether the log contains anything.
         log_used_bytes, log_file_bytes, total_bytes: disk usage. `log_used_bytes` excludes free pages.
-        awaiting: the number of segments that are only in the journal.
+        journal: the newest segments, which are only in the journal.
         made_ms: when a backup was made, or None for other kinds.
         unfinished: the message about an unfinished checkpoint, or "".
         history_bytes_max: the history's disk budget when the server last ran, or None if it is not recorded.
@@ -89,7 +89,7 @@ class SourceInfo:
     first_time_ms: int | None = None
     last_time_ms: int | None = None
     has_segments: bool = False
-    awaiting: int = 0
+    journal: list[Segment] = field(default_factory=list)
     log_used_bytes: int = 0
     log_file_bytes: int = 0
     total_bytes: int = 0
@@ -106,6 +106,11 @@ class SourceInfo:
 
     def __post_init__(self) -> None:
         self.report = Report(self.path)
+
+    @property
+    def awaiting(self) -> int:
+        """The number of segments that are only in the journal."""
+        return len(self.journal)
 
     @property
     def is_committed(self) -> bool:

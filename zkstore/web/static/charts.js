@@ -1,8 +1,9 @@
-/** Draws load: the last hour as one bar for each minute, and a share as a meter. */
+/** Draws load: up to an hour, as one bar for each minute, and a share as a meter. */
 import { minute } from "./display.js";
 import { h, svg } from "./dom.js";
 
-const MINUTES = 61;
+const MINUTES_MIN = 5;
+const MINUTES_MAX = 61;
 
 /**
  * @param {string} name
@@ -16,8 +17,10 @@ const MINUTES = 61;
  */
 export function hourChart(name, load, { value, said, part, href }, caption) {
   const most = Math.max(0, ...load.minutes.map(value));
+  const age = (/** @type {any} */ row) => Math.floor((load.time_ms - row.time_ms) / 60_000);
+  const span = Math.min(MINUTES_MAX, 1 + Math.max(MINUTES_MIN - 1, ...load.minutes.map(age)));
   const bars = load.minutes.map((/** @type {any} */ row) => {
-    const x = MINUTES - 1 - Math.floor((load.time_ms - row.time_ms) / 60_000);
+    const x = span - 1 - age(row);
     const bar = (/** @type {number} */ amount, /** @type {string} */ kind) => {
       const height = Math.min(100, (100 * amount) / (most || 1));
       return svg("rect", { class: kind, x: x + 0.1, width: 0.8, y: 100 - height, height });
@@ -31,8 +34,8 @@ export function hourChart(name, load, { value, said, part, href }, caption) {
     "figure",
     { class: "card graph" },
     h("figcaption", {}, h("span", {}, name), caption),
-    svg("svg", { viewBox: `0 0 ${MINUTES} 100`, preserveAspectRatio: "none", role: "img", "aria-label": `${name}: the last hour, at most ${said(most)}` }, ...bars),
-    h("small", { class: "axis" }, h("span", {}, minute(load.time_ms - 3600_000)), h("span", {}, `top minute: ${said(most)}`), h("span", {}, "now")),
+    svg("svg", { viewBox: `0 0 ${span} 100`, preserveAspectRatio: "none", role: "img", "aria-label": `${name}: the last ${span} minutes, at most ${said(most)}` }, ...bars),
+    h("small", { class: "axis" }, h("span", {}, minute(load.time_ms - (span - 1) * 60_000)), h("span", {}, `top minute: ${said(most)}`), h("span", {}, "now")),
   );
 }
 

@@ -53,7 +53,17 @@ function summary({ kind, zxid, time_ms, tree, first_time_ms, last_time_ms, reach
 }
 
 /** @param {any} found */
+function outline({ largest, warnings }) {
+  const rows = largest.map((/** @type {any} */ each) => [each.path, number(each.znodes), size(each.bytes)]);
+  return [
+    warnings.length > 0 && h("div", { class: "alarm scrolled warnings" }, warnings.map((/** @type {string} */ text) => h("p", {}, "Warning: ", text))),
+    listed("What fills the tree", ["Paths", "Znodes", "Size"], rows, "That is unknown without a snapshot.", "figures"),
+  ];
+}
+
+/** @param {any} found */
 function writers({ client, path }) {
+  if (!client.writes && !path.writes) return [];
   const ranked = (/** @type {string} */ name, /** @type {string} */ head, /** @type {any} */ { rows, writes }) =>
     listed(name, [head, "Part", "Writes", "Data"], rows.map((/** @type {any} */ row) => [row.name === "0x0" ? "the server itself" : row.name, meter(row.writes, writes), number(row.writes), size(row.bytes)]), "These files hold no write.", "figures");
   return [h("div", { class: "halves" }, ranked("Who wrote most", "Client", client), ranked("Where", "Path", path))];
@@ -81,6 +91,6 @@ function sessions({ open, open_count, ended, ended_count }) {
 const title = (name) => h("div", { class: "title" }, h("h1", {}, name), h("code", { class: "place" }, about.name));
 
 export const filesViews = {
-  overview: new FilesView("Overview", (at) => [title("Overview"), loaded("summary", at, summary), loaded("writers", at, writers)]),
+  overview: new FilesView("Overview", (at) => [title("Overview"), loaded("summary", at, summary), loaded("outline", at, outline), loaded("writers", at, writers)]),
   sessions: new FilesView("Sessions", (at) => [title("Sessions"), loaded("file-sessions", at, sessions)]),
 };

@@ -1,0 +1,77 @@
+"""`inspect segments` and `inspect snapshots`: list the parts in which the log and the tree are stored."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+from typing import Any, Final
+
+from zkstore.cli.common.parsing import Parser
+from zkstore.cli.common.screen import Screen, size_text
+from zkstore.cli.common.terminal import counted
+from zkstore.cli.inspect.program import print_next_page_hint
+from zkstore.errors import StorageError
+from zkstore.model import zxid as zxids
+from zkstore.model.escaping import escape_line
+from zkstore.offline.apache.source import ApacheSource
+from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.time_parsing import require_zxid
+
+# The widths are fixed, so that millions of segments can be printed while they are read.
+_SEGMENT_LINE: Final = "{first_zxid:<14}  {zxid:<14}  {txns:>7}  {bytes:>10}  {crc:<8}  {kept_in}"
+_SNAPSHOT_LINE: Final = "{zxid:<14}  {znodes:>10}  {bytes:>12}  {kind:<10}  {name}"
+
+
+def add_arguments(parser: Parser, name: str) -> None:
+    """These commands have no options of their own."""
+
+
+def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+    """Print a line for each segment or snapshot, oldest first, and their totals."""
+    rows_of, line = (_segments, _SEGMENT_LINE) if name == "segments" else (_snapshots, _SNAPSHOT_LINE)
+    after_zxid = -1 if options.after is None else require_zxid(options.after)
+    limit, count, txns, size_bytes, cursor = screen.limit(options.limit), 0, 0, 0, ""
+    for row in rows_of(source, after_zxid, source.resolve_or_newest(options.at)):
+        if limit is not None and count >= limit and row["zxid"] != cursor:
+            print_next_page_hint(options, cursor, screen)
+            return 0
+        if screen.is_json:
+            screen.value(row)
+        else:
+            if not count:
+                screen.line(line.format_map({key: key.replace("_", " ").upper() for key in row}))
+            screen.line(escape_line(line.format_map({key: "-" if each is None else each for key, each in row.items()})))
+        count, cursor = count + 1, row["zxid"]
+        txns, size_bytes = txns + row.get("txns", 0), size_bytes + row["bytes"]
+    if not count:
+        screen.note(f"there are no {name} here; `zkstore manual durability` says when a server writes them")
+    elif txns and not screen.is_json:
+        screen.line(f"{counted(count, 'segment')} with {counted(txns, 'txn')}, {size_text(size_bytes)}")
+    return 0
+
+
+def _segments(source: Source, after_zxid: int, up_to_zxid: int) -> Iterator[dict[str, Any]]:
+    if isinstance(source, ApacheSource):
+        raise StorageError("Apache ZooKeeper's logs have no segments", advice="The command `log` lists their txns")
+    in_journal = {each.first_zxid for each in source.info.journal}
+    for segment in source.segments(after_zxid, up_to_zxid):
+        yield {
+            "first_zxid": zxids.text(segment.first_zxid),
+            "zxid": zxids.text(segment.last_zxid),
+            "txns": segment.last_zxid - segment.first_zxid + 1,
+            "bytes": len(segment.data),
+            "crc": f"{segment.crc:08x}",
+            "kept_in": "journal" if segment.first_zxid in in_journal else "log",
+        }
+
+
+def _snapshots(source: Source, after_zxid: int, up_to_zxid: int) -> Iterator[dict[str, Any]]:
+    info = source.info
+    images = filter(None, (*info.snapshots, info.checkpoint))
+    found: list[tuple[int, int | None, int, str, str]] = [
+        *((each.zxid, each.znodes, each.size_bytes, each.kind, each.path.name) for each in images),
+        *((zxid, None, size_bytes, "snapshot", name) for zxid, name, size_bytes in info.snapshot_files),
+    ]
+    for zxid, znodes, size_bytes, kind, name in sorted(found, key=lambda each: each[0]):
+        if after_zxid < zxid <= up_to_zxid:
+            yield {"zxid": zxids.text(zxid), "znodes": znodes, "bytes": size_bytes, "kind": kind, "name": name}

@@ -1,0 +1,26 @@
+"""Words the warnings of znodes that clients can hardly fetch, for a running server and for its files alike."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from zkstore.model.escaping import escape_line, shorten
+from zkstore.model.paths import text_of
+
+DEFAULT_PERCENT: Final = 75  # of jute.maxbuffer
+VALUE: Final = "value"
+LIST: Final = "list of children"
+
+_LIMIT: Final = "clients fail above {:,} bytes (jute.maxbuffer)"
+
+
+def of_znode(what: str, path: bytes, size_bytes: int, frame_bytes_max: int) -> str:
+    """Return the warning of one znode's `VALUE` or `LIST`."""
+    name = escape_line(shorten(text_of(path)))
+    return f"the {what} of {name} has {size_bytes:,} bytes; {_LIMIT.format(frame_bytes_max)}"
+
+
+def of_rest(what: str, count: int, frame_bytes_max: int, *, follows_named: bool) -> str:
+    """Return the warning of the znodes that are not named."""
+    znodes = f"{count:,} {'other ' if follows_named else ''}{'znode has' if count == 1 else 'znodes have'}"
+    return f"{znodes} a large {what}; {_LIMIT.format(frame_bytes_max)}"
