@@ -17,6 +17,7 @@ from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import RawClient, request
 from zkstore.cli import undo
 from zkstore.client import connect_blocking
+from zkstore.control import local_servers
 from zkstore.model.acl import digest_id
 from zkstore.testing.servers import Server
 
@@ -99,6 +100,29 @@ def test_one_txn_is_undone(server: ServerProcess, client: KazooClient, capsys: C
     assert value["is_applied"] is True
     assert (client.get("/app/a")[0], client.get("/app/b/c")[0]) == (b"1", b"stays")
     assert client.exists("/app/m") is None
+
+
+def test_a_path_alone_finds_the_local_server_and_its_last_change(
+    server: ServerProcess, client: KazooClient, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    here = [each for each in local_servers.running() if each.data_dir == server.data_dir]
+    monkeypatch.setattr(local_servers, "running", lambda: here)
+    monkeypatch.setattr("zkstore.history.undo._FIRST_SPAN_TXNS", 1)
+    zxid = client.set("/app/a", b"2").mzxid
+    client.create("/app/ab")
+    assert undo.main(["/app/a"]) == 0
+    assert f"is --txn {zxid:#x}\nset /app/a 1  (is 2, version 1)\n" in capsys.readouterr().out
+    assert client.get("/app/a")[0] == b"2"
+    assert undo.main(["/app/a", "--apply"]) == 0
+    assert client.get("/app/a")[0] == b"1"
+    assert undo.main([str(server.data_dir), "--subtree", "/app/ab", "--apply"]) == 0
+    assert client.exists("/app/ab") is None
+    assert undo.main(["/never"]) == 1
+    assert "no change at or below /never" in capsys.readouterr().err
+    here *= 2
+    with pytest.raises(SystemExit):
+        undo.main(["/app/a", "--apply"])
+    assert "several servers run here" in capsys.readouterr().err
 
 
 def test_a_recursive_delete_is_undone(server: ServerProcess, client: KazooClient) -> None:
@@ -230,7 +254,7 @@ def test_super_gets_the_same_plans_from_a_server_as_from_its_directory(tmp_path:
             from_files = capsys.readouterr().out
             assert undo.main([*live, *asked, "--json"]) == 0
             assert json.loads(capsys.readouterr().out) == json.loads(from_files)
-        assert undo.main([*live, "--txn", "0x999"]) == undo.main([*live[:2], *asked, "--apply"]) == 1
+        assert undo.main([*live, "--txn", "0x999"]) == undo.main([*live[:3], "digest:a:b", *asked, "--apply"]) == 1
         assert re.search("there is no txn 0x999 .*only the user super", capsys.readouterr().err, re.DOTALL)
         assert undo.main([*live, *asked, "--apply"]) == 0
         assert [path for path in paths if client.get(path)[0] == b"new"] == ["/ap", "/app-old", "/app0"]

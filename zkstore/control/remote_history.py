@@ -70,10 +70,16 @@ class _History(RemoteSource):
     def view(self, zxid: int | None = None) -> _Tree:
         return _Tree(self._client, self.info.end.zxid if zxid is None else zxid)
 
-    def txns(self, after_zxid: int, up_to_zxid: int) -> Iterator[tuple[int, Txn]]:
+    def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
         if self.info.start.zxid <= after_zxid < self.info.end.zxid:
             for segment in self.segments(after_zxid, up_to_zxid):
-                yield from enumerate(segments_.txns(segment), segment.first_zxid)
+                if containing is None or containing in segment.data:
+                    yield from enumerate(segments_.txns(segment), segment.first_zxid)
+
+
+async def last_change(client: Client, top: bytes) -> int:
+    """Return the zxid of the last change at or below `top`. Raises ZkStoreError."""
+    return await trio.to_thread.run_sync(undo.last_change, await _open(client), top, abandon_on_cancel=True)
 
 
 async def of_txn(client: Client, zxid: int) -> undo.Undo:

@@ -20,13 +20,14 @@ from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import TreeHistory
 from zkstore.model import quota_paths
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import CONFIG, parent_of, text_of
+from zkstore.model.paths import CONFIG, is_at_or_below, parent_of, text_of
 from zkstore.model.record import acl_of, czxid_of
 from zkstore.model.txns import Txn, paths_of
 from zkstore.offline.inspection import diff, txn_listing
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.storage.lmdb_file.page_file import Rows
 
+_FIRST_SPAN_TXNS: Final = 64
 _NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
 
 
@@ -56,8 +57,8 @@ class History(Protocol):
     def view(self, zxid: int | None = None) -> PastTree:
         """Return the tree at `zxid`, or the newest."""
 
-    def txns(self, after_zxid: int, up_to_zxid: int) -> Iterator[tuple[int, Txn]]:
-        """Yield at least these txns, as far as they are known."""
+    def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
+        """Yield at least these txns, as far as they are known. Segments without `containing` are skipped."""
 
 
 class Undo(NamedTuple):
@@ -65,6 +66,19 @@ class Undo(NamedTuple):
 
     plan: planner.Plan
     back_to_zxid: int
+
+
+def last_change(source: History, top: bytes) -> int:
+    """Return the zxid of the newest txn that changed a znode at or below `top`. Raises StorageError."""
+    start_zxid, up_to_zxid, span = source.info.start.zxid, source.info.end.zxid, _FIRST_SPAN_TXNS
+    while up_to_zxid > start_zxid:  # The log is read forwards, so go back in growing steps.
+        after_zxid = max(start_zxid, up_to_zxid - span)
+        txns = source.txns(after_zxid, up_to_zxid, containing=top)
+        changes = (zxid for zxid, txn in txns if any(is_at_or_below(path, top) for path in paths_of(txn)))
+        if newest_zxid := max(changes, default=0):
+            return newest_zxid
+        up_to_zxid, span = after_zxid, 4 * span
+    raise StorageError(f"the history has no change at or below {text_of(top)}{source.archive_hint}")
 
 
 def of_txn(source: History, zxid: int) -> Undo:

@@ -117,7 +117,7 @@ def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> Non
         is_local
         and not name
         and not tls_flags.may_request_tls(options)
-        and not _log_in_as_owner(options)
+        and not log_in_as_owner(options, "localhost", profiles.TLS_PORT, only_tls=True)
         and is_guessed
     ):
         raise ConfigError(
@@ -133,14 +133,15 @@ def _has_only_tls_here() -> bool:
     return listens_on_loopback(profiles.TLS_PORT) and not listens_on_loopback(connect_string.PORT)
 
 
-def _log_in_as_owner(options: argparse.Namespace) -> bool:
+def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_tls: bool = False) -> bool:
     """Use the local server's own TLS files, and its token unless there is a login. Return False for other users."""
     from zkstore.control import local_servers
     from zkstore.model.acl import OWNER_SCHEME
 
-    for server in local_servers.owned_at("localhost", profiles.TLS_PORT):
-        if server.addresses.tls_files and (server.addresses.secure or ("", 0))[1] == profiles.TLS_PORT:
-            vars(options).update(server.addresses.tls_files)
+    for server in local_servers.owned_at(host, port):
+        is_tls = server.addresses.tls_files and (server.addresses.secure or ("", 0))[1] == port
+        if is_tls or (not only_tls and port in server.addresses.client_ports):
+            vars(options).update(server.addresses.tls_files if is_tls else {})
             if not len(options.auth):
                 options.auth = credentials.Identities([(OWNER_SCHEME, server.token.encode())], is_from_flag=False)
             return True

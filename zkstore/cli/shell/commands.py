@@ -62,7 +62,7 @@ async def _history(shell: Shell, line: CommandLine) -> CommandResult:
         path = escape_line(line.word(0))
         raise UsageError(
             f"history lists the shell's last commands. For a znode's history, run `zkstore inspect DIR history {path}`"
-            f' on a server, or `get {path} --at "1h ago"` here'
+            f" on a server. `zkstore undo {path}` shows its last change"
         )
     start = max(0, len(shell.history) - HISTORY_LINES)
     lines = [f"{number} - {entry}" for number, entry in enumerate(shell.history[start:], start)]
