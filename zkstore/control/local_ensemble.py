@@ -31,6 +31,7 @@ from zkstore.common import child_python, system
 from zkstore.consensus import membership
 from zkstore.consensus.membership import ServerLine
 from zkstore.errors import ConfigError
+from zkstore.server.access import owner_token
 from zkstore.server.config import server_lines, settings, sources
 from zkstore.server.config.myid import MY_ID_FILE
 from zkstore.server.config.sources import PREFIX
@@ -42,6 +43,7 @@ logger.setLevel(logging.DEBUG)  # The servers have already filtered their lines 
 
 CLIENT_PORT: Final = 2181
 
+_DIRECTORY: Final = "local-ensemble"
 _PEER_PORT: Final = 2888
 _ELECTION_PORT: Final = 3888
 _ADMIN_PORT: Final = 8080
@@ -104,6 +106,12 @@ class LocalServer(NamedTuple):
 # --- the files ------------------------------------------------------------------------------------
 
 
+def default_directory() -> str:
+    """Return the folder for a start without --data-dir. Up to 0.6.0, that was the one of `zkstore init`."""
+    is_old = _config_path(Path("ensemble"), 1).exists() and not Path(_DIRECTORY).exists()
+    return "ensemble" if is_old else _DIRECTORY
+
+
 def prepare(directory: Path, count: int, first_port: int, claims: ExitStack) -> list[LocalServer]:
     """Return the servers configured in `directory`, first creating `count` of them if there are none.
 
@@ -155,7 +163,8 @@ def _write(directory: Path, count: int, first_port: int, claims: ExitStack) -> N
         (own / MY_ID_FILE).write_text(f"{number}\n", encoding="utf-8")
         secret = f"zkstore.ensembleSecretFile={_escaped(_write_secret(directory.absolute()))}"
         admin = f"{_ADMIN_SETTING}={admins[number - 1]}"
-        config_lines = [f"dataDir={_escaped(own)}", "4lw.commands.whitelist=*", admin, secret, *lines]
+        my_id = f"{settings.BY_NAME['my_id'].key}={number}"  # The file `myid` is gone when the disk is replaced.
+        config_lines = [f"dataDir={_escaped(own)}", my_id, "4lw.commands.whitelist=*", admin, secret, *lines]
         _config_path(directory, number).write_text("\n".join(config_lines) + "\n", encoding="utf-8")
     choices = ", ".join(map(_describe_ports, _PURPOSES, preferred_ranges, runs))
     logger.info("ports: %s. Later starts use the same ones, from %s", choices, directory / "*.cfg")
@@ -257,6 +266,7 @@ class LocalEnsemble:
         self._processes: dict[int, trio.Process] = {}
         self._serving: set[int] = set()
         self._is_stopping = False
+        self._is_brief = "log_level" not in flags and f"{PREFIX}LOG_LEVEL" not in os.environ
 
     def _share_secret(self, directory: Path) -> None:
         """Give the servers the secret file in `directory`, which works even if the directory has been moved."""
@@ -288,6 +298,7 @@ class LocalEnsemble:
 
     async def _start(self, server: LocalServer, watching: trio.Nursery) -> None:
         arguments = [str(server.config_path), f"--data-dir={server.directory}", UNTIL_STDIN_ENDS, *self._flags]
+        arguments.append(f"--my-id={server.member.server_id}")
         if _ADMIN_SETTING not in server.config_path.read_text(encoding="utf-8"):  # Older files name no HTTP port.
             arguments.append("--admin-port=0")
         command = [sys.executable, "-m", "zkstore", "serve", *arguments]
@@ -309,31 +320,49 @@ class LocalEnsemble:
         number = server.member.server_id
         async with trio.open_nursery() as reading:
             reading.start_soon(_each_line, process.stdout, lambda line: self._on_ready(number, line))
-            reading.start_soon(_each_line, process.stderr, lambda line: relay_log_line(number, line, self._is_stopping))
+            reading.start_soon(
+                _each_line,
+                process.stderr,
+                lambda line: relay_log_line(number, line, self._is_stopping, is_brief=self._is_brief),
+            )
         code = await process.wait()
         self._serving.discard(number)
         if not self._is_stopping:
+            self._is_brief = False
             level = logging.ERROR if code else logging.WARNING
             how = f"with exit code {code}" if code >= 0 else f"by {signal.Signals(-code).name}"
-            again = f"`zkstore serve {shlex.quote(str(server.config_path))}` starts it again"
+            my_id = "" if (server.directory / MY_ID_FILE).exists() else f" --my-id {number}"
+            again = f"`zkstore serve {shlex.quote(str(server.config_path))}{my_id}` starts it again"
             logger.log(level, "server %d has ended %s; %s", number, how, again)
 
     def _on_ready(self, number: int, line: str) -> None:
         """Handle the line that a server prints when it is ready for clients."""
-        logger.info("server %d: %s", number, line)
+        if not self._is_brief:
+            logger.info("server %d: %s", number, line)
         self._serving.add(number)
         if len(self._serving) == len(self._servers):
+            self._is_brief = False
             addresses = ",".join(server.client_address for server in self._servers)
             where = self._servers[0].directory.parent.absolute()
             self._announce(
                 f"zkstore {VERSION} serves clients at {addresses}, an ensemble of {len(self._servers)} with its data"
-                f" in {where}"
+                f" in {where}\n\n{self._table()}\n\n"
+                f"to check the servers: zkstore status {addresses}\n"
+                f"to read and write:    zkstore shell --server {addresses}\n"
+                f"to open the web UI:   zkstore link --data-dir {shlex.quote(str(self._servers[0].directory))}"
             )
-            logger.info("to check the servers: zkstore status %s", addresses)
-            logger.info("to read and write:    zkstore shell --server %s", addresses)
-            logger.info(
-                "to open the web UI:   zkstore link --data-dir %s", shlex.quote(str(self._servers[0].directory))
-            )
+
+    def _table(self) -> str:
+        """List the servers. A link has its token only on a terminal that is not logged."""
+        shows_token = sys.stdout.isatty() and not owner_token.is_in_container()
+        rows: list[tuple[object, ...]] = [("ID", "PID", "CLIENTS", "WEB UI")]
+        for server in self._servers:
+            number, link = server.member.server_id, "-"
+            with suppress(OSError):
+                link = owner_token.read(server.directory / owner_token.LINK_FILE)
+            link = link if shows_token else link.partition("?")[0]
+            rows.append((number, self._processes[number].pid, server.client_address, link))
+        return "\n".join("{:<2}  {:<7}  {:<15}  {}".format(*row) for row in rows)
 
     async def _handle_signals(self, everything: trio.CancelScope) -> None:
         """Shut the servers down one by one on the first signal, and kill them on the second."""
@@ -374,8 +403,11 @@ async def _each_line(stream: trio.abc.ReceiveStream, take: Callable[[str], None]
         take(rest.decode("utf-8", "replace"))
 
 
-def relay_log_line(number: int, line: str, is_stopping: bool = False) -> None:
-    """Log one line of a server's JSON log in this process, prefixed with the server's id."""
+def relay_log_line(number: int, line: str, is_stopping: bool = False, *, is_brief: bool = False) -> None:
+    """Log one line of a server's JSON log in this process, prefixed with the server's id.
+
+    With `is_brief`, as during the start, only warnings and events such as an election are logged.
+    """
     try:
         record = json.loads(line)
         level = logging.getLevelNamesMapping()[record.pop("level").upper()]
@@ -385,7 +417,9 @@ def relay_log_line(number: int, line: str, is_stopping: bool = False) -> None:
         return
     if is_stopping and level == logging.WARNING:
         level = logging.INFO  # Lost connections and leaders are expected during shutdown.
-    for known in ("time", "logger"):
+    if is_brief and level == logging.INFO and "event" not in record:
+        return
+    for known in ("time", "logger", "event"):
         record.pop(known, None)
     fields = "".join(f" {name}={value}" for name, value in record.items())
     logger.log(level, "server %d: %s%s", number, message, fields)

@@ -121,7 +121,7 @@ def parse_flags(arguments: list[str], command: str, usage: str | None) -> argpar
         choices=range(1, 10),
         metavar="N",
         help="run N servers on this machine, for experiments. They use the first free ports from --client-port on,"
-        " and keep their files in --data-dir (default: ./ensemble)",
+        " and keep their files in --data-dir (default: ./local-ensemble). --log-level shows their whole start",
     )
     parser.add_argument(
         UNTIL_STDIN_ENDS,

@@ -156,7 +156,13 @@ def _is_refused_thread(error: BaseException) -> bool:
 def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, str]) -> int:
     """Run several servers on this machine, and pass the remaining flags to each."""
     # Imported here so that it does not delay the start of a single server.
-    from zkstore.control.local_ensemble import CLIENT_PORT, PER_SERVER_SETTINGS, LocalEnsemble, prepare
+    from zkstore.control.local_ensemble import (
+        CLIENT_PORT,
+        PER_SERVER_SETTINGS,
+        LocalEnsemble,
+        default_directory,
+        prepare,
+    )
 
     with ExitStack() as claims:
         try:
@@ -164,7 +170,9 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
                 raise ConfigError(f"{config_path}: with --ensemble each server has a file of its own, below --data-dir")
             for name in sorted(flags.keys() & PER_SERVER_SETTINGS):
                 raise ConfigError(f"--{name.replace('_', '-')} is for one server, not for an ensemble")
-            directory = value_parsers.directory(flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", "ensemble")))
+            directory = value_parsers.directory(
+                flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", default_directory()))
+            )
             port = value_parsers.whole_number(1, 65535)(flags.pop("client_port", str(CLIENT_PORT)))
             servers = prepare(directory, count, port, claims)
         except (ConfigError, ValueError) as error:
