@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, TypeVarTuple
 
 import anyio
 
-from zkstore.client import arguments, connect_string
+from zkstore.client import arguments, connect_string, mistakes
 from zkstore.client.chroot import Chroot
 from zkstore.client.loops import Mailbox
 from zkstore.client.operations import Operations, ignore_body
@@ -106,6 +106,21 @@ class Client(Operations):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         await self.close()
+
+    if not TYPE_CHECKING:  # A type checker should still find these mistakes.
+        __getattr__ = mistakes.missing_attribute
+
+        def __await__(self):
+            # It must not raise, because frameworks await whatever a factory returns, if that can be awaited.
+            return self._opened().__await__()
+
+        def __enter__(self, *_):
+            raise TypeError("this client needs `async with`; without an event loop, use connect_blocking()")
+
+        __exit__ = __enter__
+
+    async def _opened(self) -> Self:
+        return self if self._session.is_started else await self.open()
 
     async def session_lease(self, *, is_patient: bool = True) -> SessionLease:
         """Return the lease of the current session, after waiting for a session if there is none.
@@ -223,6 +238,7 @@ class Client(Operations):
 
     # --- recipes: each is imported on first use ---------------------------------------------------
 
+    @mistakes.explains_timeout
     def lock(
         self,
         path: str,
@@ -244,6 +260,7 @@ class Client(Operations):
 
         return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), naming=naming, cleanup=cleanup)
 
+    @mistakes.explains_timeout
     def read_lock(
         self,
         path: str,
@@ -264,6 +281,7 @@ class Client(Operations):
 
         return ReadLock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
+    @mistakes.explains_timeout
     def write_lock(
         self,
         path: str,
@@ -284,6 +302,7 @@ class Client(Operations):
 
         return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
+    @mistakes.explains_timeout
     def semaphore(
         self,
         path: str,
@@ -305,6 +324,7 @@ class Client(Operations):
 
         return Semaphore(self, path, leases, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
 
+    @mistakes.explains_timeout
     def election(
         self,
         path: str,
@@ -350,12 +370,14 @@ class Client(Operations):
             async with client.setting("/config/limit", int, default=10) as limit:
                 await limit.set(limit.value * 2)
 
-        `type` is int, float, bool, str, bytes, an enum, a dataclass, a list or a dict. `acl` is for a new znode.
+        `type` is int, float, bool, str, bytes, an enum, a dataclass, a pydantic model, a list or a dict. `acl` is for a
+        new znode.
         """
         from zkstore.client.recipes.setting import LiveSetting
 
         return LiveSetting(self, self._session, self._chroot, path, type, default, validate, self._acl_of(acl))
 
+    @mistakes.explains_timeout
     def register(
         self,
         path: str,
@@ -391,6 +413,7 @@ class Client(Operations):
 
         return Group(self, self.mirror(path))
 
+    @mistakes.explains_timeout
     def announce(
         self,
         path: str,
@@ -476,6 +499,7 @@ class Client(Operations):
 
         return Barrier(self, path, acl=self._acl_of(acl))
 
+    @mistakes.explains_timeout
     def double_barrier(
         self,
         path: str,
@@ -582,6 +606,7 @@ class Client(Operations):
             raise NoWatcherError(path)
 
 
+@mistakes.explains_timeout
 def connect(
     servers: str | Sequence[str],
     *,

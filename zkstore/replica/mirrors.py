@@ -263,6 +263,15 @@ class Mirrors:
             self._pump(stream)
         yield from ()
 
+    @property
+    def count(self) -> int:
+        """The number of streams. Statistics count each as a watch."""
+        return sum(map(len, self.streams.values()))
+
+    def count_of(self, connection: ClientConnection) -> int:
+        """Return the number of a connection's streams."""
+        return len(self._by_connection.get(connection, ()))
+
     def weight_bytes(self, connection: ClientConnection) -> int:
         """Estimate the memory of a connection's streams."""
         feeds = self._by_connection.get(connection)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass, field
+from datetime import date
 from typing import Any, Literal
 
+import pydantic
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -123,3 +125,16 @@ def test_a_type_that_cannot_be_stored_is_refused(kind: Any) -> None:
 def test_any_text_comes_back_as_it_was(text: str) -> None:
     for kind in (str, str | None):
         assert decode(kind, encode(kind, text)) == text
+
+
+class Shop(pydantic.BaseModel, strict=True):
+    page_size: int = pydantic.Field(alias="pageSize", gt=0)
+    opens: date = date(2026, 3, 1)
+
+
+def test_a_pydantic_model_is_stored_as_json_and_validates_what_is_read() -> None:
+    check_type(list[Shop])
+    assert encode(Shop, Shop(pageSize=3)) == b'{"pageSize": 3, "opens": "2026-03-01"}'
+    assert decode(list[Shop], b"[{'pageSize': 3}]") == [Shop(pageSize=3)]
+    with pytest.raises(ValueError, match="greater than 0"):
+        decode(Shop, b'{"pageSize": 0}')

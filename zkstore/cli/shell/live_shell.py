@@ -5,6 +5,8 @@ Events are printed as they arrive, and before the output of the command that cau
 
 from __future__ import annotations
 
+import os
+import sys
 from contextlib import suppress
 from math import inf
 from typing import Final
@@ -15,12 +17,14 @@ from zkstore.cli.common import terminal
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.shell import Settings, Shell
 from zkstore.client import Client, SessionState, Watch, WatchEvent, connect, dial_tcp, dial_tls
+from zkstore.control.connect_errors import no_listener_hint
 from zkstore.errors import ClientError
 
 SLOW_CONNECT_S: Final = 2.0
 """After this long without a connection, the shell reports that it is still trying."""
 
 _POLL_INTERVAL_S: Final = 0.1
+_NO_LISTENER_MS: Final = 3_000
 
 
 class _NotifyingWatch(Watch):
@@ -96,7 +100,7 @@ class LiveShell(Shell):
         client = connect(
             self.servers,
             timeout_ms=self.settings.timeout_ms,
-            connect_timeout_ms=float("inf") if self.settings.wait else None,
+            connect_timeout_ms=self._connect_timeout_ms(),
             read_only=self.settings.read_only,
             auth=self.settings.auth,
             dial=dial_tcp if self.settings.tls is None else dial_tls(self.settings.tls),
@@ -112,11 +116,16 @@ class LiveShell(Shell):
             watch.close()
             released.set()
 
+    def _connect_timeout_ms(self) -> float | None:
+        """A script may just have started its server. A person who finds no listener has rather mistyped the port."""
+        if self.settings.wait:
+            return inf
+        is_typed = sys.stderr.isatty() and os.getpgrp() == os.getpid()  # An interactive shell gives each job a group.
+        return min(self.settings.timeout_ms, _NO_LISTENER_MS) if is_typed and no_listener_hint(self.servers) else None
+
     async def _report_slow_connect(self, client: Client) -> None:
         await trio.sleep(SLOW_CONNECT_S)
         if client.state is SessionState.CONNECTING:
-            from zkstore.control.connect_errors import no_listener_hint  # Imported here to keep startup fast.
-
             terminal.print_error(f"still trying {self.servers} ({client.failure}){no_listener_hint(self.servers)}")
 
     async def wait_given_up(self) -> None:

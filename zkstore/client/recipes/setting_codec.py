@@ -33,6 +33,8 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if kind in within or origin is Literal or kind is Any or _is_enum(kind) or (kind is bytes and not within):
         return
+    if _is_model(kind):
+        return
     if _is_dataclass(kind):
         parts = tuple(_fields(kind).values())
     elif origin is dict and parts[:1] in ((), (str,)):
@@ -41,8 +43,8 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
         parts = parts[:1]
     elif origin not in (bool, int, float, str, list, NoneType, Union, UnionType):
         raise TypeError(
-            f"a setting cannot hold {kind!r}; use int, float, bool, str, an enum, a dataclass, list[...],"
-            " dict[str, ...], or bytes alone"
+            f"a setting cannot hold {kind!r}; use int, float, bool, str, an enum, a dataclass, a pydantic model,"
+            " list[...], dict[str, ...], or bytes alone"
         )
     for part in parts:
         check_type(part, within=(*within, kind))
@@ -78,6 +80,10 @@ def _encode(kind: Any, value: Any) -> bytes:
 def _plain(value: Any) -> Any:
     if isinstance(value, Enum):
         return value.value if isinstance(value.value, str) else value.name
+    if _is_model(type(value)):
+        # pydantic reads fields by their aliases, and must not be given its computed fields back.
+        options = {"by_alias": True, "round_trip": True} if hasattr(value, "__pydantic_serializer__") else {}
+        return json.loads(value.model_dump_json(**options))
     if _is_dataclass(type(value)):
         return {field.name: _plain(getattr(value, field.name)) for field in dataclasses.fields(value) if field.init}
     if isinstance(value, dict):
@@ -137,6 +143,8 @@ def _typed(kind: Any, plain: Any) -> Any:
         return _choice(plain, [(_plain(part), part) for part in parts])
     if _is_enum(kind):
         return _member(kind, plain)
+    if _is_model(kind):
+        return kind.model_validate_json(json.dumps(plain))  # pydantic's ValidationError is a ValueError.
     if _is_dataclass(kind):
         return _instance(kind, _typed(dict, plain))
     if origin in (list, tuple) and isinstance(plain, list):
@@ -201,6 +209,10 @@ def _unexpected(kind: Any, plain: Any) -> ValueError:
 
 def _is_enum(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, Enum)
+
+
+def _is_model(kind: Any) -> bool:
+    return hasattr(kind, "model_validate_json") and hasattr(kind, "model_dump_json")
 
 
 def _is_dataclass(kind: Any) -> bool:

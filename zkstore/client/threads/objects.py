@@ -21,11 +21,11 @@ from collections.abc import (
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
-from typing import Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, TypeVarTuple, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, TypeVarTuple, overload
 
 import anyio
 
-from zkstore.client import loops
+from zkstore.client import loops, mistakes
 from zkstore.client.client import Client, connect
 from zkstore.client.connect_string import Address
 from zkstore.client.history import History
@@ -606,6 +606,9 @@ class BlockingClient(BlockingWrapper[Client]):
     _connect: Callable[..., Client]
     _is_opened_by_fork = False
 
+    if not TYPE_CHECKING:  # A type checker should still find a wrong name.
+        __getattr__ = mistakes.missing_attribute
+
     @classmethod
     def _made_by(cls, connect: Callable[..., Client]) -> Self:
         client = connect()
@@ -746,6 +749,7 @@ async def _closed(client: Client) -> AsyncIterator[None]:
     yield
 
 
+@mistakes.explains_timeout
 def connect_blocking(
     servers: str | Sequence[str],
     *,

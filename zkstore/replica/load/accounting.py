@@ -22,6 +22,7 @@ from zkstore.replica.load.patterns import Patterns, shortened
 from zkstore.replica.load.sampling import Part, Sampler, parts_of
 from zkstore.replica.load.slow_log import SlowLog, SlowRequest, describe
 from zkstore.replica.load.tables import COLUMNS, NO_USAGE, SHORT_SESSIONS, Client, Period, Target, Usage, identity_text
+from zkstore.replica.mirrors import Mirrors
 from zkstore.replica.stats import Stats
 from zkstore.replica.waiting import Deferred
 
@@ -50,6 +51,7 @@ class Accounted(Protocol):
     turns: Turns
     stats: Stats
     watches: Watches[ClientConnection]
+    mirrors: Mirrors
     connections: dict[ClientConnection, None]
 
 
@@ -221,7 +223,7 @@ class Load:
         seconds, distance = duration_ms / 1000, 1 + replica.watches.watch_count // _WATCH_SAMPLES
         for number, connection in enumerate(list(replica.connections), 1):
             if connection in replica.connections:
-                watches = self._sample_watches(connection, distance, seconds)
+                watches = self._sample_watches(connection, distance, seconds) + replica.mirrors.count_of(connection)
                 connection.usage = self._read(connection, watches * seconds)
                 if not connection.out and not connection.waiting:
                     connection.last_request = b""

@@ -1,0 +1,35 @@
+"""The habits of other clients work, or their errors name the cure."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from zkstore.client import connect, connect_blocking
+from zkstore.testing.servers import Server
+
+
+def test_kazoos_names_lead_to_this_clients(zk_server: Server) -> None:
+    with connect_blocking(zk_server.address) as blocking:
+        clients: list[Any] = [blocking, connect(zk_server.address)]
+        for client in clients:
+            with pytest.raises(AttributeError, match=r"this client has children\(\)"):
+                client.get_children("/")
+            with pytest.raises(AttributeError, match="has no attribute 'other'"):
+                client.other()
+            with pytest.raises(TypeError, match="takes timeout_ms"):
+                client.lock("/lock", timeout=5)
+    with pytest.raises(TypeError, match="use connect_blocking"), clients[1]:
+        pass
+
+
+def test_awaiting_a_client_opens_it_once(zk_server: Server) -> None:
+    async def use(unopened: Any) -> None:
+        client = await unopened
+        assert await client is client
+        assert await client.children("/") == ["zookeeper"]
+        await client.close()
+
+    asyncio.run(use(connect(zk_server.address)))

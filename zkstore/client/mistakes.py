@@ -1,0 +1,42 @@
+"""Names the cure when a program calls the client as it would call kazoo."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any, Final, ParamSpec, TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_KAZOO_NAMES: Final = {
+    "get_children": "children",
+    "get_acls": "get_acl",
+    "set_acls": "set_acl",
+    "start": "open",
+    "stop": "close",
+    "reconfig": "reconfigure",
+    "add_listener": "states",
+    "DataWatch": "setting",
+    "ChildrenWatch": "mirror",
+    **{name: name.lower() for name in ("Lock", "Election", "Semaphore", "Queue", "Counter", "Barrier")},
+}
+
+
+def missing_attribute(client: object, name: str) -> Any:
+    """Serve as a client's `__getattr__`."""
+    if name in _KAZOO_NAMES:
+        raise AttributeError(f"{name} is kazoo's name; this client has {_KAZOO_NAMES[name]}()")
+    return object.__getattribute__(client, name)
+
+
+def explains_timeout(method: Callable[P, T]) -> Callable[P, T]:
+    """Decorate a function that has `timeout_ms`, where kazoo's has `timeout` in seconds."""
+
+    @functools.wraps(method)
+    def checked(*args: P.args, **kwargs: P.kwargs) -> T:
+        if "timeout" in kwargs:
+            raise TypeError(f"{method.__name__}() takes timeout_ms, in milliseconds, instead of timeout")
+        return method(*args, **kwargs)
+
+    return checked
