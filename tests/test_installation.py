@@ -20,6 +20,7 @@ import zipfile
 from pathlib import Path
 from threading import Thread
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -154,6 +155,7 @@ def test_a_python_that_is_too_old_gets_one_sentence() -> None:
         ("not_built", True, True, "WARNING"),
         ("not_built", False, True, "INFO"),
         ("not_built", True, False, "INFO"),
+        ("build_failed", False, True, "WARNING"),
         ("switched_off", True, True, "INFO"),
     ],
 )
@@ -299,6 +301,44 @@ def test_a_missing_or_failing_cython_is_named_as_the_reason(
     assert why in capsys.readouterr().err.splitlines()[-1]
 
 
+@pytest.mark.usefixtures("idle_compiler")
+@pytest.mark.parametrize(
+    ("error", "is_our_bug"),
+    [
+        ("a.c:1:2: error: wrong pointer", True),
+        ("/usr/bin/ld: a.o: undefined reference to `f'", True),
+        ("gcc: fatal error: Killed signal terminated program cc1", False),
+        ("a.c:9:1: fatal error: error writing to a.s: No space left on device", False),
+    ],
+)
+def test_a_failed_build_leaves_its_error_until_the_next_one(
+    monkeypatch: pytest.MonkeyPatch, error: str, is_our_bug: bool
+) -> None:
+    output = f"a.c:1:1: warning: unused label\n  goto __pyx_L1_error;\n{error}\ncollect2: error: it returned 1\n"
+    monkeypatch.setattr(build, "build", Mock(side_effect=subprocess.CalledProcessError(1, ["gcc"], output)))
+    monkeypatch.setattr(native, "_ROOT", ".")
+    monkeypatch.setitem(sys.modules, native.EXTENSION, None)
+
+    assert not installation.build_in_place()
+    state, _, why = native.load.__wrapped__()
+    said = native.describe(state, why)
+    assert f"gcc failed ({error})" in said
+    assert ("a bug in zkstore" in said, "install gcc" in said) == (is_our_bug, False)
+
+    monkeypatch.setattr(build, "build", Mock(return_value=Path("Python.h")))
+    assert installation.build_in_place()
+    assert list(Path("zkstore/native").iterdir()) == [Path(BINARY)]
+
+
+@needs_extension
+@pytest.mark.parametrize("body", ["char *p = &n; return 0;", "char *p = n; return 0;", "return unknown();", "return;"])
+def test_every_compiler_refuses_the_c_that_the_newest_ones_refuse(body: str) -> None:
+    command = [*build._command(installation._compiler()), "-fsyntax-only", "-x", "c", "-"]
+    assert build._run(command, stdin="int f(int n) { return n; }") == ""
+    with pytest.raises(subprocess.CalledProcessError):
+        build._run(command, stdin=f"int f(int n) {{ {body} }}")
+
+
 def printed_by(program: str) -> str:
     variables = os.environ | {"ZKSTORE_COMPILED": "true"}
     return subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, env=variables, text=True)
@@ -375,10 +415,15 @@ def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str, compiled
         assert main(["shell", "-server", address, "create", "-s", "/tried", "yes"]) == 0
         capsys.readouterr()
         assert status.main(["--json", address]) == 0
+        [row] = json.loads(capsys.readouterr().out)["servers"]
+        assert status.main([address]) == 0
         _, log = server.communicate(timeout=DEADLINE_S)
     assert server.returncode == 0, log
     [line] = [line for line in log.splitlines() if "C extension" in line]
-    return json.loads(capsys.readouterr().out)["servers"][0]["extension"], line
+    description = native.describe(native.ExtensionState(row["extension"]), row["extension_error"])
+    assert f"the server runs {description}" in json.loads(line).values()
+    assert "".join(description.split()) in "".join(capsys.readouterr().out.split())
+    return row["extension"], line
 
 
 @needs_extension
@@ -417,6 +462,18 @@ def test_a_pure_wheel_has_nothing_of_earlier_builds_and_serves(
     state, line = served(tmp_path / "site", capsys)
     assert state == "not_built"
     assert "apt install gcc" in line
+
+
+@needs_extension
+@pytest.mark.thorough
+def test_after_a_failed_build_the_log_and_status_give_the_compilers_error(
+    checkout: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (checkout / "zkstore/native/units.h").write_text("#error wrong C\n")
+    unpacked(built("build_wheel", checkout), tmp_path / "site")
+    state, line = served(tmp_path / "site", capsys)
+    assert state == "build_failed"
+    assert re.search(r"a bug in zkstore.* failed \(\S*units.h:1:2: error: .*wrong C", line)
 
 
 @needs_extension

@@ -19,6 +19,7 @@ import sysconfig
 import tempfile
 import traceback
 from collections.abc import Mapping
+from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -29,6 +30,9 @@ from zkstore.native import build, object_cache
 
 _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
+_ERROR_LINE: Final = r"\berror: |Error: |\bld: (?!warning)|^\S+\.(py|pyx|pxd):\d+:\d+: "
+_ERROR_CHARS_MAX: Final = 500
+_OUT_OF_RESOURCES: Final = r"No space left|quota exceeded|Killed|exit code -9|MemoryError|(out of|allocate) memory"
 _OPTIONAL_MODULES: Final = {"bz2": "libbz2-dev", "lzma": "liblzma-dev", "sqlite3": "libsqlite3-dev"}
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
@@ -93,12 +97,15 @@ def _binary() -> Path:
     return Path(native.EXTENSION.replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX"))
 
 
-def _obstacle() -> str | None:
-    """Return why the extension cannot be built here even with Cython, or None if it can."""
+def _why_skipped() -> str | None:
+    """Return why this installation is not meant to have the extension, or None if it is."""
     if not native.is_allowed():
         return f"{native.VARIABLE} switches it off"
-    if not system.can_have_extension():
-        return "it needs Linux, and a 64-bit CPython with the GIL"
+    return None if system.can_have_extension() else "it needs Linux, and a 64-bit CPython with the GIL"
+
+
+def _obstacle() -> str | None:
+    """Return why the compiler cannot build any extension, or None if it can."""
     try:
         if missing := _missing(_compiler()[0]):
             return f"this machine lacks {' and '.join(missing)}; {_GET_COMPILER}"
@@ -112,8 +119,8 @@ def _obstacle() -> str | None:
 
 def _describe(error: subprocess.CalledProcessError) -> str:
     program = "Cython" if error.cmd[0] == sys.executable else error.cmd[0]
-    first_error = (line for line in error.stdout.splitlines() if re.search(r"error\b|Error: |\.pyx?:\d+:\d+: ", line))
-    return f"{program} failed ({next(first_error, f'exit code {error.returncode}')})"
+    lines = error.stdout.strip().splitlines() or [f"exit code {error.returncode}"]
+    return f"{program} failed ({next((line for line in lines if re.search(_ERROR_LINE, line)), lines[-1])})"
 
 
 def _is_supported(cython_version: str) -> bool:
@@ -123,27 +130,41 @@ def _is_supported(cython_version: str) -> bool:
 
 
 def compile_extension(directory: Path, target: Path) -> bool:
-    """Compile the extension in `directory`, and put it at `target`. On failure, print why and return False."""
+    """Compile the extension in `directory`, and put it at `target`. On failure, say why and return False."""
+    failure_file = target.with_name(native.FAILURE_FILE)
+    failure_file.unlink(missing_ok=True)
     target.unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
-    why = _obstacle()
-    if why is None and not _is_supported(found := build.cython_version()):
-        why = f"it needs {_CYTHON}, but {f'version {found}' if found else 'none'} is installed"
-    if why is None:
-        try:
-            binary = build.build(_compiler(), directory, system.usable_cores(), cache=object_cache.directory())
-            target.parent.mkdir(parents=True, exist_ok=True)
-            Path(shutil.copy(binary, target.with_suffix(".new.so"))).replace(target)
-            return True
-        except subprocess.CalledProcessError as error:
-            sys.stderr.write(error.stdout)
-            why = _describe(error)
-        except SyntaxError as error:
-            why = str(error)
-        except Exception as error:  # noqa: BLE001 - No fault of an optional part may prevent the installation.
-            traceback.print_exc()
-            why = f"the build failed ({error!r})"
+    if (why := _why_skipped()) is None:
+        state, why = native.ExtensionState.NOT_BUILT, _obstacle()
+        if why is None and not _is_supported(found := build.cython_version()):
+            why = f"it needs {_CYTHON}, but {f'version {found}' if found else 'none'} is installed"
+        if why is None:
+            if (why := _try_build(directory, target)) is None:
+                return True
+            if not re.search(_OUT_OF_RESOURCES, why):
+                state = native.ExtensionState.BUILD_FAILED
+        with suppress(OSError):
+            failure_file.parent.mkdir(parents=True, exist_ok=True)
+            failure_file.write_text(f"{state}\n{why[:_ERROR_CHARS_MAX]}\n", "utf-8", "replace")
     sys.stderr.write(f"zkstore will run in pure Python, without its C extension: {why}\n")
     return False
+
+
+def _try_build(directory: Path, target: Path) -> str | None:
+    """Build the extension, and return the error if that fails."""
+    try:
+        binary = build.build(_compiler(), directory, system.usable_cores(), cache=object_cache.directory())
+        target.parent.mkdir(parents=True, exist_ok=True)
+        Path(shutil.copy(binary, target.with_suffix(".new.so"))).replace(target)
+    except subprocess.CalledProcessError as error:
+        sys.stderr.write(error.stdout)
+        return _describe(error)
+    except SyntaxError as error:
+        return str(error)
+    except Exception as error:  # noqa: BLE001 - No fault of an optional part may prevent the installation.
+        traceback.print_exc()
+        return f"the build failed ({error!r})"
+    return None
 
 
 def build_in_place() -> bool:
@@ -160,7 +181,7 @@ def get_requires_for_build_wheel(config_settings: Mapping[str, Any] | None = Non
     The installer stops if it cannot get it, because PEP 517 has no optional requirements. Fetching Cython here would
     bypass the index that the user named on the installer's command line, which a hook cannot see.
     """
-    return [] if _obstacle() else [_CYTHON]
+    return [] if _why_skipped() or _obstacle() else [_CYTHON]
 
 
 get_requires_for_build_editable = get_requires_for_build_wheel

@@ -306,11 +306,14 @@ def _versions(servers: Sequence[MemberStatus], *, is_asked: bool) -> Iterator[st
 
 def _extension(servers: Sequence[MemberStatus]) -> Iterator[str]:
     """Yield lines on which servers use the C extension, and why others do not. Older releases do not report it."""
-    for state, meaning in native.STATE_DESCRIPTIONS.items():
-        addresses = [server.address for server in servers if server.extension is state]
+    by_meaning: dict[str, list[str]] = {}
+    for server in servers:
+        if server.extension is not None:
+            by_meaning.setdefault(native.describe(server.extension, server.extension_error), []).append(server.address)
+    for meaning, addresses in by_meaning.items():
         if len(addresses) == 1:
             yield f"{addresses[0]} runs {meaning}"
-        elif addresses:
+        else:
             yield f"{'all' if len(addresses) == len(servers) else ', '.join(addresses)} run {meaning}"
 
 

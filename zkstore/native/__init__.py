@@ -33,6 +33,9 @@ i64: TypeAlias = int
 
 EXTENSION: Final = f"{__name__}._extension"
 VARIABLE: Final = "ZKSTORE_COMPILED"
+FAILURE_FILE: Final = "build-failure.txt"
+"""A failed build leaves this file in the binary's place, because pip hides its output. It has a state and the error."""
+
 _ROOT: Final = __file__.rsplit(os.sep, 3)[0]
 
 
@@ -42,6 +45,7 @@ class ExtensionState(StrEnum):
     USED = "used"
     SWITCHED_OFF = "switched_off"
     NOT_BUILT = "not_built"
+    BUILD_FAILED = "build_failed"
     STALE = "stale"
     BROKEN = "broken"
 
@@ -56,6 +60,8 @@ STATE_DESCRIPTIONS: Final = {
     ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a 64-bit Python with"
     " the GIL. For more speed there, install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev),"
     f" leave {VARIABLE} unset, and {_AGAIN}",
+    ExtensionState.BUILD_FAILED: "in Python alone: the C extension failed to build, although the compiler works."
+    " This is a bug in zkstore; please report it with the server's log",
     ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {_AGAIN}",
     ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {_AGAIN}",
 }
@@ -63,7 +69,7 @@ STATE_DESCRIPTIONS: Final = {
 
 
 class Loaded(NamedTuple):
-    """The outcome of loading the extension: its state, the module if it is used, and the error if it is broken."""
+    """The extension's state, the module if it is used, and the error of its build or import."""
 
     state: ExtensionState
     extension: ModuleType | None = None
@@ -98,7 +104,7 @@ def load() -> Loaded:
         if has_sources and source_crc(extension.SOURCES) != extension.SOURCE_CRC:
             return Loaded(ExtensionState.STALE)
     except ModuleNotFoundError:
-        return Loaded(ExtensionState.NOT_BUILT)
+        return _read_failure()
     except FileNotFoundError:
         return Loaded(ExtensionState.STALE)
     except Exception as error:  # noqa: BLE001 - A foreign binary can raise anything, and Python does not need it.
@@ -107,6 +113,21 @@ def load() -> Loaded:
     if vars(extension).setdefault("loaded_by", load) is not load:
         return Loaded(ExtensionState.BROKEN, None, "zkstore was imported twice in this process")
     return Loaded(ExtensionState.USED, extension)
+
+
+def _read_failure() -> Loaded:
+    try:
+        with open(f"{_ROOT}/zkstore/native/{FAILURE_FILE}", encoding="utf-8") as file:  # noqa: PTH123
+            return Loaded(ExtensionState(file.readline().strip()), None, file.readline().strip())
+    except (OSError, ValueError):
+        return Loaded(ExtensionState.NOT_BUILT)
+
+
+def describe(state: ExtensionState, error: str | None) -> str:
+    """Return a state's description with its error, worded to follow "it runs"."""
+    if error and state is ExtensionState.NOT_BUILT:
+        return f"in Python alone: the C extension is not built, because {error}. Once that is fixed, {_AGAIN}"
+    return f"{STATE_DESCRIPTIONS[state]}. The error: {error}" if error else STATE_DESCRIPTIONS[state]
 
 
 def is_used() -> bool:

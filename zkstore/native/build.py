@@ -25,7 +25,10 @@ _CYTHON: Final = (
 )  # fmt: skip
 _FLAGS: Final = (
     "-Og",  # -O1 takes half as long again to build, and gains less than a tenth.
-    "-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG", "-w",
+    "-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG",
+    # These mean wrong C. Newer compilers refuse it anyway, so an older one must not let it pass.
+    "-Werror=incompatible-pointer-types", "-Werror=int-conversion", "-Werror=implicit-function-declaration",
+    "-Werror=implicit-int", "-Werror=return-type",
     "-DCYTHON_USE_TYPE_SPECS=1",  # `use_compiled` can add methods only to heap types.
     "-DCYTHON_VECTORCALL_TPNEW=0",  # From Python 3.14 on, it would skip the `__init__` that is added there.
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
@@ -111,7 +114,10 @@ def _command(compiler: list[str]) -> list[str]:
 
 
 def _run(command: list[str], cwd: Path | None = None, stdin: str = "") -> str:
-    return subprocess.check_output(command, cwd=cwd, input=stdin, stderr=subprocess.STDOUT, errors="replace")
+    english = os.environ | {"LANGUAGE": "en"}  # `installation` looks for the error in the output.
+    return subprocess.check_output(
+        command, cwd=cwd, env=english, input=stdin, stderr=subprocess.STDOUT, errors="replace"
+    )
 
 
 def _keys(sources: dict[Path, units.Unit | None], tools: str) -> dict[Path, str]:

@@ -12,6 +12,7 @@ The declarations come from the ordinary annotations, and these rules follow from
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
 - Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
+- Marked code may call a marked method, but not pass it as a value: the C compiler refuses Cython's code for that.
 - A field of a variable that is annotated with NamedTuples is read by its index, if that is the same in all of them.
 - `get(key)` on an attribute named `records` is a C call if that is a dict. Cython cannot know, as it may not be one.
 - `LAYOUT.unpack_from(data, offset)` reads its fields in C, if `LAYOUT` is a constant big-endian `Struct` of `i`, `q`

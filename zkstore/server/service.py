@@ -475,10 +475,9 @@ def _log_extension() -> None:
     """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
     state, _, error = native.load()
     is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
-    if is_missed or state in (native.ExtensionState.STALE, native.ExtensionState.BROKEN):
-        logger.warning("the server runs %s%s", native.STATE_DESCRIPTIONS[state], error and f" ({error})")
-    else:
-        logger.info("the server runs %s", native.STATE_DESCRIPTIONS[state])
+    faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
+    level = logging.WARNING if is_missed or state in faults else logging.INFO
+    logger.log(level, "the server runs %s", native.describe(state, error))
 
 
 def _log_recovery(recovered: Recovered, took_ms: float) -> None:

@@ -68,6 +68,7 @@ class MemberStatus:
         can_go_back: whether servers can be rolled back to release 0.1.0.
         voters: the number of voters in its ensemble.
         compiled, extension: whether it uses the C extension, and the extension's state, which says why not.
+        extension_error: the error of the extension's build or import. Only a health report has it.
         data_dir: its data directory, if the server was found on this machine.
         refused_words: the four-letter words that its whitelist lacks.
         warnings: as the admin command `warnings` returns them. From `mntr`, each has only `kind` and `message`.
@@ -99,6 +100,7 @@ class MemberStatus:
     voters: int | None = None
     compiled: bool | None = None
     extension: ExtensionState | None = None
+    extension_error: str | None = None
     data_dir: str | None = None
     refused_words: list[str] | None = None
     warnings: list[Fields] | None = None
@@ -124,6 +126,7 @@ def from_report(address: str, report: Fields) -> MemberStatus:
     if figures := report.get("figures"):
         _add_figures(server, figures["version"], figures["zxid"], figures["connections"], figures["mntr"])
         server.digests, server.disk_bytes, server.refused_words = dict(figures["digests"]), figures["disk_bytes"], []
+        server.extension_error = figures.get("extension_error")
     return server
 
 

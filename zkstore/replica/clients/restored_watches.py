@@ -6,15 +6,16 @@ missed at the time of the request, then the reply, and then the events of later 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.errors import SystemFailureError
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import OPEN_ACL
+from zkstore.model.frozen_tree import FrozenTree
 from zkstore.model.paths import ROOT
 from zkstore.model.record import image_end
 from zkstore.model.stat import MZXID_FROM_END, PZXID_FROM_END
+from zkstore.model.tree import Tree
 from zkstore.model.watches import RECURSIVE_WATCH_BYTES, WATCH_BYTES, EventType, WatchKind
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int64_at
@@ -43,7 +44,7 @@ def restore(replica: ReplicaState, connection: ClientConnection, request: SetWat
     for path in parents:
         replica.watches.watch_children(path, connection)
     # Send events last: too many of them close the connection, which must not register watches afterwards.
-    _send_missed(replica, connection, missed, replica.tree.acl)
+    _send_missed(replica, connection, missed, replica.tree)
     return b""
 
 
@@ -78,7 +79,7 @@ class _SlicedRestore(FrozenRead):
         self.events.watch(WatchKind.DATA, data)
         self.events.watch(WatchKind.CHILDREN, parents)
         postponed, connection.postponed_events = connection.postponed_events, None
-        _send_missed(replica, connection, missed, self.frozen.acl)
+        _send_missed(replica, connection, missed, self.frozen)
         connection.postponed_events = postponed
 
 
@@ -107,16 +108,14 @@ def _add_persistent(replica: ReplicaState, connection: ClientConnection, request
 
 
 @compiled
-def _send_missed(
-    replica: ReplicaState, connection: ClientConnection, missed: _Missed, acl_of: Callable[[bytes], tuple[Acl, ...]]
-) -> None:
+def _send_missed(replica: ReplicaState, connection: ClientConnection, missed: _Missed, tree: Tree | FrozenTree) -> None:
     """Send or withhold the events that happened while the client was disconnected.
 
     A deleted znode has no ACL, so every client is notified; otherwise a client waiting for a lock might never wake up.
     This reveals no more than `exists` does, because a path that never existed gets the same event.
     """
     for event_type, path in missed:
-        acl = OPEN_ACL if event_type == EventType.NODE_DELETED else acl_of(path)
+        acl = OPEN_ACL if event_type == EventType.NODE_DELETED else tree.acl(path)
         events.send_missed(replica, connection, event_type, path, acl)
 
 

@@ -84,6 +84,7 @@ def _figures(view: ServerView, facts: Facts) -> Fields:
         "zxid": overview.zxid,
         "connections": overview.connections,
         "mntr": {**for_web_ui(view), **epoch, f"{native.load().state}_zkstore_extension": 1},
+        "extension_error": native.load().error or None,
         "digests": list(view.digests())[-_DIGESTS_MAX:],
         "disk_bytes": sum(view.directory_sizes()),
     }
