@@ -6,12 +6,14 @@
         client = KazooClient(zk_server.address)
 
 The server's code is imported only when a test uses a fixture, so other tests do not start more slowly.
+Every pytest beside zkstore loads this module, so only the sweep may use what pytest 6.2 and pluggy 0.13 lack.
 """
 
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,7 +24,8 @@ if TYPE_CHECKING:
     from zkstore.testing.servers import Ensemble, Server
 
 _SWEEP = "zk_sweep"
-_PROXY = pytest.StashKey["Proxy"]()
+_CAN_SWEEP = getattr(pytest, "version_tuple", ()) >= (8,)
+_proxies: dict[pytest.Item, Proxy] = {}
 
 
 @pytest.fixture
@@ -55,9 +58,9 @@ def zk_proxy(request: pytest.FixtureRequest) -> Iterator[Proxy]:
             from zkstore.testing.sweep import pytest_item
 
             pytest_item.attach(request.node, proxy)
-        request.node.stash[_PROXY] = proxy
+        _proxies[request.node] = proxy
         yield proxy
-        del request.node.stash[_PROXY]
+        del _proxies[request.node]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -84,25 +87,31 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if isinstance(item, pytest.Function) and (marker := item.get_closest_marker(_SWEEP)):
+        if not _CAN_SWEEP:  # Failing here would skip the setup of other plugins, but not their teardown.
+            refusal = f"{_SWEEP} needs pytest 8 or later, not {pytest.__version__}."
+            vars(item).update(setup=partial(pytest.fail, refusal, pytrace=False), teardown=lambda: None)
+            return
         from zkstore.testing.sweep import pytest_item
 
         pytest_item.prepare(item, marker)
 
 
-@pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_runtest_call")
-def pytest_sweep_before_call(item: pytest.Item) -> Generator[None]:
-    """Sweep before other plugins wrap the call, because each run enters their wrappers itself."""
-    if isinstance(item, pytest.Function) and item.get_closest_marker(_SWEEP):
-        from zkstore.testing.sweep import pytest_item
+if _CAN_SWEEP:
 
-        pytest_item.sweep_before_call(item)
-    return (yield)
+    @pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_runtest_call")
+    def pytest_sweep_before_call(item: pytest.Item) -> Generator[None]:
+        """Sweep before other plugins wrap the call, because each run enters their wrappers itself."""
+        if isinstance(item, pytest.Function) and item.get_closest_marker(_SWEEP):
+            from zkstore.testing.sweep import pytest_item
+
+            pytest_item.sweep_before_call(item)
+        return (yield)
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Fail a test that has passed without its faults. In the fixture's teardown, that would count as an error."""
-    if (proxy := item.stash.get(_PROXY, None)) is not None:
+    if (proxy := _proxies.get(item)) is not None:
         try:
             proxy.check()
         except AssertionError as error:
