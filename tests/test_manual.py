@@ -228,6 +228,11 @@ def test_the_generated_tables_of_a_page_are_current(topic: str) -> None:
     assert "<!--" not in manual.page(topic)
 
 
+def test_the_charts_alerts_and_dashboard_are_current() -> None:
+    for path in manual_tables.CHART_FILES.iterdir():
+        assert path.read_text() == (manual_tables.FILES / path.name).read_text(), "run python -m tools update-manual"
+
+
 def test_a_stale_table_is_replaced_and_the_text_around_it_is_kept() -> None:
     text = manual_tables.refreshed("before\n\n<!-- generated: settings -->\nstale\n<!-- end -->\n\nafter\n")
     assert "stale\n" not in text and "| `tickTime` |" in text

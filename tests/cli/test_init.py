@@ -428,6 +428,12 @@ def test_pods_take_a_new_secret_in_two_rounds(init: Init) -> None:
     assert base64.b64encode(files()["private/crl.pem"]) in files()["kubernetes/secret.yaml"]
 
 
+def test_a_new_password_is_also_for_the_charts_backups(init: Init) -> None:
+    init("--kubernetes shop")
+    assert "kubectl -n shop create secret generic zkstore-super " in init("--rotate password")
+    assert "zkstore-super" not in init("--renew")
+
+
 def test_pods_change_in_steps_that_keep_a_majority(init: Init) -> None:
     init("--kubernetes shop")
     assert "lose its majority" in init("--add zkstore-4 zkstore-5 zkstore-6 zkstore-7", 2)

@@ -30,6 +30,9 @@ from zkstore.server.metrics.table import SECTIONS
 _GENERATED: Final = re.compile(r"^(<!-- generated: ([^\n]+) -->)$.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
 _MARKUP: Final = re.compile(r"`[^`]*`|[^\s`]*[*<\[][^\s`]*(?<![.,;:])")
 
+CHART_FILES: Final = Path(__file__).parents[1] / "image/chart/files"
+"""Copies of the alerts and the dashboard. Links would dangle in a chart that is copied elsewhere."""
+
 
 def refreshed(source: str) -> str:
     """Return the text of a page with all generated parts brought up to date."""
@@ -37,12 +40,16 @@ def refreshed(source: str) -> str:
 
 
 def main(arguments: Sequence[str] = ()) -> None:
-    argparse.ArgumentParser(description="Refreshes the generated parts of the manual.").parse_args(arguments)
+    argparse.ArgumentParser(description="Refreshes the generated parts of manual and chart.").parse_args(arguments)
     for topic in (manual.INDEX, *manual.TOPICS):
         source = manual.source(topic)
         if (text := refreshed(source)) != source:
             path = Path(manual.__file__).with_name(f"{topic}.md")
             path.write_text(text, encoding="utf-8")
+            print(f"updated {path}")
+    for path in CHART_FILES.iterdir():
+        if (content := (FILES / path.name).read_bytes()) != path.read_bytes():
+            path.write_bytes(content)
             print(f"updated {path}")
 
 

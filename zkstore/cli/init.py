@@ -137,6 +137,13 @@ def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
         yield f"{count} servers survive no more failures than {count - 1}; an odd number is usual."
     if KUBERNETES in changed:
         yield _kubernetes_steps(folder, is_new, options)
+        if "password" in options.rotate or options.recover:
+            source = quote(f"--from-file=super.auth={folder.path / LOGIN}")
+            yield _commands(
+                "If the chart makes backups, give them the new password in their Secret (backup.loginSecret)",
+                f"kubectl -n {inventory.namespace} create secret generic zkstore-super {source}"
+                " --dry-run=client -o yaml | kubectl replace -f -",
+            )
     elif any(server_folder(host) in changed for host in inventory.servers):
         yield from _host_steps(folder, changed, options, is_new)
     profile = quote(str(folder.path.absolute() / client_folder(SUPER)))

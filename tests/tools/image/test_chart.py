@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -28,9 +29,9 @@ ALL_PARTS = ("backup.enabled=true", "monitoring.enabled=true", "monitoring.dashb
 PLAIN = ("tls.enabled=false", f"superDigest={digest_id(b'super:pw')}")
 
 
-def helm(command: str, *values: str) -> subprocess.CompletedProcess[str]:
+def helm(command: str, *values: str, chart: Path = FILES / "chart") -> subprocess.CompletedProcess[str]:
     require("helm")
-    words = ["helm", *command.split(), str(FILES / "chart"), *(f"--set={value}" for value in values)]
+    words = ["helm", *command.split(), str(chart), *(f"--set={value}" for value in values)]
     return subprocess.run(words, capture_output=True, text=True, check=False)
 
 
@@ -65,6 +66,21 @@ def test_the_chart_passes_helms_lint(values: tuple[str, ...]) -> None:
 def test_a_wrong_value_is_refused(values: tuple[str, ...], said: str) -> None:
     done = helm("template zkstore", *values)
     assert (done.returncode, said in done.stderr) == (1, True)
+
+
+def test_a_copy_works_as_a_subchart_with_a_condition(tmp_path: Path) -> None:
+    shutil.copytree(FILES / "chart", tmp_path / "charts/zkstore", symlinks=True)
+    dependency = {"name": "zkstore", "version": "*", "condition": "zkstore.enabled"}
+    parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    values = (f"zkstore.{each}" for each in ("enabled=true", *ALL_PARTS))
+    done = helm("template zkstore --namespace shop", *values, chart=tmp_path)
+    assert by_name(done.stdout) == rendered(*ALL_PARTS), done.stderr
+
+
+def test_without_a_cluster_the_claim_of_the_backups_is_kept_and_is_no_hook() -> None:
+    claim = rendered("backup.enabled=true")["PersistentVolumeClaim/zkstore-backup"]
+    assert claim["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
 
 
 def test_size_storage_and_settings_reach_the_pods(tmp_path: Path) -> None:

@@ -60,7 +60,8 @@ podSecurityContext:
 
 # A CronJob that runs `zkstore backup --keep` into a volume of its own.
 backup:
-  enabled: false
+  # true or false. Without a value there are no backups, but an upgrade refuses to delete a CronJob that exists.
+  enabled: null
   schedule: "0 * * * *"
   # A Secret with the key super.auth, such as that file of `zkstore init`.
   loginSecret: zkstore-super

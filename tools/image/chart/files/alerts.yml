@@ -1,1 +1,248 @@
-../../../../zkstore/admin/metrics/files/alerts.yml
+# Alerts for zkstore. They expect one Prometheus job per ensemble. Change the thresholds to suit your servers.
+# `zkstore manual monitoring` shows each alert's description and action, so keep each of these on one line.
+# Other programs have metrics of the same names, so a rule without one of zkstore's own also asks for zkstore_serving.
+
+groups:
+  - name: zkstore
+    rules:
+      - alert: ZkstoreServerDown
+        # A target is zkstore's if it said so within a day. If it has said nothing, the name of its job decides.
+        expr: >-
+          (up == 0 and on (job, instance) count_over_time(zkstore_serving[1d]))
+          or (up{job=~".*(zkstore|zookeeper).*|(.*[^A-Za-z])?zk([^A-Za-z].*)?"} == 0
+          unless on (job, instance) count_over_time(znode_count[1d]))
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "Prometheus cannot reach the server."
+          action: "Start the server. If it runs, check metricsProvider.httpPort and the network."
+
+      - alert: ZkstoreNoLeader
+        # An observer of Apache's servers has its leader among those.
+        expr: sum by (job) (zkstore_leader) == 0 unless on (job) max by (job) (zkstore_observes_apache) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The ensemble {{ $labels.job }} has no leader"
+          description: "No client can write."
+          action: "Run `zkstore status` on a server. More than half of the voters must run, and reach each other's quorum port."
+
+      - alert: ZkstoreNotServing
+        expr: zkstore_serving == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs, but serves no clients"
+          description: "The server has no leader, or is still catching up."
+          action: "Run `zkstore status` on that server. It names the cause and the cure."
+
+      - alert: ZkstoreVoterMissing
+        expr: quorum_size - synced_followers - 1 > 0 and on (job, instance) zkstore_serving
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Voters of {{ $labels.job }} that are not in sync with the leader: {{ $value }}"
+          description: "Another failure may stop all writes."
+          action: "Find the server with `zkstore status`. Start it, or replace it: `zkstore manual ensemble`."
+
+      # The next three rest on the servers' own judgement, which `zkstore status` shows too.
+      - alert: ZkstoreWritesFail
+        expr: zkstore_failures_tolerated < 0 or (zkstore_faults{kind=~"memory|no_commits"} > 0 and on (job, instance) zkstore_leader == 1)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} leads, but writes fail"
+          description: "Writes take seconds or do not commit, or those that grow the tree are refused."
+          action: "Run `zkstore status` on that server. It names the cause and the cure."
+
+      - alert: ZkstoreDiskFails
+        expr: zkstore_faults{kind="disk"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full, hangs, or refuses writes"
+          description: "The disk is full, or stores nothing, so the server does not count towards the quorum."
+          action: "Stop no other server. Free space on that disk, or replace the server: `zkstore manual ensemble`."
+
+      - alert: ZkstoreDiskLow
+        expr: zkstore_warnings{kind="disk"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is low on space"
+          description: "Once the disks of a majority are full, all writes fail."
+          action: "Free space on that disk, or enlarge it. Delete no file of the data directory. See `zkstore manual sizing`."
+
+      - alert: ZkstoreFault
+        expr: zkstore_faults{kind!~"disk|fork|no_leader"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of a fault of the kind {{ $labels.kind }}"
+          description: "A member is missing, lags, is at a limit, or cannot reach another."
+          action: "Run `zkstore status` on that server. It names the cause and the cure."
+
+      - alert: ZkstoreLearnerLags
+        expr: zkstore_learner_lag_txns > 10000 or (zkstore_learner_lag_txns and zkstore_learner_lag_seconds >= 2)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Server {{ $labels.server }} is {{ $value }} txns behind its leader"
+          description: "Clients of that server read old data."
+          action: "Check its disk, its processor and its link to the leader."
+
+      - alert: ZkstoreTreesDiffer
+        expr: >-
+          max by (job) (zkstore_digest) != min by (job) (zkstore_digest)
+          and on (job) max by (job) (zkstore_digest_zxid) == min by (job) (zkstore_digest_zxid)
+          and on (job) max by (job) (quorum_size) > 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Servers of {{ $labels.job }} hold different trees at the same zxid"
+          description: "At least one server has wrong data."
+          action: "Find it with `zkstore status`. Stop it, keep its data directory for a bug report, and replace it: `zkstore manual ensemble`."
+
+      - alert: ZkstoreDiffersFromApache
+        expr: increase(digest_mismatches_count[1h]) > 0 and on (job, instance) zkstore_observes_apache == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The tree of {{ $labels.instance }} differed from that of the leader it observes"
+          description: "One of the two trees was wrong. The observer has fetched the leader's again."
+          action: "Find the first differing txn in the observer's log. Do not take over until you know the cause."
+
+      - alert: ZkstoreEndedBroken
+        expr: unrecoverable_error_count > 0 and on (job, instance) zkstore_serving
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} stopped because an invariant was broken"
+          description: "The server found its own state inconsistent, and stopped to protect your data."
+          action: "Run `zkstore verify` on its data directory. Move broken-* out of that directory to end the alarm, and keep it for a bug report."
+
+      - alert: ZkstoreHistoryOverBudget
+        # Somewhat more than the budget is usual: what a start needs always stays.
+        expr: zkstore_history_bytes > 1.5 * zkstore_history_budget_bytes
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Log and snapshots of {{ $labels.instance }} take {{ $value | humanize1024 }}B"
+          description: "The files that a restart needs are far larger than the budget for history."
+          action: "Check the free disk space, and raise zkstore.historyBytesMax."
+
+      - alert: ZkstoreHistoryShort
+        # Only where the budget is used up: a young server has a short past, too.
+        expr: zkstore_history_seconds < 86400 and zkstore_history_bytes > 0.7 * zkstore_history_budget_bytes
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The history of {{ $labels.instance }} covers only {{ $value | humanizeDuration }}"
+          description: "You can look back and undo less than a day."
+          action: "Raise zkstore.historyBytesMax, or find the busiest writers with `zkstore top`."
+
+      - alert: ZkstoreStalls
+        expr: zkstore_stall_seconds{quantile="0.99"} > 0.5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stalls for {{ $value | humanizeDuration }} at a time"
+          description: "Answers are late, and short sessions may expire."
+          action: "Give the server a core of its own. Check for CPU limits and swapping."
+
+      - alert: ZkstoreSlowDisk
+        expr: rate(fsynctime_sum[5m]) / rate(fsynctime_count[5m]) > 50 and on (job, instance) zkstore_serving
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes {{ $value | humanize }} ms to get writes onto its disk"
+          description: "Writes wait for the disk."
+          action: "Move other load off that disk, or put dataLogDir on a faster one."
+
+      - alert: ZkstoreManyElections
+        expr: increase(looking_count[30m]) > 3 and on (job, instance) zkstore_serving
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has entered {{ $value | humanize }} elections in half an hour"
+          description: "Requests wait at each election."
+          action: "Look for restarts, stalls and network faults in the logs. On a slow network, raise tickTime."
+
+      - alert: ZkstoreMemoryTight
+        expr: jvm_memory_bytes_used{area="heap"} / jvm_memory_bytes_max{area="heap"} > 0.7 and on (job, instance) zkstore_serving
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
+          description: "Near its limit, the server refuses writes that grow the tree."
+          action: "Delete znodes that you do not need, or raise the container's limit or zkstore.memoryBytesMax."
+
+      - alert: ZkstoreDescriptorsShort
+        expr: open_file_descriptor_count / max_file_descriptor_count > 0.85 and on (job, instance) zkstore_serving
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
+          description: "At the limit, new clients cannot connect."
+          action: "Raise the limit on open files (ulimit -n, LimitNOFILE). Look for a client that leaks connections."
+
+      # The server's settings hold the thresholds of the next four, so that its log and `zkstore status` agree.
+      - alert: ZkstoreLargeValue
+        expr: max by (job) (zkstore_warnings{kind="large_value"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Values near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
+          description: "If the value grows further, writing it fails."
+          action: "Find the znode with `zkstore status` on a server, or in its log. Split the value, or raise jute.maxbuffer on all servers and clients."
+
+      - alert: ZkstoreLargeList
+        expr: max by (job) (zkstore_warnings{kind="large_list"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Lists of children near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
+          description: "If the list grows further, Java clients that ask for it lose their connection."
+          action: "Find the znode with `zkstore status` on a server, or in its log. Delete children, or spread them over several parents."
+
+      - alert: ZkstoreCertificateExpires
+        expr: zkstore_warnings{kind="certificate"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }}, or of one of its clients, expires soon, or has expired"
+          description: "Once it has expired, new TLS connections fail."
+          action: "Find the certificate in the server's log, and replace its file. A server reloads its own without a restart; a client has to reconnect."
+
+      - alert: ZkstoreDamageFound
+        expr: zkstore_warnings{kind="damage"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged file"
+          description: "The server repairs it from memory, but its disk or memory may be failing."
+          action: "Find the file in the server's log, and check the machine's disk and memory. See `zkstore manual durability`."
+
+      - alert: ZkstoreDamageUnrepaired
+        expr: zkstore_damaged_files > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot repair a damaged file"
+          description: "The tree in its memory is whole, but it may not start again."
+          action: "Keep the server running. Its log says what stops the repair; most often the disk lacks room for a new file."
+
+      - alert: ZkstoreFork
+        expr: max by (job) (zkstore_warnings{kind="fork"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the histories of some servers of {{ $labels.job }} have forked"
+          description: "A server's data has gone on outside its ensemble, so the others refuse it."
+          action: "The log of the server that waits names the cure. See `zkstore manual recovery`."
+
+      - alert: ZkstoreBackupOld
+        expr: max by (job) (zkstore_warnings{kind="backup"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has no recent backup"
+          description: "The newest backup is older than zkstore.backupWarningHours."
+          action: "Find out why the job fails: `journalctl -u zkstore-backup`. See `zkstore manual backup`."

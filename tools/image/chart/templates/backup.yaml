@@ -1,12 +1,28 @@
 {{- if .Values.backup.enabled }}
-{{- $name := printf "%s-backup" .Values.name -}}
+{{- $name := printf "%s-backup" .Values.name }}
+{{- /*
+Most storage classes bind a claim only when its first pod comes, so `--wait` would last until the first backup. Helm does
+not wait for a claim that is a hook. So a hook creates it, and the release adopts it at an upgrade that finds it bound.
+Without the cluster, as in `helm template`, it is never a hook, because other tools delete hooks.
+*/}}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace $name }}
+{{- $isLive := lookup "v1" "Secret" .Release.Namespace "" }}
+{{- if ne (dig "status" "phase" "" $claim) "Pending" }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ $name }}
-  labels: {app: {{ $name -}} }
-  annotations: {helm.sh/resource-policy: keep}
+  labels: {app: {{ $name }}, app.kubernetes.io/managed-by: {{ .Release.Service -}} }
+  annotations:
+    helm.sh/resource-policy: keep
+    {{- if and $isLive (not $claim) }}
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-delete-policy: hook-failed  # The default would first delete a claim of this name.
+    meta.helm.sh/release-name: {{ quote .Release.Name }}
+    meta.helm.sh/release-namespace: {{ quote .Release.Namespace }}
+    {{- end }}
 spec: {{- include "zkstore.claim" .Values.backup.storage | nindent 2 }}
+{{- end }}
 ---
 apiVersion: batch/v1
 kind: CronJob

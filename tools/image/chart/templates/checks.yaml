@@ -22,6 +22,12 @@
 {{- if and $before (not $settings) (or $growsTooFast $shrinksTooFast) }}
 {{- fail (printf "from %d pods to %d, the ensemble would lose its majority; change one pod at a time, and do not shrink below three" $before $replicas) }}
 {{- end }}
+{{- if not (kindIs "bool" .Values.backup.enabled) }}
+{{- $cronJob := lookup "batch/v1" "CronJob" .Release.Namespace (printf "%s-backup" .Values.name) }}
+{{- if eq .Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $cronJob) }}
+{{- fail "this upgrade would stop the backups, because Helm forgets an earlier --set. Write `backup: {enabled: true}` into your values file, or false to stop them" }}
+{{- end }}
+{{- end }}
 {{- if and .Values.backup.enabled (not .Values.tls.enabled) (not .Values.superDigest) }}
 {{- fail "backups log in as super, so set superDigest to what `zkstore digest super` prints" }}
 {{- end }}
