@@ -168,7 +168,7 @@ class Node:
     def propose(self, count: int = 1, **options: object) -> Segment:
         """Propose the next segment as the leader."""
         peer = self.peer
-        point = peer._core.end
+        point = peer.core.end
         first = point[0] + 1
         if peer.epoch and zxids.epoch_of(point[0]) != peer.epoch:
             first = zxids.make(peer.epoch, 1)
@@ -188,7 +188,7 @@ class Node:
     def hold_disk(self) -> None:
         """Stop the disk, and let the server wait for it, as it does until a disk counts as late."""
         self.is_slow = True
-        self.settings = self.peer._core.settings = self.settings._replace(runs_ahead_of_disk=False)
+        self.settings = self.peer.core.settings = self.settings._replace(runs_ahead_of_disk=False)
 
     def step_disk(self, count: int = 1) -> None:
         """Complete the next queued disk operations."""
@@ -333,8 +333,8 @@ class World:
 
     def take(self, node: Node) -> None:
         """Execute a peer's effects."""
-        while node.is_up and (node.peer.effects or (node.pending_disk and not node.is_slow)):
-            effects, node.peer.effects = node.peer.effects, []
+        while node.is_up and (node.peer.core.effects or (node.pending_disk and not node.is_slow)):
+            effects, node.peer.core.effects = node.peer.core.effects, []
             for effect in effects:
                 self.carry_out(node, effect)
             if not node.is_slow and node.pending_disk:  # `step_disk` would come back here, once for each write.

@@ -7,6 +7,7 @@ import pytest
 from tests.consensus.harness import make_chain, members
 from tests.consensus.script import Script
 from zkstore.consensus import effects as fx
+from zkstore.consensus.reasons import Reason
 
 CHAIN = make_chain(1, 2, 3, 4)
 
@@ -170,8 +171,8 @@ def test_a_configuration_that_was_applied_or_came_with_a_snapshot_counts_unless_
 
 def test_the_first_reason_to_leave_counts() -> None:
     script = Script()
-    script.core.leave("first", first_choice=2)
-    script.core.leave("second", first_choice=3)
+    script.core.leave(Reason.BAD_MESSAGE, "first", first_choice=2)
+    script.core.leave(Reason.BAD_MESSAGE, "second", first_choice=3)
     assert script.core.leaving == "first" and script.core.first_choice == 2
 
 

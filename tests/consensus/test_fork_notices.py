@@ -92,9 +92,9 @@ class Meeting(World):
                 each for each in running if each is not node and World._reaches(self, node.server_id, each.server_id)
             ]
             foreign = {each.server_id for each in others if self._are_foreign(node.server_id, each.server_id)}
-            node.peer.established_peers = foreign
+            node.peer.core.established_peers = foreign
             node.peer.possible_peers = {each.server_id for each in others} - foreign
-            node.peer.abilities = {each.server_id: each.settings.ability for each in others}
+            node.peer.core.abilities = {each.server_id: each.settings.ability for each in others}
             node.peer.set_foreign_peers(foreign)
             for each in foreign:
                 node.call("on_foreign_lineage", each, self[each].peer.lineage_for_foreign(node.server_id))
@@ -106,7 +106,7 @@ class Meeting(World):
         """Propose a client's write at the leader of the new ensemble, if there is one."""
         for node in self.new:
             if node.is_up and node.peer.can_propose and not holds(node, self.data):
-                end = node.peer._core.end
+                end = node.peer.core.end
                 made = a_segment(end, max(end[0] + 1, make(node.peer.epoch, 1)), WRITE)
                 self.written.append((made.last_zxid, made.crc))
                 self._propose(node, made)

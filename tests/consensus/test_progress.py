@@ -88,25 +88,6 @@ def test_a_failed_leader_votes_again_if_the_others_cannot_do_without_it() -> Non
     world.check_agreement()
 
 
-@pytest.mark.parametrize("is_reported", [True, False])
-def test_a_pause_of_the_whole_machine_causes_no_election_if_the_servers_notice_it(is_reported: bool) -> None:
-    world = ensemble()
-    world.now_ms += 3 * SYNC_MS
-    for node in world.nodes.values() if is_reported else ():
-        node.call("on_resumed", 3 * SYNC_MS)
-    world.run(SYNC_MS)
-    assert (world.leader().peer.epoch == 1) is is_reported
-
-
-def test_a_machine_that_is_always_busy_still_gives_up_a_silent_leader() -> None:
-    world = ensemble()
-    world[3].is_up = False
-    for _ in range(24):
-        world[1].call("on_resumed", 600)
-        world.run(600, step_ms=600)
-    assert world[1].peer.leader_id != 3
-
-
 def test_a_message_that_takes_longer_than_the_timeout_ends_no_link() -> None:
     world = ensemble()
     world.held = [messages.Ping]

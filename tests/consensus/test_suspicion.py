@@ -51,18 +51,6 @@ def test_one_servers_suspicion_changes_nothing(is_third_down: bool) -> None:
     assert [sum(isinstance(each, Look) for each in world[n].story) for n in (1, 3)] == [1, 1]
 
 
-def test_a_pause_of_all_servers_is_no_silence() -> None:
-    world = started()
-    for _ in range(3):
-        world.now_ms += 3 * TICK_MS
-        for node in world.nodes.values():
-            node.call("on_resumed", 3 * TICK_MS)
-        for node in world.nodes.values():
-            node.call("tick")
-            world.deliver()
-    assert world.leader().peer.epoch == 1
-
-
 def test_leaders_that_fall_silent_at_once_get_more_and_more_time() -> None:
     world, waits = started(1, 2, 3), []
     for reign_ms in (300, 300, 300, 20_000, 0):

@@ -104,22 +104,6 @@ def test_one_turn_looks_at_a_bounded_number_of_touched_sessions(tracker: Session
     assert len(tracker) == sessions
 
 
-def test_a_stall_of_the_server_expires_no_session(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=300, now_ms=0)
-    tracker.postpone(5_000)
-    assert tracker.next_due_ms == 5_400
-    assert tracker.expired(5_399, PLENTY) == []
-    assert tracker.expired(5_400, PLENTY) == [1]
-
-
-def test_after_a_stall_the_ordinary_rule_holds_again(tracker: SessionTracker) -> None:
-    tracker.postpone(5_000)
-    tracker.add(1, timeout_ms=300, now_ms=5_000)
-    tracker.touch(1, now_ms=5_150)
-    assert tracker.expired(5_450, PLENTY) == []
-    assert tracker.expired(5_500, PLENTY) == [1]
-
-
 def test_buckets_show_true_deadlines_the_earliest_first(tracker: SessionTracker) -> None:
     tracker.add(1, timeout_ms=900, now_ms=0)
     tracker.add(2, timeout_ms=300, now_ms=0)
@@ -127,8 +111,6 @@ def test_buckets_show_true_deadlines_the_earliest_first(tracker: SessionTracker)
     tracker.add(4, timeout_ms=300, now_ms=0)
     tracker.touch(4, now_ms=600)
     assert list(tracker.buckets().items()) == [(400, [2, 3]), (1000, [1, 4])]
-    tracker.postpone(50)
-    assert list(tracker.buckets()) == [450, 1050]
 
 
 # --- the naive model ------------------------------------------------------------------------------
@@ -140,7 +122,6 @@ STEPS = st.one_of(
     st.tuples(st.just("add"), IDS, TIMEOUTS_MS),
     st.tuples(st.just("touch"), IDS, st.none() | TIMEOUTS_MS),
     st.tuples(st.just("remove"), IDS, st.none()),
-    st.tuples(st.just("postpone"), st.just(0), st.integers(0, 100)),
     st.tuples(st.just("wait"), st.just(0), st.integers(1, 150)),
 )
 
@@ -150,7 +131,7 @@ def test_sessions_expire_between_their_timeout_and_a_tick_later(
     steps: list[tuple[str, int, int | None]], at_most: int
 ) -> None:
     tracker = SessionTracker(TICK_MS)
-    silent_since: dict[int, int] = {}  # moved on by what was postponed
+    silent_since: dict[int, int] = {}
     timeouts: dict[int, int] = {}
     now_ms = 1_000
     for what, session_id, number in steps:
@@ -165,10 +146,6 @@ def test_sessions_expire_between_their_timeout_and_a_tick_later(
         elif what == "remove":
             tracker.remove(session_id)
             silent_since.pop(session_id, None)
-        elif what == "postpone" and number is not None:
-            tracker.postpone(number)
-            now_ms += number
-            silent_since = {session_id: since + number for session_id, since in silent_since.items()}
         elif number is not None:
             now_ms += number
 

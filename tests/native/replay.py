@@ -187,7 +187,10 @@ class Replicas:
         _call(self.connections[number], "on_socket_closed")
 
     def _do_extend_sessions(self, by_ms: int) -> None:
-        _call(self.servers[0], "extend_sessions", by_ms)
+        if hasattr(self.servers[0], "paused_ms"):
+            self.servers[0].paused_ms += by_ms
+        else:
+            _call(self.servers[0], "extend_sessions", by_ms)
 
     def _do_fill_disk(self) -> None:
         self.sealed.clear()

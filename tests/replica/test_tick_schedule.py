@@ -9,6 +9,7 @@ import pytest
 
 from tests.replica.ensemble import Ensemble, Host
 from zkstore.replica.tick_schedule import TickSchedule
+from zkstore.replica.waiting import NEVER_MS
 
 STEP_MS = 100
 
@@ -23,7 +24,7 @@ class Scheduled:
         self.leader = self.ensemble.leader()
         self.ticks: Counter[Host] = Counter()
         nodes = self.ensemble.nodes.values()
-        self.schedules = {node: TickSchedule(node.member, STEP_MS, lambda _: may_sleep) for node in nodes}
+        self.schedules = {node: TickSchedule(node.member, STEP_MS, lambda: NEVER_MS * may_sleep) for node in nodes}
         self.notices: list[str] = []
 
     def run(self, duration_ms: int) -> None:

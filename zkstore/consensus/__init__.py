@@ -8,5 +8,6 @@ out. The owner, which is the server or the simulator, provides the clock, the ne
 Start with `effects`. Then read `peer`, the interface, `roles`, `core`, the state that outlives roles, and `election`.
 The two sides of an epoch are in `leading` and `learning`. Members and their votes are in `membership`, `quorums`,
 `reconfiguration` and `enrolment`. `lineage` and `forks` keep out histories that went on elsewhere. `progress` and
-`suspicion` replace servers that are useless or silent. `dialling` decides where and when servers connect.
+`suspicion` replace servers that are useless or silent, by the `evidence`, and `reasons` lists why a role can end.
+`dialling` decides where and when servers connect.
 """

@@ -37,10 +37,12 @@ from zkstore.consensus.effects import (
     Stop,
     TruncateLog,
 )
+from zkstore.consensus.evidence import Evidence
 from zkstore.consensus.forks import EPOCH_GAP_MAX, ForkedPeers
 from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
 from zkstore.consensus.membership import Membership, PeerAddress
 from zkstore.consensus.progress import StallKind
+from zkstore.consensus.reasons import Reason, Verdict
 from zkstore.consensus.settings import LATE_DISK_MS, DurableState, PeerSettings
 from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
 from zkstore.model.zxid import counter_of, epoch_of
@@ -61,36 +63,36 @@ class Core:
         enrolment: FRESH, LOST or ENROLLED, as on disk.
         end: The end of the log once the disk queue is drained.
         durable: The end of the log on disk.
+        backlog_bytes: The size of the disk queue. While it is large, the owner should stop reading from the leader.
+        is_stopped: Whether an invariant was violated. All events are ignored from then on.
         known_committed: The highest zxid known to be committed.
         committed_zxid: The commit point reported to the state machine. It is past `durable` only if the disk is late.
         config: The committed configuration.
         pending: The (zxid, configuration) of a reconfiguration that is logged but not known to be committed.
         local_members: The members in the local configuration while that applies (see `local_config`), else None.
         given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
-        leaving: The reason to end the current role after the current event, or None.
+        leaving, verdict: Those of the `Reason` to end the role after the current event. `leaving` is None without one.
         first_choice: The server to vote for first in the next election.
-        gone: The servers whose votes the next election need not wait for.
-        znode_count: The size of the tree, set by the owner.
-        is_memory_tight: Whether the server is at its memory limit, set by the owner.
+        znode_count: The size of the tree, set by the owner. It decides whether a learner gets txns or a snapshot.
+        is_memory_tight: Whether the server is at its memory limit, set by the owner. It then keeps no backlog.
         slow_disk_handovers: How often this server has handed over its leadership because of its disk.
-        established_peers: The other servers that already belong to an ensemble, set by the owner.
+        established_peers: The other servers that belong to an ensemble, set by the owner. They prevent founding one.
         abilities: The protocol versions of the other servers by id, set by the owner.
         epoch_starts: The lineage of the log, including the disk queue.
         forked: The servers whose history has forked from this one.
         highest_promise: The next epoch that this server leads has to be above this one, which others may have used.
-        failed_leader: The last leader that stalled or fell silent, perhaps this server. Others are preferred to it.
+        evidence: What this server knows about whether its peers are alive.
         last_stall: Why this server has lost its role, and when that stall began. None once it has a role again.
-        grace_until_ms: Until then no peer times out, because this process has not read its sockets since a pause.
     """
 
     __slots__ = (
         "_disk", "_ends", "_incoming_starts", "_last_write_ms", "_queued_ms",
         "abilities", "adopted_epoch", "backlog_bytes", "committed_zxid", "config", "config_changes",
         "disk_requested_ms", "durable", "effects", "end", "enrolment", "ensemble_id", "epoch_starts",
-        "established_peers", "failed_leader", "first_choice", "forked", "given_up_zxid", "gone", "grace_until_ms",
+        "established_peers", "evidence", "first_choice", "forked", "given_up_zxid",
         "highest_promise", "history", "is_memory_tight", "is_stopped", "known_committed", "last_stall", "leaving",
         "local_members", "now_ms", "pending", "promised_epoch", "server_id", "settings", "slow_disk_handovers",
-        "znode_count",
+        "verdict", "znode_count",
     )  # fmt: skip
 
     def __init__(
@@ -115,7 +117,7 @@ class Core:
         self.config_changes = 0
         self.leaving: str | None = None
         self.first_choice: int | None = None
-        self.gone: frozenset[int] = frozenset()
+        self.verdict = Verdict.NONE
         self.established_peers: Set[int] = frozenset()
         self.abilities: Mapping[int, VersionSupport] = {}
         self.is_stopped = self.is_memory_tight = False
@@ -128,9 +130,8 @@ class Core:
         self.epoch_starts = state.epoch_starts
         self.forked = ForkedPeers()
         self.highest_promise = state.skipped_epoch
-        self.failed_leader: int | None = None
+        self.evidence = Evidence(settings, now_ms)
         self.last_stall: tuple[StallKind, int] | None = None
-        self.grace_until_ms = now_ms - settings.sync_ms
         self._incoming_starts: lineage.EpochStarts = ()
 
     # --- effects ----------------------------------------------------------------------------------
@@ -154,12 +155,12 @@ class Core:
             self.is_stopped = True
             self.effects.append(Stop(invariant, zxid, text))
 
-    def leave(self, reason: str, *, first_choice: int | None = None, gone: frozenset[int] = frozenset()) -> None:
-        """End the current role after this event. Only the first reason is kept."""
+    def leave(self, reason: Reason, *facts: object, first_choice: int | None = None) -> str:
+        """End the current role after this event, and return the reason's text. Only the first reason is kept."""
+        text = reason.text.format(*facts)
         if self.leaving is None:
-            self.leaving = reason
-            self.first_choice = first_choice
-            self.gone = gone
+            self.leaving, self.verdict, self.first_choice = text, reason.verdict, first_choice
+        return text
 
     # --- the disk ---------------------------------------------------------------------------------
 
@@ -518,7 +519,7 @@ class Core:
                 self.local_members = None
 
     def version_with(self, server_id: int) -> int:
-        """Return the highest protocol version that both this server and the given one speak."""
+        """Return the highest protocol version that both this server and the given one are known to speak."""
         own_versions, ability = self.settings.ability.versions, self.abilities.get(server_id)
         return own_versions.least if ability is None else own_versions.common(ability.versions) or own_versions.least
 

@@ -10,6 +10,7 @@ from collections.abc import Set
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.forks import NO_WRITES, REPEAT_MS_MAX, ForkKind
+from zkstore.consensus.reasons import Reason
 from zkstore.consensus.roles import Roles
 from zkstore.protocol.messages import Vote
 from zkstore.protocol.versions import GIVING_WAY
@@ -53,7 +54,7 @@ class ForkNotices:
         holder = next((server_id for server_id, peer in forked.by_id.items() if peer.has_other_data), None)
         if holder is not None and forked.all_writes == NO_WRITES and self._may_give_way(possible_peers):
             forked.gives_way_to = holder
-            core.leave(f"it gives way to the data of server {holder}")
+            core.leave(Reason.GIVES_WAY, holder)
 
     def _may_give_way(self, possible_peers: Set[int]) -> bool:
         """Return whether the others of this side can do the same. One that could not would be left without a quorum.

@@ -18,14 +18,14 @@ from zkstore.consensus.forks import ForkedPeer, ForkedPeers
 from zkstore.consensus.leading.learner_handler import Claims
 from zkstore.consensus.local_config import Addresses
 from zkstore.consensus.log_reader import SegmentChain
-from zkstore.consensus.membership import Membership, PeerAddress, ServerLine
+from zkstore.consensus.membership import Membership, ServerLine
 from zkstore.consensus.progress import CatchUp, Stall, StallKind
+from zkstore.consensus.reasons import Reason
 from zkstore.consensus.roles import Roles
 from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING, LOST, OBSERVING, Lineage, LinkMessage, Vote
 from zkstore.protocol.segment import Segment
-from zkstore.protocol.versions import VersionSupport
 
 _HANDSHAKE_STARTS_MAX: Final = 24
 
@@ -56,18 +56,18 @@ class LearnerStatus(NamedTuple):
 class Peer:
     """One server's election and the role that follows it. All calls are cheap, and none blocks.
 
-    The owner sets `now_ms` from a monotonic clock before each call. It calls `tick` at `next_due_ms`, or every tenth of
-    a tick. The state machine must start with the log after `DurableState.committed_zxid` already learned, because no
-    effect reports those segments.
+    The owner sets `now_ms` from the running clock before each call, and calls `tick` by `next_due_ms`. The state
+    machine must start with the log after `DurableState.committed_zxid` already learned, because no effect reports it.
 
     Outgoing links get negative numbers, counting down. Links passed to `on_accepted` need unique positive numbers.
 
     Attributes:
+        core: The state that outlives roles. The owner reads it, and sets only the attributes that say so.
         time_ms: The wall clock, set by the owner before `tick`.
         possible_peers: The servers that have neither failed a dial nor been refused, set by the owner.
     """
 
-    __slots__ = ("_core", "_fork_notices", "_roles", "possible_peers", "settings", "time_ms")
+    __slots__ = ("_fork_notices", "_roles", "core", "possible_peers", "settings", "time_ms")
 
     def __init__(
         self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, now_ms: int
@@ -75,34 +75,25 @@ class Peer:
         self.settings = settings
         self.time_ms = 0
         self.possible_peers: Set[int] = frozenset()
-        self._core = Core(settings, config, state, history, now_ms)
-        self._roles = Roles(self._core)
-        self._fork_notices = ForkNotices(self._core, self._roles)
+        self.core = Core(settings, config, state, history, now_ms)
+        self._roles = Roles(self.core)
+        self._fork_notices = ForkNotices(self.core, self._roles)
 
     # --- state ------------------------------------------------------------------------------------
-
-    @property
-    def effects(self) -> list[Effect]:
-        """The pending effects, in order. The owner clears the list."""
-        return self._core.effects
-
-    @effects.setter
-    def effects(self, effects: list[Effect]) -> None:
-        self._core.effects = effects
 
     @compiled
     def take_effects(self) -> Sequence[Effect]:
         """Remove and return the pending effects, in order."""
-        effects = self._core.effects
+        effects = self.core.effects
         if not effects:
             return ()
-        self._core.effects = []
+        self.core.effects = []
         return effects
 
     @property
     def now_ms(self) -> int:
         """The current time, set by the owner."""
-        return self._core.now_ms
+        return self.core.now_ms
 
     @now_ms.setter
     def now_ms(self, now_ms: int) -> None:
@@ -111,43 +102,7 @@ class Peer:
     @compiled
     def set_time(self, now_ms: int) -> None:
         """Set `now_ms`. Every turn does that, and a setter cannot be compiled."""
-        self._core.now_ms = now_ms
-
-    @property
-    def znode_count(self) -> int:
-        """The size of the tree, set by the owner. It decides whether a learner gets txns or a snapshot."""
-        return self._core.znode_count
-
-    @znode_count.setter
-    def znode_count(self, count: int) -> None:
-        self._core.znode_count = count
-
-    @property
-    def is_memory_tight(self) -> bool:
-        """Whether the server is at its memory limit, set by the owner. It then keeps no txns for a stalled disk."""
-        return self._core.is_memory_tight
-
-    @is_memory_tight.setter
-    def is_memory_tight(self, is_tight: bool) -> None:
-        self._core.is_memory_tight = is_tight
-
-    @property
-    def abilities(self) -> Mapping[int, VersionSupport]:
-        """The protocol versions of the other servers by id, set by the owner."""
-        return self._core.abilities
-
-    @abilities.setter
-    def abilities(self, abilities: Mapping[int, VersionSupport]) -> None:
-        self._core.abilities = abilities
-
-    @property
-    def established_peers(self) -> Set[int]:
-        """The other servers that already belong to an ensemble, set by the owner. They prevent founding a new one."""
-        return self._core.established_peers
-
-    @established_peers.setter
-    def established_peers(self, elders: Set[int]) -> None:
-        self._core.established_peers = elders
+        self.core.now_ms = now_ms
 
     @property
     @compiled
@@ -157,7 +112,7 @@ class Peer:
             return LOOKING
         if self._roles.leader is not None:
             return LEADING
-        return FOLLOWING if self._core.is_voter(self.settings.server_id) else OBSERVING
+        return FOLLOWING if self.core.is_voter(self.settings.server_id) else OBSERVING
 
     @property
     def is_catching_up(self) -> bool:
@@ -175,83 +130,39 @@ class Peer:
         return self._roles.leader_id
 
     @property
-    def promised_epoch(self) -> int:
-        """The highest epoch that this server has durably promised to follow (ZooKeeper's acceptedEpoch)."""
-        return self._core.promised_epoch
-
-    @property
-    def adopted_epoch(self) -> int:
-        """The epoch whose initial history this server has on disk (ZooKeeper's currentEpoch)."""
-        return self._core.adopted_epoch
-
-    @property
-    def ensemble_id(self) -> bytes | None:
-        """The ensemble id on disk, or None if this server has not joined an ensemble."""
-        return self._core.ensemble_id
-
-    @property
-    def is_enrolled(self) -> bool:
-        """Whether the disk records that this server may vote, provided that it is a voter."""
-        return self._core.is_enrolled
-
-    @property
-    def waits_to_join(self) -> bool:
-        """Whether this server is empty and no founder, so that it needs another one to lead."""
-        return self._core.waits_to_join
-
-    @property
     def has_lost_data(self) -> bool:
         """Whether this server's data was corrupt and set aside, and has not been replaced yet."""
-        return self._core.enrolment == LOST
-
-    @property
-    def committed_zxid(self) -> int:
-        """The commit point that has been reported to the state machine."""
-        return self._core.committed_zxid
+        return self.core.enrolment == LOST
 
     @property
     def logged_zxid(self) -> int:
         """The end of the log on disk."""
-        return self._core.durable[0]
+        return self.core.durable[0]
 
     @property
     def committed_starts(self) -> lineage.EpochStarts:
         """The part of the log's lineage that can no longer change. The owner stores it for `lineage.recover`."""
-        return lineage.up_to(self._core.epoch_starts, min(self.committed_zxid, self.logged_zxid))
+        return lineage.up_to(self.core.epoch_starts, min(self.core.committed_zxid, self.logged_zxid))
 
     @property
     def forked_peers(self) -> Mapping[int, ForkedPeer]:
         """The servers whose history has forked from this one, by id."""
-        return self._core.forked.by_id
+        return self.core.forked.by_id
 
     @property
     def forks(self) -> ForkedPeers:
         """All that this server knows of forks. The owner sets its `source`."""
-        return self._core.forked
+        return self.core.forked
 
     @property
     def config(self) -> Membership:
         """The configuration that is known to be committed."""
-        return self._core.config
-
-    @property
-    def voters(self) -> frozenset[int]:
-        """The voters of the committed configuration and of a pending one."""
-        return self._core.voters
-
-    def has_quorum(self, server_ids: set[int]) -> bool:
-        """Return whether these servers are a quorum of both those configurations."""
-        return self._core.has_quorum(server_ids)
-
-    @property
-    def keeps_connections(self) -> bool:
-        """Whether the members let their clients' connections outlive an election."""
-        return self._core.keeps_connections
+        return self.core.config
 
     @property
     def leaderless_ms(self) -> int:
         """How long this server has not heard from a leader, or as the leader from a quorum, as of the last tick."""
-        return self.now_ms - self._roles.suspicion.led_ms
+        return self.now_ms - self.core.evidence.led_ms
 
     @property
     def is_left_behind(self) -> bool:
@@ -261,42 +172,33 @@ class Peer:
     @property
     def is_lagging(self) -> bool:
         """Whether this server has lost its role because it has fallen behind."""
-        return self._core.last_stall is not None and self._core.last_stall[0] is StallKind.LAG
+        return self.core.last_stall is not None and self.core.last_stall[0] is StallKind.LAG
 
     @property
     def pending_config(self) -> Membership | None:
         """The configuration that is logged but not known to be committed, if any."""
-        return self._core.pending[1] if self._core.pending else None
+        return self.core.pending[1] if self.core.pending else None
 
     @property
     def required_version(self) -> int:
         """The version that a joining server must speak: the ensemble's, or the one that it is switching to."""
         return max(config.ensemble_version for config in (self.config, self.pending_config) if config is not None)
 
-    def version_with(self, server_id: int) -> int:
-        """Return the version of the messages for that server. It is the lowest one until they have shaken hands."""
-        return self._core.version_with(server_id)
-
-    @property
-    def local_members(self) -> Membership | None:
-        """The members in the local configuration while that applies, else None."""
-        return self._core.local_members
-
     @property
     def addresses(self) -> Addresses:
         """The addresses at which this server dials its peers."""
-        return local_config.addresses(self.local_members, self.config, self.pending_config)
+        return local_config.addresses(self.core.local_members, self.config, self.pending_config)
 
     @property
     def own_line(self) -> ServerLine | None:
         """The `server.N` line that determines where this server listens, or None if it is not a member."""
-        return local_config.line_of(self.settings.server_id, self.local_members, self.config)
+        return local_config.line_of(self.settings.server_id, self.core.local_members, self.config)
 
     @property
     @compiled
     def can_propose(self) -> bool:
         """Whether `propose` may be called now."""
-        return self._roles.leader is not None and not self._core.is_stopped and self._roles.leader.can_propose
+        return self._roles.leader is not None and not self.core.is_stopped and self._roles.leader.can_propose
 
     @property
     def is_read_only(self) -> bool:
@@ -308,32 +210,9 @@ class Peer:
         """Segments proposed and not yet applied."""
         return len(self._roles.leader.broadcast.in_flight) if self._roles.leader is not None else 0
 
-    @property
-    @compiled
-    def backlog_bytes(self) -> int:
-        """The bytes queued for the disk. While this is large, the owner should stop reading from the leader."""
-        return self._core.backlog_bytes
-
-    @property
-    @compiled
-    def disk_queue_length(self) -> int:
-        """The disk effects that are not done, including those in progress."""
-        return self._core.disk_queue_length
-
-    @property
-    @compiled
-    def disk_latency_ms(self) -> int:
-        """The duration of the disk's last write, or of the current one if that is longer already."""
-        return self._core.disk_latency_ms
-
-    @property
-    def disk_wait_ms(self) -> int:
-        """How long the disk has been busy without finishing anything."""
-        return self._core.disk_wait_ms
-
     def stall(self) -> Stall | None:
         """Return the lack of progress that keeps this server from doing its part, if any."""
-        core = self._core
+        core = self.core
         if core.is_disk_hung:
             return Stall(StallKind.DISK, core.disk_wait_ms)
         return None if core.last_stall is None else Stall(core.last_stall[0], core.now_ms - core.last_stall[1])
@@ -353,19 +232,9 @@ class Peer:
         return None if self._roles.leader is None else self._roles.leader.needed_zxid
 
     @property
-    def slow_disk_handovers(self) -> int:
-        """How often this server has handed over its leadership because its disk was slow."""
-        return self._core.slow_disk_handovers
-
-    @property
     def is_handing_over(self) -> bool:
         """Whether this server leads, and has stopped proposing for a handover."""
         return self._roles.leader is not None and self._roles.leader.is_handing_over
-
-    @property
-    def is_stopped(self) -> bool:
-        """Whether an invariant was violated. All calls are ignored from then on."""
-        return self._core.is_stopped
 
     @property
     def takes_part(self) -> bool:
@@ -390,10 +259,10 @@ class Peer:
             LearnerStatus(
                 handle.server_id,
                 handle.link,
-                self._core.is_voter(handle.server_id),
+                self.core.is_voter(handle.server_id),
                 handle.is_up_to_date,
                 handle.acked_zxid,
-                self.now_ms - handle.heard_ms,
+                self.now_ms - self.core.evidence.link_heard_ms[handle.link],
                 handle.is_enrolled,
                 handle.join.local_members_crc if handle.join is not None else 0,
                 handle.acks_ms,
@@ -409,13 +278,9 @@ class Peer:
         """Validate the state read from disk, and start looking for a leader."""
         self._roles.start()
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether `tick` has only heartbeats to send up to that time, unless an event comes."""
-        return self._roles.is_idle_until(until_ms)
-
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
-        core = self._core
+        core = self.core
         if core.is_stopped or not self._roles.is_started:
             return
         if self._roles.is_established:
@@ -426,45 +291,34 @@ class Peer:
         core.report_committed()  # The disk may have become late.
         self._roles.tick(self.possible_peers)
 
-    def on_tick_gap(self, gap_ms: int) -> None:
-        """Report the time since the last tick. One too short for `on_resumed` may yet pass for a leader's silence."""
-        self._roles.suspicion.on_tick_gap(gap_ms)
-
-    def on_resumed(self, paused_ms: int) -> None:
-        """Report that the whole process was paused. That time is held neither against the disk nor against peers.
-
-        Peers get their moment of grace only now and then, so that a machine that is always busy still times them out.
-        """
-        core = self._core
-        self._roles.suspicion.on_resumed(paused_ms)
-        core.disk_requested_ms = min(core.now_ms, core.disk_requested_ms + paused_ms)
-        if core.now_ms - core.grace_until_ms >= self.settings.sync_ms // 2:
-            core.grace_until_ms = core.now_ms + self.settings.ping_ms
-
-    def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
-        """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
-        self._core.set_own_addresses(addresses)
+    def on_paused(self, paused_ms: int) -> None:
+        """Report that the clock has just stopped for this long. The other servers' clocks have not."""
+        if (role := self._roles.leader or self._roles.learner) is not None:
+            self._roles.suspicion.note_contact(role)
+        if self._roles.leader is not None:
+            self._roles.leader.heartbeats.due_ms = self.now_ms
+        self.core.evidence.on_paused(paused_ms, self.now_ms)
 
     def set_foreign_peers(self, server_ids: Set[int]) -> None:
         """Record the servers that the handshake refuses, because they belong to another ensemble."""
-        core, named = self._core, self._core.local_members
+        core, named = self.core, self.core.local_members
         is_alone = core.voters == {core.server_id}
         core.forked.is_outnumbered = is_alone and named is not None and named.has_quorum(server_ids)
 
     def lineage_for_foreign(self, server_id: int) -> Lineage:
         """Return the lineage for the handshake with a member of another ensemble."""
-        own = self._core.forked.addressed(self._core.lineage, server_id)
+        own = self.core.forked.addressed(self.core.lineage, server_id)
         return own._replace(starts=own.starts[-_HANDSHAKE_STARTS_MAX:])
 
     def on_foreign_lineage(self, server_id: int, other: Lineage) -> None:
         """Take the lineage from such a handshake. It decides nothing, but shows what each side holds alone."""
-        core, own = self._core, self.lineage_for_foreign(server_id)
+        core, own = self.core, self.lineage_for_foreign(server_id)
         core.forked.compare(server_id, own, other, core.now_ms, leads=False, is_foreign=True)
         core.count_own_writes()
 
     def on_vote(self, vote: Vote) -> None:
         """Process a vote from another server."""
-        core = self._core
+        core = self.core
         if core.is_stopped:
             return
         is_established = vote.state == LEADING and vote.sender == vote.leader != core.server_id and not vote.last_zxid
@@ -475,7 +329,7 @@ class Peer:
 
     def on_dialled(self, link: int, server_id: int) -> None:
         """Report that a `Dial` has succeeded. `server_id` is the server that responded."""
-        if self._roles.learner is not None and not self._core.is_stopped:
+        if self._roles.learner is not None and not self.core.is_stopped:
             self._roles.learner.dialled(link, server_id)
             self._roles.advance()
 
@@ -495,7 +349,7 @@ class Peer:
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Supply, from memory, all rows of the snapshot that has begun on the link."""
-        if self._roles.learner is not None and not self._core.is_stopped:
+        if self._roles.learner is not None and not self.core.is_stopped:
             self._roles.learner.on_snapshot_rows(link, slices)
             self._roles.advance()
 
@@ -506,7 +360,7 @@ class Peer:
     @compiled
     def on_disk_done(self, effect: DiskEffect) -> None:
         """Report that the oldest outstanding disk effect is durable."""
-        core = self._core
+        core = self.core
         if core.is_stopped:
             return
         core.finish(effect)
@@ -522,25 +376,26 @@ class Peer:
         The role ends, and the server does not lead, follow or vote until `on_disk_ok`. The exception is a sole voter
         whose disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
         """
-        core = self._core
+        core = self.core
         if core.is_stopped:
             return
         core.fail(effect)
-        reason = f"the disk is full: {text}" if is_full else f"disk error: {text}"
-        if is_full and self._roles.leader is not None and self._roles.leader.discard_in_flight(reason):
-            self._roles.is_disk_ok = not self._roles.leader.is_read_only
+        reason = Reason.DISK_FULL if is_full else Reason.DISK_ERROR
+        leader = self._roles.leader
+        if is_full and leader is not None and leader.discard_in_flight(reason.text.format(text)):
+            self._roles.is_disk_ok = not leader.is_read_only
             self._roles.advance()
             return
         self._roles.is_disk_ok = False
         if self._roles.is_looking:
             self._roles.is_electing = False
-            core.log(reason)
-        core.leave(reason)
+            core.log(reason.text.format(text))
+        core.leave(reason, text)
         self._roles.advance()
 
     def on_disk_ok(self) -> None:
         """Report that the disk accepts writes again. Failed effects that hold applied txns are requested again."""
-        core = self._core
+        core = self.core
         if core.is_stopped or self._roles.is_disk_ok:
             return
         if core.history.end != core.durable:
@@ -559,7 +414,7 @@ class Peer:
 
     def on_snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
         """Report that a `SendSnapshot` is complete. It held the tree at the log position (`zxid`, `crc`)."""
-        if self._roles.leader is not None and not self._core.is_stopped:
+        if self._roles.leader is not None and not self.core.is_stopped:
             self._roles.leader.snapshot_sent(link, zxid, crc)
             self._roles.advance()
 
@@ -570,12 +425,12 @@ class Peer:
 
         Quorums of both configurations are needed from now on. Do not call this for segments passed to `propose`.
         """
-        self._core.config_logged(membership, zxid)
+        self.core.config_logged(membership, zxid)
         self._roles.advance()
 
     def config_committed(self, membership: Membership) -> None:
         """Report a reconfiguration that was applied, or that arrived in a snapshot."""
-        self._core.config_committed(membership)
+        self.core.config_committed(membership)
         self._roles.advance()
 
     @compiled
@@ -608,13 +463,13 @@ class Peer:
         return (
             self._roles.leader is not None
             and self._roles.leader.heartbeats.has_unsent_check
-            and not self._core.is_stopped
+            and not self.core.is_stopped
         )
 
     @compiled
     def send_check(self) -> None:
         """Ask the quorum for the confirmations that have waited to share a Ping."""
-        if self._roles.leader is not None and not self._core.is_stopped:
+        if self._roles.leader is not None and not self.core.is_stopped:
             self._roles.leader.heartbeats.send_check()
 
     def hand_over(self, *, retires: bool = False) -> None:
@@ -624,13 +479,13 @@ class Peer:
         its vote and wait for it after it has gone.
         """
         self._roles.is_retired = self._roles.is_retired or retires
-        if self._roles.leader is not None and not self._core.is_stopped:
+        if self._roles.leader is not None and not self.core.is_stopped:
             self._roles.leader.hand_over()
             self._roles.advance()
 
     def offer_leadership(self, server_id: int) -> None:
         """If this server leads, hand over to that follower, provided that it has all txns within a moment."""
-        if self._roles.leader is not None and not self._core.is_stopped:
+        if self._roles.leader is not None and not self.core.is_stopped:
             self._roles.leader.offer_leadership(server_id)
             self._roles.advance()
 

@@ -13,7 +13,7 @@ outlives it.
 from __future__ import annotations
 
 from collections.abc import Set
-from typing import Final, final
+from typing import final
 
 from zkstore import limits
 from zkstore.consensus.core import Core
@@ -22,13 +22,12 @@ from zkstore.consensus.election import FastLeaderElection
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.progress import Abstention
-from zkstore.consensus.settings import SLOW_DISK_MS
+from zkstore.consensus.reasons import Reason, Verdict
+from zkstore.consensus.settings import RETRY_MS, SLOW_DISK_MS
 from zkstore.consensus.suspicion import Suspicion
 from zkstore.model.zxid import epoch_of
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import LOOKING, REFUSAL, Join, LinkMessage, Refusal, Vote
-
-_RETRY_MS: Final = 50
 
 
 @compiled
@@ -97,12 +96,17 @@ class Roles:
 
     @property
     def next_due_ms(self) -> int | None:
-        dues = [self.election.next_due_ms if self.is_electing else None]
-        retries = self.is_looking and not self.is_electing and not self._core.forked.must_wait
-        dues.append(self._retry_at_ms if retries and not self._is_out else None)
-        dues.append(self.leader.next_due_ms if self.leader is not None else None)
-        dues.append(self.learner.next_due_ms if self.learner is not None else None)
-        dues.append(self.suspicion.due_ms(self.learner))
+        core, role = self._core, self.leader or self.learner
+        is_settled = self.is_established and core.is_disk_idle and core.committed_zxid >= core.end[0]
+        is_led = self.settings.is_standalone or core.now_ms - core.evidence.led_ms < self.settings.suspicion_ms
+        retries = role is None and not (self.is_electing or core.forked.must_wait or self._is_out)
+        dues = (
+            None if is_settled and is_led else core.now_ms + self.settings.poll_ms,
+            self.election.next_due_ms if self.is_electing else None,
+            self._retry_at_ms if retries else None,
+            role.next_due_ms if role is not None else None,
+            self.suspicion.due_ms(self.learner),
+        )
         return min((due for due in dues if due is not None), default=None)
 
     @property
@@ -130,13 +134,6 @@ class Roles:
         core.effects.append(Look("the server is starting"))
         self.advance()
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether `tick` has only heartbeats to send up to that time, unless an event comes."""
-        core, role = self._core, self.leader or self.learner
-        is_settled = self.is_established and core.is_disk_idle and core.committed_zxid >= core.end[0]
-        is_led = self.settings.is_standalone or core.now_ms - self.suspicion.led_ms < self.settings.suspicion_ms
-        return is_settled and is_led and not self._waiting and role is not None and role.is_idle_until(until_ms)
-
     def tick(self, possible_peers: Set[int]) -> None:
         """Run the timers of the election or the role."""
         core = self._core
@@ -160,7 +157,7 @@ class Roles:
         if self.learner is not None:
             self.learner.on_vote(vote, leads=leads)
         if vote.sender == self._last_leader and vote.state == LOOKING and vote.adopted_epoch < 0:
-            core.failed_leader = vote.sender  # It abstains.
+            core.evidence.failed_leader = vote.sender  # It abstains.
         vote = vote._replace(lineage=None)
         if leads and vote.adopted_epoch > self.epoch and core.is_voter(vote.sender):
             self._new_leader = vote
@@ -179,7 +176,7 @@ class Roles:
         if not self.is_looking:
             futile = self.election.failure_reason()
             if futile is not None:
-                core.leave(futile)
+                core.leave(Reason.ELECTION_FAILED, futile)
         self.advance()
 
     def on_accepted(self, link: int) -> None:
@@ -254,7 +251,7 @@ class Roles:
         forked = core.forked
         must_wait = (forked.by_id or forked.is_outnumbered) and forked.must_wait  # Every write passes here.
         if must_wait and (self.is_electing or not self.is_looking):
-            core.leave("its history has forked from that of other servers")
+            core.leave(Reason.FORKED)
         if self.is_established and core.leaving is None and core.config_changes == self._config_changes:
             # This is by far the most common case. At most there are votes to send.
             if self.election.gossip:
@@ -296,8 +293,8 @@ class Roles:
                 self.is_established = core.forked.has_leader = True
                 core.forked.follows = self.leader is None
                 self._failures, core.last_stall, self._last_leader = 0, None, self.leader_id
-                if core.failed_leader == self.leader_id:
-                    core.failed_leader = None
+                if core.evidence.failed_leader == self.leader_id:
+                    core.evidence.failed_leader = None
                 self._abstention.end()
                 self.election.establish(role.epoch)
         self._flush_gossip()
@@ -327,7 +324,7 @@ class Roles:
         self.election.configure(core.config)
         self.is_electing = False
         if not self.is_looking:
-            core.leave("the set of voters has changed")
+            core.leave(Reason.MEMBERS_FORCED)
 
     def _flush_gossip(self) -> None:
         core, gossip = self._core, self.election.gossip
@@ -351,7 +348,7 @@ class Roles:
             self.is_electing = True
             # A slow server or a failed leader understates its log, so that it loses against an equal one. If a shorter
             # log wins that way, discovery fails, and the next election has the true zxid.
-            is_weak = core.disk_latency_ms >= SLOW_DISK_MS or core.failed_leader == core.server_id
+            is_weak = core.disk_latency_ms >= SLOW_DISK_MS or core.evidence.failed_leader == core.server_id
             understates = is_weak and self._first_choice is None and not self._failures
             zxid = max(0, core.durable[0] - 1) if understates else core.durable[0]
             self.election.start(
@@ -407,24 +404,26 @@ class Roles:
         if self.is_established:
             self.leaderless_since_ms = core.now_ms
         self._first_choice, core.first_choice = core.first_choice, None
-        self._gone, core.gone = core.gone, frozenset()
+        self._gone = frozenset({self.learner.leader} if self.learner and Verdict.GONE in core.verdict else ())
         if self.leader is not None:
             self._has_left_epoch_0 = self._has_left_epoch_0 or (self.leader.is_standalone and not self.leader.epoch)
             self.leader.end(reason)
         elif self.learner is not None:
             self._next_link = self.learner.next_link
             self.learner.end()
+            if Verdict.FAILED in core.verdict:
+                core.evidence.failed_leader = self.learner.leader
         if not self.is_looking:
             core.effects.append(Look(reason))
             # Retry at once after the first failure. Back off after repeated ones, such as refusals by a leader.
             self._failures = 0 if self.is_established else self._failures + 1
-            pause_ms = _RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
+            pause_ms = RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
             # Empty servers would elect one of themselves again and again, while the only one with data pauses.
             is_needed = core.given_up_zxid >= 0 and not core.config.version
-            self._retry_at_ms = core.now_ms + min(pause_ms, _RETRY_MS if is_needed else self.settings.tick_ms)
+            self._retry_at_ms = core.now_ms + min(pause_ms, RETRY_MS if is_needed else self.settings.tick_ms)
         if has_failed:
             self._abstention.begin(core.now_ms)
-            self._failures, core.failed_leader = 0, core.server_id
+            self._failures, core.evidence.failed_leader = 0, core.server_id
         self.leader = self.learner = None
         self.is_established = self.is_electing = core.forked.follows = False
         core.count_own_writes()

@@ -26,7 +26,12 @@ SLOW_DISK_MS: Final = 200
 STALLED_DISK_MS: Final = 600
 """How long a disk that stands still may hold up clients before its server gives up its role."""
 
-_SUSPICION_MS_MIN: Final = 500  # Any machine stands still for less now and then, however short its tick is.
+RETRY_MS: Final = 50
+"""The first pause before another dial or election."""
+
+USUAL_PAUSE_MS: Final = 500
+"""Any machine stands still for less now and then, however short its tick is."""
+
 _RETRANSMISSION_MS: Final = 1_000  # The lowest limit that Linux accepts for the pause between two of them.
 
 
@@ -93,7 +98,7 @@ class PeerSettings(NamedTuple):
     @property
     def suspicion_ms(self) -> int:
         """How long a quorum waits for a silent leader, if connections outlive an election (see `suspicion`)."""
-        return max(self.tick_ms, _SUSPICION_MS_MIN)
+        return max(self.tick_ms, USUAL_PAUSE_MS)
 
     @property
     def dial_ms_max(self) -> int:
@@ -104,6 +109,11 @@ class PeerSettings(NamedTuple):
     def ping_ms(self) -> int:
         """The interval of heartbeats."""
         return self.tick_ms // 2
+
+    @property
+    def poll_ms(self) -> int:
+        """The longest interval between two calls of `tick` while any work is in progress."""
+        return max(1, self.tick_ms // 10)
 
     @property
     def silence_ms(self) -> int:

@@ -5,8 +5,8 @@ A session expires after it has been silent for its timeout, rounded up to the ne
 request touches its session, which only records the time. The session moves to a new bucket when its old one is due, so
 a busy session costs one move per timeout instead of one per request.
 
-The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied. `now_ms` may
-come from any monotonic clock, as long as all calls use the same one.
+The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied. `now_ms`
+comes from the running clock, so that no client is blamed for a pause of the server.
 """
 
 from __future__ import annotations
@@ -114,13 +114,12 @@ class TrackedSession:
 @compiled
 @final
 class SessionTracker:
-    """Tracks when live sessions expire. Its internal clock is `now_ms` minus all time passed to `postpone`."""
+    """Tracks when live sessions expire."""
 
-    __slots__ = ("_bucket_times", "_buckets", "_sessions", "_stalled_ms", "_tick_ms")
+    __slots__ = ("_bucket_times", "_buckets", "_sessions", "_tick_ms")
 
     def __init__(self, tick_ms: int) -> None:
         self._tick_ms = tick_ms
-        self._stalled_ms: i64 = 0
         self._sessions: dict[int, TrackedSession] = {}
         self._buckets: dict[int, dict[int, TrackedSession]] = {}
         self._bucket_times: list[int] = []  # a heap of the keys of _buckets
@@ -135,7 +134,7 @@ class SessionTracker:
     def add(self, session_id: int, timeout_ms: int, now_ms: int) -> None:
         """Start tracking a session that was just active. A session that is already tracked starts over."""
         self.remove(session_id)
-        session = self._sessions[session_id] = TrackedSession(timeout_ms, now_ms - self._stalled_ms)
+        session = self._sessions[session_id] = TrackedSession(timeout_ms, now_ms)
         self._put(session_id, session)
 
     @compiled
@@ -147,7 +146,7 @@ class SessionTracker:
         session: TrackedSession | None = self._sessions.get(session_id)
         if session is None:
             return False
-        session.touched_ms = now_ms - self._stalled_ms
+        session.touched_ms = now_ms
         if timeout_ms is not None and timeout_ms != session.timeout_ms:
             session.timeout_ms = timeout_ms
             # A shorter timeout may expire before the current bucket is due.
@@ -171,20 +170,19 @@ class SessionTracker:
         Each call examines a bounded number of sessions, so it may return nothing although more are due. Call it again
         in each turn until `next_due_ms` is after `now_ms`.
         """
-        clock_ms = now_ms - self._stalled_ms
         expired: list[int] = []
         checks = at_most * CHECKS_PER_EXPIRY
-        while self._bucket_times and self._bucket_times[0] <= clock_ms:
+        while self._bucket_times and self._bucket_times[0] <= now_ms:
             bucket = self._buckets[self._bucket_times[0]]
             while bucket and checks and len(expired) < at_most:
                 checks -= 1
                 session_id, session = bucket.popitem()
-                left_ms = 1 if self._deadline_ms(session) > clock_ms else wait_ms(session_id) if wait_ms else 0
+                left_ms = 1 if self._deadline_ms(session) > now_ms else wait_ms(session_id) if wait_ms else 0
                 if not left_ms:
                     del self._sessions[session_id]
                     expired.append(session_id)
                 else:
-                    self._put(session_id, session, ((clock_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
+                    self._put(session_id, session, ((now_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
             if bucket:
                 break
             del self._buckets[heapq.heappop(self._bucket_times)]
@@ -193,18 +191,15 @@ class SessionTracker:
     @property
     def next_due_ms(self) -> int | None:
         """When `expired` next has work to do, or None if there are no buckets."""
-        return self._bucket_times[0] + self._stalled_ms if self._bucket_times else None
+        return self._bucket_times[0] if self._bucket_times else None
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether no session can expire up to that time. It says False if there are too many to examine."""
-        clock_ms = until_ms - self._stalled_ms
-        if not self._bucket_times or self._bucket_times[0] > clock_ms:
-            return True
-        for bucket_ms in range(self._bucket_times[0], clock_ms + 1, self._tick_ms):
+    def first_expiry_ms(self, until_ms: int) -> int:
+        """Return a time, up to `until_ms`, before which no session can expire. A large bucket is not examined."""
+        for bucket_ms in range(self._bucket_times[0] if self._bucket_times else until_ms, until_ms, self._tick_ms):
             bucket = self._buckets.get(bucket_ms, {})
-            if len(bucket) > _IDLE_CHECKS_MAX or any(self._deadline_ms(each) <= clock_ms for each in bucket.values()):
-                return False
-        return True
+            if len(bucket) > _IDLE_CHECKS_MAX or any(self._deadline_ms(each) < until_ms for each in bucket.values()):
+                return bucket_ms
+        return until_ms
 
     def set_tick(self, tick_ms: int) -> None:
         """Round deadlines up to multiples of this from now on."""
@@ -212,10 +207,6 @@ class SessionTracker:
             self._tick_ms, self._buckets, self._bucket_times = tick_ms, {}, []
             for session_id, session in self._sessions.items():
                 self._put(session_id, session)
-
-    def postpone(self, by_ms: int) -> None:
-        """Extend every deadline by `by_ms`, because the server was stalled for that long and could not receive."""
-        self._stalled_ms += by_ms
 
     def timeout_ms(self, session_id: int) -> int | None:
         """Return a session's current timeout, or None if it is not tracked."""
@@ -226,7 +217,7 @@ class SessionTracker:
         """Return all session ids grouped by their deadline, earliest first."""
         by_deadline: dict[int, list[int]] = {}
         for session_id, session in list(self._sessions.items()):  # Copied, because another thread may call this.
-            by_deadline.setdefault(self._deadline_ms(session) + self._stalled_ms, []).append(session_id)
+            by_deadline.setdefault(self._deadline_ms(session), []).append(session_id)
         return dict(sorted(by_deadline.items()))
 
     @compiled

@@ -242,7 +242,7 @@ class Committer:
                 self._close_session(proposal, txn, zxid)
             elif proposal.connection is not None:
                 self._reply_with_error(proposal, proposal.connection, zxid)
-            elif type(txn) is ErrorTxn and not txn.code and self._replica.leases.is_enabled:
+            elif type(txn) is ErrorTxn and not txn.code and self._replica.allows_leases:
                 self._move_session(txn.session_id, zxid)
             return
         if is_awaited and proposal.outcomes and not proposal.operations:
@@ -413,11 +413,11 @@ class Committer:
     def _create_session(self, proposal: Proposal, txn: CreateSessionTxn, zxid: i64) -> None:
         apply.apply(self._tree, zxid, txn)
         self._replica.role.on_session_opened(txn.session_id, txn.timeout_ms, proposal)
-        connection, leases = proposal.connection, self._replica.leases
-        if leases.is_enabled:
-            leases.expiry.on_created(txn.session_id, txn.timeout_ms)
+        connection = proposal.connection
+        if self._replica.allows_leases:
+            self._replica.expiry.on_created(txn.session_id, txn.timeout_ms)
         if isinstance(connection, ClientConnection) and connection.state is _CONNECTING:
-            leases.begin(connection, txn.timeout_ms, proposal.started_ms)
+            self._replica.keep_alive.begin(connection, txn.timeout_ms, proposal.started_ms)
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
         elif not txn.timeout_ms:
             # After a tombstone, a client must not go on as if it still had its ephemerals.

@@ -29,7 +29,7 @@ from zkstore.native.primitives import int32_at, int64_at, reply_frame
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.sasl import SaslLogin
-from zkstore.replica.waiting import ConnectionState, Deferred, HistoryRead, Hold, PendingSync
+from zkstore.replica.waiting import NEVER_MS, ConnectionState, Deferred, HistoryRead, Hold, PendingSync
 
 REPLY: Final = Struct(">iiqi")
 """The start of every reply: the frame length, and a ReplyHeader of xid, zxid and error code."""
@@ -42,8 +42,6 @@ _EVENT_XID_64: Final = Struct(">ii")  # the frame length, and the upper half of 
 _HANDSHAKE: Final = ConnectionState.HANDSHAKE
 _ENDED: Final = ConnectionState.ENDED
 
-NO_LEASE_MS: Final = 1 << 61
-"""The `lease_ms` of a connection that needs no lease."""
 
 _WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
 _SHARED_BYTES: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
@@ -240,7 +238,7 @@ class ClientConnection:
         self.is_local: bool = False
         self.is_preauthenticated = False
         self.timeout_ms = 0
-        self.lease_ms: i64 = NO_LEASE_MS
+        self.lease_ms: i64 = NEVER_MS
         self.left_ms: int | None = None
         self.resumed_zxid: i64 = 0
         self.identities: tuple[Identity, ...] = (acls.ip_identity(peer[0]),)

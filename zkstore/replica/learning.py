@@ -124,6 +124,7 @@ class LearnerRole:
         if connection.is_local:
             self._upgrade_for(connection, opcode, request)
         proposal = self._forward(connection, connection.session_id, xid, opcode, request)
+        self._replica.keep_alive.keep_request(proposal, connection, Reader(request))
         if opcode == _MULTI:
             proposal.operations = _operations(body)
             size = OPERATION_BYTES * len(proposal.operations)
@@ -136,8 +137,7 @@ class LearnerRole:
         replica = self._replica
         self._ticket = ticket = self._ticket + 1
         proposal = Proposal(UNKNOWN_TXN, connection, xid, opcode, replica.now_ms, len(body))
-        is_whole = len(body) <= REQUEST_HEAD_BYTES or replica.audit is not None or replica.leases.is_active
-        proposal.request = body if is_whole else body[:REQUEST_HEAD_BYTES]
+        proposal.request = body if replica.audit is not None else body[:REQUEST_HEAD_BYTES]
         self._forwarded[ticket] = proposal
         replica.window.add_bytes(len(body))
         kind = FORWARD_LOCAL if connection.is_local else FORWARD
@@ -240,18 +240,9 @@ class LearnerRole:
     @compiled
     def touch(self, session_id: int) -> bool:
         """Mark the session as active for the next report. Return True, for the same reason as `has_session`."""
-        if not self._replica.local_sessions.tracker.touch(session_id, self._replica.now_ms):
-            self._replica.leases.touched[session_id] = None
+        if not self._replica.local_sessions.tracker.touch(session_id, self._replica.running_ms()):
+            self._replica.touched[session_id] = None
         return True
-
-    def take_touched(self) -> tuple[int, ...]:
-        """Return the sessions that were active since the last call, for a Pong, unless leases report them."""
-        leases = self._replica.leases
-        if leases.is_active:
-            return ()
-        touched = tuple(leases.touched)
-        leases.touched.clear()
-        return touched
 
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
         """Ask the leader to create a session, under an id that this server chooses."""
@@ -290,7 +281,7 @@ class LearnerRole:
 
     def on_session_closed(self, session_id: int) -> None:
         """Stop reporting the session as active."""
-        self._replica.leases.touched.pop(session_id, None)
+        self._replica.touched.pop(session_id, None)
 
     def on_config_applied(self) -> None:
         """Do nothing: only the leader acts on a new configuration."""

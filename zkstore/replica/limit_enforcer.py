@@ -6,8 +6,6 @@ It also deletes the znodes that have served their purpose. For a request to end 
 
 from __future__ import annotations
 
-from typing import Final
-
 from zkstore.model import client_limits
 from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
 from zkstore.model.forget_requests import SUPER_ACL
@@ -19,8 +17,8 @@ from zkstore.protocol.records import DeleteRequest
 from zkstore.replica import server_writes
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.replica import Replica
-
-_RETRY_MS: Final = 5_000
+from zkstore.replica.settings import OWN_WRITE_RETRY_MS
+from zkstore.replica.waiting import NEVER_MS
 
 
 class LimitEnforcer:
@@ -36,10 +34,11 @@ class LimitEnforcer:
         self._seen_alive: set[bytes] = set()  # the limits whose session this server has seen
         self._retry_ms: dict[bytes, int] = {}
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether no limit expires up to that time."""
-        time_ms = self._replica.time_ms + until_ms - self._replica.now_ms
-        return not any(limit.has_expired(time_ms) for limit in self._stored)
+    @property
+    def next_due_ms(self) -> int:
+        """When the next limit expires."""
+        time_ms = min((limit.until_ms for limit in self._stored if limit.until_ms is not None), default=NEVER_MS)
+        return self._replica.now_ms + time_ms - self._replica.time_ms
 
     def tick(self) -> None:
         """Act on what has changed in the tree, and on the time that has passed."""
@@ -89,7 +88,7 @@ class LimitEnforcer:
         if client_limits.is_protected(tree) and not tree.children.get(LIMITS):
             # A closed znode would trouble programs that copy the whole tree. But a command may be about to use it.
             self._emptied.append(LIMITS)
-            self._retry_ms[LIMITS] = self._replica.now_ms + _RETRY_MS
+            self._retry_ms[LIMITS] = self._replica.now_ms + OWN_WRITE_RETRY_MS
 
     def _enforce(self, limits: list[ClientLimit]) -> None:
         replica, before, now = self._replica, set(self._in_force), set(limits)
@@ -128,5 +127,5 @@ class LimitEnforcer:
 
     def _delete(self, path: bytes) -> None:
         if self._replica.now_ms >= self._retry_ms.get(path, 0):
-            self._retry_ms[path] = self._replica.now_ms + _RETRY_MS
+            self._retry_ms[path] = self._replica.now_ms + OWN_WRITE_RETRY_MS
             server_writes.write(self._replica, Opcode.DELETE, DeleteRequest(path, -1).encode())

@@ -43,7 +43,7 @@ from zkstore.consensus.effects import (
 from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
-from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.settings import USUAL_PAUSE_MS, DurableState, PeerSettings
 from zkstore.errors import ConfigError, DamageError, FormatTooNewError, InvariantError, PeerMessageError
 from zkstore.model.downgrade_request import ORDER
 from zkstore.model.sessions import first_session_id
@@ -63,14 +63,9 @@ from zkstore.replica.learning import LearnerRole
 from zkstore.replica.quorum_contact import QuorumContact
 from zkstore.replica.read_only import ReadOnlyRole
 from zkstore.replica.replica import Replica
-
-_STALL_MS: Final = 500
-_STALLS_PER_TICK: Final = 4
-"""A longer gap between calls of `tick` means that the server itself was paused, not that its clients were silent."""
-
+from zkstore.replica.settings import OWN_WRITE_RETRY_MS
 
 _NEVER_CONFIRMED: Final = 1 << 62
-_RETRY_MS: Final = 5_000  # The pause between attempts to withdraw a downgrade request.
 
 
 @compiled
@@ -83,13 +78,14 @@ class Member:
         members: the committed membership.
         were_old: the last recorded result of `old_servers`, or None if there is none. The host keeps it on disk.
         send_now: sends a message at once, without calling back. The host may set it.
+        stall_ms: a longer gap between two ticks is a pause. It is half of what a Ping may be late.
         is_stopped: whether a Stop effect was issued. No further effects are executed after that.
     """
 
     __slots__ = (
-        "_changes", "_contact", "_end_downgrade_ms", "_handlers", "_installed", "_last_tick_ms", "_leading",
+        "_changes", "_contact", "_end_downgrade_ms", "_handlers", "_installed", "_leading",
         "_names_members", "_recorded_version", "_skipped_until_ms", "effects", "is_stopped", "members", "peer",
-        "replica", "send_now", "were_old",
+        "replica", "send_now", "stall_ms", "were_old",
     )  # fmt: skip
 
     def __init__(
@@ -114,7 +110,7 @@ class Member:
         """
         self.replica = replica
         self.members = (members_in(replica.tree) if names_members and state.ensemble_id else None) or members
-        self.peer = Peer(settings, self.members, state, history, replica.now_ms)
+        self.peer = Peer(settings, self.members, state, history, replica.running_ms())
         self._contact = QuorumContact(self.peer, replica)
         self.effects: list[Effect] = []
         self.send_now: Callable[[Send], None] | None = None
@@ -125,7 +121,8 @@ class Member:
         self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
         self._changes: deque[tuple[int, Membership]] = deque()
-        self._last_tick_ms = self._skipped_until_ms = replica.now_ms
+        self._skipped_until_ms = replica.now_ms
+        self.stall_ms = (settings.suspicion_ms - settings.ping_ms) // 2
         self._end_downgrade_ms = 0
         self._recorded_version = SetEnsembleVersion(self.members.ensemble_version, replica.tree.overflowed_zxid)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
@@ -151,7 +148,7 @@ class Member:
         """
         replica = self.replica
         self.members = members
-        self.peer = Peer(settings, members, state, history, replica.now_ms)
+        self.peer = Peer(settings, members, state, history, replica.running_ms())
         self._contact = QuorumContact(self.peer, replica)
         self._names_members = True
         self._changes.clear()
@@ -164,49 +161,44 @@ class Member:
     @compiled
     def set_clocks(self, now_ms: int, time_ms: int) -> None:
         """Set the monotonic clock and the wall clock. Call this before each event."""
-        self.peer.set_time(now_ms)
-        self.replica.now_ms = now_ms
-        self.replica.time_ms = time_ms
-        if now_ms - self._skipped_until_ms > _STALL_MS:
-            self._notice_pause()
-
-    def _notice_pause(self) -> None:
-        """React if the next tick is so late that the process has stood still, before any waiting input is read."""
         replica = self.replica
-        if replica.now_ms - self._skipped_until_ms > self.stall_ms:
-            gap_ms = replica.now_ms - self._last_tick_ms  # A pause may have begun at any time during a sleep.
-            self._last_tick_ms = self._skipped_until_ms = replica.now_ms
+        gap_ms = now_ms - replica.now_ms
+        replica.now_ms = now_ms
+        replica.time_ms = time_ms
+        if now_ms - self._skipped_until_ms > self.stall_ms:
+            self._on_pause(gap_ms)
+        self.peer.set_time(replica.running_ms())
+
+    def _on_pause(self, gap_ms: int) -> None:
+        """Take the time since the last event off the running clock, before any waiting input is read.
+
+        One ordinary interval still counts, so that timeouts also end on a machine that is always late.
+        """
+        replica, paused_ms = self.replica, max(0, gap_ms - self.peer.settings.poll_ms)
+        if min(gap_ms, replica.now_ms - self._skipped_until_ms) > USUAL_PAUSE_MS:
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
-            replica.extend_sessions(gap_ms)
-            self._contact.on_resumed(gap_ms)
+        self._skipped_until_ms = replica.now_ms
+        replica.paused_ms += paused_ms
+        self.peer.set_time(replica.running_ms())
+        self.peer.on_paused(paused_ms)
+        self._contact.on_paused()
 
     def start(self) -> None:
         """Start the peer, and execute its effects."""
         self.peer.start()
         self._run_effects()
 
-    @property
-    def stall_ms(self) -> int:
-        """The longest gap between two ticks that does not count as a pause of the process."""
-        return max(_STALL_MS, self.replica.settings.tick_ms // _STALLS_PER_TICK)
-
     def skip_ticks(self, until_ms: int) -> None:
         """Note that the ticks up to that time are left out on purpose."""
         self._skipped_until_ms = until_ms
         self.replica.load.slow.skip_ticks(until_ms)
 
-    def resume_ticks(self) -> None:
-        """Note that no more ticks are left out."""
-        self._last_tick_ms = self.replica.now_ms
-        self.skip_ticks(self._last_tick_ms)
-
     def tick(self) -> None:
         """Run the timers. Call this about ten times per tickTime, or when a `TickSchedule` says so."""
         replica = self.replica
-        self.peer.on_tick_gap(replica.now_ms - self._skipped_until_ms)
-        self._last_tick_ms = self._skipped_until_ms = replica.now_ms
-        self.peer.znode_count = len(replica.tree.records)
-        self.peer.is_memory_tight = replica.is_memory_tight
+        self._skipped_until_ms = replica.now_ms
+        self.peer.core.znode_count = len(replica.tree.records)
+        self.peer.core.is_memory_tight = replica.is_memory_tight
         self.peer.time_ms = replica.time_ms
         self.peer.tick()
         self._run_effects()
@@ -226,9 +218,9 @@ class Member:
         if ORDER not in replica.tree.records or not replica.role.is_serving or replica.now_ms < self._end_downgrade_ms:
             return
         others = self.members.by_id.keys() - {replica.settings.server_id}
-        before, abilities = versions.SUPPORTED_BY_0_1.most, self.peer.abilities
+        before, abilities = versions.SUPPORTED_BY_0_1.most, self.peer.core.abilities
         if others and all(each in abilities and abilities[each].versions.most <= before for each in others):
-            self._end_downgrade_ms = replica.now_ms + _RETRY_MS
+            self._end_downgrade_ms = replica.now_ms + OWN_WRITE_RETRY_MS
             server_writes.write(replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)
 
     def on_vote(self, vote: Vote) -> None:
@@ -320,8 +312,7 @@ class Member:
     @compiled
     def dispatch(self) -> None:
         """Send pending messages to peers, and refuse writes in read-only mode. Call this after feeding connections."""
-        if self.replica.leases.is_active:
-            self.replica.leases.send(self._contact, self.replica.now_ms)
+        self.replica.keep_alive.send(self._contact, self.replica.now_ms)
         self.peer.send_check()
         self._run_effects()
         if type(self.replica.role) is ReadOnlyRole:
@@ -380,12 +371,12 @@ class Member:
 
     def speaks(self, server_id: int, version: int) -> bool:
         """Return whether that server and this one both speak a version of the protocol."""
-        return self.peer.version_with(server_id) >= version
+        return self.peer.core.version_with(server_id) >= version
 
     def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
         here = {learner.server_id for learner in self.peer.learners() if learner.is_up_to_date}
-        return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.abilities.keys())
+        return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.core.abilities.keys())
 
     def old_servers(self) -> frozenset[int]:
         """Return the other members that would not take ClickHouse Keeper's writes as the leader.
@@ -393,7 +384,7 @@ class Member:
         A member that has not been heard since this server started counts as it last did. Without any record, all such
         voters count as old.
         """
-        abilities = self.peer.abilities
+        abilities = self.peer.core.abilities
         presumed = self.members.voters if self.were_old is None else self.were_old
         return frozenset(
             each
@@ -409,7 +400,8 @@ class Member:
             return now
         if self.absent_members():
             return now
-        others = [self.peer.abilities[each] for each in self.members.by_id if each != self.replica.settings.server_id]
+        abilities = self.peer.core.abilities
+        others = [abilities[each] for each in self.members.by_id if each != self.replica.settings.server_id]
         return target_version(now, before, [own, *(each._replace(holds=each.holds or goes_back) for each in others)])
 
     def set_standalone_version(self, version: int) -> bool:
@@ -422,7 +414,7 @@ class Member:
 
     def configured_members(self) -> Membership | None:
         """Return the membership in this server's configuration if it is new and a quorum shares it, or else None."""
-        wanted = self.peer.local_members
+        wanted = self.peer.core.local_members
         if wanted is None or wanted.has_same_members(self.members):
             return None
         agreeing = {
@@ -436,7 +428,7 @@ class Member:
         # Beside a voter that lives by the committed lines, this server's lines only spell the hosts differently.
         crcs = {learner.local_members_crc for learner in self.peer.learners() if learner.votes}
         has_stayed = bool(crcs & {0, self.members.members_crc})
-        return not has_stayed and local_config.is_moving(self.peer.local_members, self.members)
+        return not has_stayed and local_config.is_moving(self.peer.core.local_members, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -511,7 +503,7 @@ class Member:
     def _drop_incompatible_learners(self, version: int) -> None:
         """Disconnect the learners that do not support `version`. These can only be servers that are about to join."""
         for learner in self.peer.learners():
-            ability = self.peer.abilities.get(learner.server_id)
+            ability = self.peer.core.abilities.get(learner.server_id)
             if ability is not None and ability.versions.most < version:
                 why = f"it speaks {ability.versions}, and the ensemble switches to version {version}"
                 self.effects.append(CloseLink(learner.link, f"server {learner.server_id}: {why}"))
@@ -572,7 +564,7 @@ class Member:
         self.effects.append(effect)
 
     def _follow(self, effect: Follow) -> None:
-        ability = self.peer.abilities.get(effect.leader)  # An Apache leader has announced none.
+        ability = self.peer.core.abilities.get(effect.leader)  # An Apache leader has announced none.
         self.replica.keeper.set_leader(is_able=ability is not None and ability.takes_keeper_writes)
         self._contact.on_follow(effect.epoch)
         learning = self.replica.follow(self, effect.link, effect.epoch)
@@ -611,10 +603,8 @@ class Member:
             if type(last) is Send and type(last.message) is Ack and last.link == effect.link:
                 self.effects.pop()
         elif type(message) is Pong and isinstance(role, LearnerRole):
-            effect = Send(
-                effect.link,
-                message._replace(touched=role.take_touched(), is_at_memory_limit=self.replica.is_memory_tight),
-            )
+            touched, is_tight = self.replica.keep_alive.take_for_pong(), self.replica.is_memory_tight
+            effect = Send(effect.link, message._replace(touched=touched, is_at_memory_limit=is_tight))
         self.effects.append(effect)
 
     def _fill(self, effect: ProposeNoop) -> None:

@@ -1,6 +1,6 @@
 """Decides what becomes of a server's clients while its contact with the quorum is in doubt.
 
-It carries the messages of `leases`, and runs the timers of those and of `failover`:
+It chooses whether sessions have `leases`, carries their messages, and runs their timers and those of `failover`:
 
     no quorum has confirmed a report for half a tick     clients whose leases run out are sent away
     ... for a tick, or no leader for a tick and a half   connecting clients are turned away
@@ -18,6 +18,8 @@ from zkstore.consensus.peer import Peer
 from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, ExpiryCheck, LeaseMessage, Touch, Touched
 from zkstore.protocol.versions import RELEASE_0_6
 from zkstore.replica.learning import LearnerRole
+from zkstore.replica.leases.keep_alive import NoLeases
+from zkstore.replica.leases.renewal import Leases
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import PendingSync
@@ -31,61 +33,71 @@ class QuorumContact:
     def __init__(self, peer: Peer, replica: Replica) -> None:
         self.peer = peer
         self._replica = replica
-        self._leases = replica.leases
-        self._voters = peer.voters
-        self._progress_ms = replica.now_ms  # when an election has last advanced, or the way to a quorum was open
+        self._leases = Leases(replica, replica.expiry)  # Peers get its answers even while it is not in use.
+        self._voters = peer.core.voters
+        self._progress_ms = peer.now_ms  # when an election has last advanced, or the way to a quorum was open
         self._cut_off_ms = 3 * peer.settings.suspicion_ms // 2  # It takes less to replace a silent leader.
         self._followed_epoch = 0
 
     def refresh(self) -> None:
         """Follow changes of the members, of their releases and of their settings."""
-        peer, leases = self.peer, self._leases
-        leases.is_enabled = peer.settings.ability.keeps_connections and len(peer.config.by_id) > 1
-        if leases.is_active != peer.keeps_connections:
-            self._replica.end_failover("a member does not keep connections through an election")
-            leases.set_active(peer.keeps_connections)
-        if self._voters != peer.voters:  # A quorum of the new voters may have missed every report.
-            self._voters = peer.voters
+        peer, replica, leases = self.peer, self._replica, self._leases
+        replica.allows_leases = peer.settings.ability.keeps_connections and len(peer.config.by_id) > 1
+        if (replica.keep_alive is leases) != peer.core.keeps_connections:
+            replica.end_failover("a member does not keep connections through an election")
+            replica.expiry.presume_all_active()
+            if peer.core.keeps_connections:
+                replica.keep_alive = leases
+                leases.start()
+            else:
+                replica.keep_alive = NoLeases(replica)
+                leases.stop()
+        if self._voters != peer.core.voters:  # A quorum of the new voters may have missed every report.
+            self._voters = peer.core.voters
             leases.expiry.presume_all_active()
 
     def on_look(self, reason: str) -> None:
         """End the replica's role. Its clients wait for the next one, unless this server is the one that fails."""
         peer, replica = self.peer, self._replica
         self.refresh()
-        self._progress_ms = replica.now_ms
+        self._progress_ms = peer.now_ms
         was_silent = peer.settings.suspicion_ms <= peer.leaderless_ms < peer.settings.sync_ms
         if was_silent and isinstance(replica.role, LearnerRole):
             # Clients may hang at the silent leader. ZooKeeper restarts their timeouts only after syncLimit.
             self._leases.expiry.restart_timeouts(replica.now_ms - peer.leaderless_ms + peer.settings.sync_ms)
-        replica.go_idle(reason, expects_leader=peer.expects_leader)
+        replica.go_idle(reason, expects_leader=peer.expects_leader, keeps_connections=peer.core.keeps_connections)
+        self._leases.take_newcomers()  # They are pending connections, which the next role tries again.
         if peer.is_lagging or peer.forks.must_wait:
             replica.end_failover(reason)
 
     def on_follow(self, epoch: int) -> None:
         """Prepare to follow."""
         self.refresh()
-        self._followed_epoch, self._progress_ms = epoch, self._replica.now_ms
+        self._followed_epoch, self._progress_ms = epoch, self.peer.now_ms
 
-    def on_resumed(self, paused_ms: int) -> None:
-        """Handle the end of a pause of this process. Call this before any socket is read."""
-        if self.peer.role != LOOKING or self._replica.failover is not None:
-            self._close_if_out_of_touch()
-        self._progress_ms = min(self._replica.now_ms, self._progress_ms + paused_ms)
-        self._leases.on_resumed(paused_ms)
-        self.peer.on_resumed(paused_ms)
+    def on_paused(self) -> None:
+        """Answer no client that may have left or expired in a pause of this process. Call this before any read."""
+        self._close_if_out_of_touch()
+        self._leases.send_away(thirds=2)
+        self._leases.forget_departed()
 
     def _close_if_out_of_touch(self) -> None:
         """Close the connections after syncLimit without a quorum. Their clients may have gone on elsewhere."""
         peer, replica = self.peer, self._replica
-        if peer.leaderless_ms >= peer.settings.sync_ms and not peer.has_quorum({peer.settings.server_id}):
-            replica.close_all(list(replica.by_session.values()), f"no quorum was heard for {peer.leaderless_ms} ms")
+        real_ms = peer.leaderless_ms + peer.core.evidence.paused_ms
+        if real_ms < peer.settings.sync_ms or replica.role.is_read_only:
+            return
+        if not peer.core.has_quorum({peer.settings.server_id}):
+            replica.close_all(list(replica.by_session.values()), f"no quorum was heard for {real_ms} ms")
 
     def tick(self) -> None:
         """Run the timers."""
         peer, replica, leases = self.peer, self._replica, self._leases
         self.refresh()
         leases.expiry.forget_ended(replica.now_ms - peer.settings.sync_ms)
-        if not leases.is_active:
+        if peer.role != LOOKING:
+            self._close_if_out_of_touch()
+        if replica.keep_alive is not leases:
             return
         leases.repeat(self)
         limit_ms, unconfirmed_ms, silent_ms = peer.settings.suspicion_ms, leases.unconfirmed_ms, peer.leaderless_ms
@@ -98,7 +110,6 @@ class QuorumContact:
                 connection.end("this server is cut off from the leader or the quorum")
         if peer.role != LOOKING:
             leases.expiry.ask_for_promises(self)
-            self._close_if_out_of_touch()
         if replica.failover is not None:
             self._check_failover(replica.now_ms - replica.failover.since_ms)
         elif peer.role != LOOKING and (replica.window.count or replica.syncs.waiting):
@@ -109,7 +120,7 @@ class QuorumContact:
 
         ZooKeeper's clients leave by themselves, from a third of their timeout on, because their pings wait in line.
         """
-        peer, now_ms = self.peer, self._replica.now_ms
+        peer, now_ms = self.peer, self.peer.now_ms
         stuck_ms = peer.leaderless_ms if peer.role == LEADING else now_ms - self._progress_ms
         if peer.role != LEADING and stuck_ms >= peer.settings.ping_ms:
             self.send_on_links(Touch(TOUCH, 0, 0, ()))  # It follows the writes, and its reply waits for no disk.
@@ -118,17 +129,17 @@ class QuorumContact:
         for connection in [each for each in self._replica.by_session.values() if each.waiting]:
             if isinstance(first := connection.waiting[0], Proposal | PendingSync):
                 limit_ms = max(self._cut_off_ms, min(connection.timeout_ms // 3, peer.settings.sync_ms))
-                if min(stuck_ms, now_ms - first.started_ms) >= limit_ms:
+                if min(stuck_ms, self._replica.now_ms - first.started_ms) >= limit_ms:
                     connection.end("its request has not reached the leader or a quorum from this server")
 
     def _check_failover(self, waited_ms: int) -> None:
-        peer, now_ms = self.peer, self._replica.now_ms
+        peer, now_ms = self.peer, self.peer.now_ms
         # In these cases the other servers are serving.
         is_behind = peer.is_left_behind or (peer.is_catching_up and peer.epoch == self._followed_epoch)
-        if (peer.leader_id is not None or peer.disk_queue_length) and not is_behind:
+        if (peer.leader_id is not None or peer.core.disk_queue_length) and not is_behind:
             self._progress_ms = now_ms
         is_stuck = now_ms - self._progress_ms >= peer.settings.suspicion_ms
-        limit_ms = peer.settings.sync_ms + _WRITES_PER_ELECTION * peer.disk_latency_ms
+        limit_ms = peer.settings.sync_ms + _WRITES_PER_ELECTION * peer.core.disk_latency_ms
         if is_stuck or waited_ms >= limit_ms or not peer.expects_leader:
             self._replica.end_failover(f"this server has had no leader for {waited_ms} ms")
 
@@ -136,15 +147,15 @@ class QuorumContact:
 
     def send_to_voters(self, message: LeaseMessage) -> None:
         """Send a message to all other voters by gossip."""
-        for server_id in sorted(self.peer.voters - {self.peer.settings.server_id}):
+        for server_id in sorted(self.peer.core.voters - {self.peer.settings.server_id}):
             self._notify(server_id, message)
 
     def _notify(self, server_id: int, message: LeaseMessage) -> None:
         if self._takes_part(server_id):
-            self.peer.effects.append(Notify(server_id, message))
+            self.peer.core.effects.append(Notify(server_id, message))
 
     def _takes_part(self, server_id: int) -> bool:
-        return self.peer.version_with(server_id) >= RELEASE_0_6 and server_id not in self.peer.forked_peers
+        return self.peer.core.version_with(server_id) >= RELEASE_0_6 and server_id not in self.peer.forked_peers
 
     def send_on_links(self, message: Touch) -> None:
         """Send a message to the leader, or from the leader to its followers."""
@@ -173,7 +184,7 @@ class QuorumContact:
         """Handle a report that was repeated on a link, or its reply."""
         peer, leases = self.peer, self._leases
         if isinstance(message, Touched):
-            self._progress_ms = self._replica.now_ms
+            self._progress_ms = peer.now_ms
             leases.on_touched(self, server_id, message, is_of_quorum=server_id == peer.leader_id)
         elif peer.role == LEADING:
             leases.pass_on(self, message, partial(peer.relay, link))

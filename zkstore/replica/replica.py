@@ -8,7 +8,7 @@ same code (`commit`) applies them and replies.
     commit_to(zxid)            apply what a quorum has, fire watches and reply
     drop_after(zxid)           discard segments that will never be committed
 
-Before each event, the server sets `now_ms` (monotonic, for sessions and latencies) and `time_ms` (wall clock, for
+Before each event, the server sets `now_ms` (monotonic, for leases and latencies) and `time_ms` (wall clock, for
 txns). It also calls `tick` periodically, and serves clients through `flow.loop`. `clock` times the turns, in ns.
 """
 
@@ -80,7 +80,7 @@ class Replica(ReplicaState):
         """Become the leader. Nothing may be awaiting its commit. The defaults are those of a standalone server."""
         assert not self.pending, "a new leader must have no uncommitted segments"
         self._end_read_only()
-        self.local_sessions.touch_all(self.now_ms)
+        self.local_sessions.touch_all(self.running_ms())
         reconfiguration = Reconfiguration(self, ensemble, members)
         self.epoch_zxid = epoch << 32
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
@@ -92,7 +92,7 @@ class Replica(ReplicaState):
     def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> LearnerRole:
         """Become a learner that is in sync with the leader of `epoch` at the other end of `link`."""
         self._end_read_only()
-        self.local_sessions.touch_all(self.now_ms)
+        self.local_sessions.touch_all(self.running_ms())
         self.epoch_zxid = epoch << 32
         self._replies_early = True
         self.role = learning = LearnerRole(self, ensemble, link)
@@ -112,16 +112,16 @@ class Replica(ReplicaState):
             pending_connections.retry_all(self, failover.writes.connections())
         yield from ()
 
-    def go_idle(self, reason: str, *, expects_leader: bool = False) -> None:
+    def go_idle(self, reason: str, *, expects_leader: bool = False, keeps_connections: bool = False) -> None:
         """End the role. Pending segments may still be committed later. A server in read-only mode stays in it.
 
-        All connections are closed unless `expects_leader` is set. Then connecting clients wait, and with leases, the
-        connected ones do too, until `end_failover`.
+        All connections are closed unless `expects_leader` is set. Then connecting clients wait, and with
+        `keeps_connections`, the connected ones do too, until `end_failover`.
         """
         if self.role.is_read_only:
             return
         pending_connections.expect_leader(self, expects_leader or self.held_for_switch is not None)
-        if not (expects_leader and self.leases.is_active):
+        if not (expects_leader and keeps_connections):
             self._become_idle(reason)
         elif self.role.is_serving:
             self.failover = self.failover or Failover(self)
@@ -160,7 +160,6 @@ class Replica(ReplicaState):
         self.outstanding.clear()
         self.window.clear_bytes()
         self.tracker = SessionTracker(self.settings.tick_ms)
-        self.leases.take_newcomers()  # They are pending connections, which the next role tries again.
 
     def _close_connections(self, reason: str) -> None:
         self.failover = self._commits.held_writes = None
@@ -180,17 +179,17 @@ class Replica(ReplicaState):
         if self.role.is_read_only:
             self._become_idle("read-only mode ends")
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
-        role = self.role
+    def next_due_ms(self, until_ms: int) -> int:
+        """Return when `tick` next has work to do unless an event comes, or `until_ms` if that is sooner."""
+        role, paused_ms = self.role, self.paused_ms
         has_requests = role.outstanding_count or self.pending or self.syncs.waiting or not self.gate.is_idle
         has_newcomers = self.pending_connections or self.failed_logins or self.held_for_switch is not None
-        return (
-            not (has_requests or has_newcomers or self.notices or self.is_memory_tight)
-            and self.leases.is_idle
-            and self.local_sessions.tracker.is_idle_until(until_ms)
-            and (role.is_idle_until(until_ms) if isinstance(role, LeaderRole) else role.is_serving)
-        )
+        if has_requests or has_newcomers or self.notices or self.is_memory_tight or not role.is_serving:
+            return self.now_ms
+        for tracker in (self.tracker, self.local_sessions.tracker):
+            until_ms = tracker.first_expiry_ms(until_ms - paused_ms) + paused_ms
+        role_ms = role.next_due_ms if isinstance(role, LeaderRole) else until_ms
+        return min(until_ms, role_ms, self.keep_alive.next_due_ms)
 
     def tick(self) -> None:
         """Run the timers that are due at `now_ms`."""
@@ -205,14 +204,9 @@ class Replica(ReplicaState):
         if self.settings.read_only_mode and type(self.role) is IdleRole and self._has_tree:
             idle_ms = self.now_ms - self._idle_since_ms
             if idle_ms >= max(READ_ONLY_DELAY_MS, self.settings.tick_ms):
-                self.local_sessions.touch_all(self.now_ms)
+                self.local_sessions.touch_all(self.running_ms())
                 self.role = ReadOnlyRole(self, self.role.reason)
                 self.notice(f"no leader for {idle_ms} ms: read-only mode begins")
-
-    def extend_sessions(self, by_ms: int) -> None:
-        """Extend all sessions by `by_ms`, because the server was paused that long and could not receive pings."""
-        self.tracker.postpone(by_ms)
-        self.local_sessions.tracker.postpone(by_ms)
 
     # --- clients ----------------------------------------------------------------------------------
 
@@ -244,7 +238,7 @@ class Replica(ReplicaState):
         tree.acls_held |= self.tree.acls_held  # The load of the old tree's znodes is still on record.
         tree.reserved_acls_held |= self.tree.reserved_acls_held
         self._set_tree(tree, crc)
-        self.leases.expiry.presume_all_active()
+        self.expiry.presume_all_active()
 
     def commit_to(self, zxid: int) -> None:
         """Apply all segments up to `zxid`, which a quorum has on disk, and reply to their clients.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from typing import Final
 
 from zkstore import limits
 from zkstore.common.slicing import SLICE_ITEMS
@@ -12,6 +13,9 @@ from zkstore.model.acl import Identity
 from zkstore.protocol.keeper import Feature
 from zkstore.replica.connection_throttle import UNLIMITED, TokenBucket
 from zkstore.replica.sasl import SaslSettings
+
+OWN_WRITE_RETRY_MS: Final = 5_000
+"""The pause before a server repeats a write of its own. Without it, every tick would fail on a full disk, and log."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,8 @@ from zkstore.replica.flow.limiter import Limiter
 from zkstore.replica.flow.turns import Turns
 from zkstore.replica.flow.window import WriteWindow
 from zkstore.replica.keeper_features import KeeperFeatures
-from zkstore.replica.leases.renewal import Leases
+from zkstore.replica.leases.expiry import Expiry
+from zkstore.replica.leases.keep_alive import KeepAlive, NoLeases
 from zkstore.replica.load.accounting import Load
 from zkstore.replica.local_sessions import LocalSessions
 from zkstore.replica.long_requests import LongRequests
@@ -99,7 +100,10 @@ class ReplicaState:
         keeper: which of ClickHouse Keeper's features are announced and served.
         syncs: the pending syncs of this server's clients.
         tracker: the live global sessions and their deadlines. Only the leader fills it.
-        leases: keeps this server's sessions alive at a quorum, with or without a leader.
+        keep_alive, touched: reports the sessions that are active here; those that it has yet to report.
+        expiry: what this server has promised about sessions as a voter.
+        allows_leases: whether its settings let peers use leases. They then rely on its promises and its marks of moves.
+        paused_ms: how long this process has stood still in all.
         sends_on: says whether a returning client should try another server. It is set only during a rebalancing.
         local_sessions: the sessions that only this server knows.
         failed_logins: the connections that wait for the reply to a failed login (`clients.authentication`).
@@ -122,6 +126,7 @@ class ReplicaState:
 
     __slots__ = (
         "after_commit",
+        "allows_leases",
         "applied_crc",
         "apply_hook",
         "audit",
@@ -131,16 +136,17 @@ class ReplicaState:
         "digest_due_zxid",
         "digests",
         "epoch_zxid",
+        "expiry",
         "failed_logins",
         "frame_bytes_max",
         "gate",
         "held_for_switch",
         "hold_until_ms",
         "is_memory_tight",
+        "keep_alive",
         "keeper",
         "learned_crc",
         "learned_zxid",
-        "leases",
         "limiter",
         "load",
         "local_sessions",
@@ -152,6 +158,7 @@ class ReplicaState:
         "notices",
         "now_ms",
         "outstanding",
+        "paused_ms",
         "pending",
         "pending_connections",
         "pending_count",
@@ -166,6 +173,7 @@ class ReplicaState:
         "stats",
         "syncs",
         "time_ms",
+        "touched",
         "tracker",
         "tree",
         "turns",
@@ -188,6 +196,7 @@ class ReplicaState:
     ) -> None:
         self.settings = settings
         self.now_ms: i64 = now_ms
+        self.paused_ms: i64 = 0
         self.time_ms: i64 = time_ms
         self.frame_bytes_max: i64 = settings.frame_bytes_max
         self.window = WriteWindow(settings)
@@ -198,7 +207,9 @@ class ReplicaState:
         self.memory = ConnectionMemory(self)
         self.reserve_bytes = 0
         self.tracker = SessionTracker(settings.tick_ms)
-        self.leases = Leases(self)
+        self.keep_alive: KeepAlive = NoLeases(self)
+        self.touched: dict[int, None] = {}
+        self.expiry = Expiry(self)
         self.local_sessions = LocalSessions(settings.tick_ms)
         self.by_session: dict[int, ClientConnection] = {}
         self.pending_connections: dict[ClientConnection, ConnectRequest] = {}
@@ -212,7 +223,7 @@ class ReplicaState:
         self.load: Load = Load(self)
         self.read_history, self.send_early = read_history, send_early
         self.words: dict[bytes, FourLetterWordHandler] = {}
-        self.is_memory_tight = self.refuses_growth = False
+        self.is_memory_tight = self.refuses_growth = self.allows_leases = False
         self.audit: Audit | None = None
         self.sends_on: Callable[[ConnectRequest], bool] | None = None
         self.after_commit: Callable[[], None] | None = None
@@ -237,6 +248,11 @@ class ReplicaState:
         self.outstanding = Outstanding(tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_DIGESTS_KEPT)
         self.keep_digest()
+
+    @compiled
+    def running_ms(self) -> i64:
+        """Return the time of the running clock, which stops in a pause. It serves the timeouts that blame others."""
+        return self.now_ms - self.paused_ms
 
     def notice(self, text: str) -> None:
         """Queue a message for the server's log. It is dropped if too many are queued."""
@@ -305,7 +321,7 @@ class ReplicaState:
         connection.waiting.clear()
         self.window.free(connection, connection.in_flight_count, connection.in_flight_ns)
         self.gate.drop(connection)
-        self.leases.drop(connection)
+        self.keep_alive.drop(connection)
         if self.limiter.is_active:
             self.limiter.drop(connection)
         self.pending_connections.pop(connection, None)

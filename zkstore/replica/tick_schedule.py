@@ -1,10 +1,10 @@
 """Decides when a server ticks: often while it works, and about once a second while it is idle.
 
-A server is idle if only pings have arrived for a while, and no timer is about to run out. Each part with timers tells
-that through `is_idle_until`. So timers fire during the frequent ticks, as exactly as if the server never slept.
+A server is idle if only pings have arrived for a while, and no deadline is near. Each part with timers reports one,
+as `next_due_ms`. So timers fire as exactly as if the server never slept.
 
 A pause of the process shows as a tick that comes late, and one that ends soon after a sleep does not show. So the
-frequent ticks resume so early that any pause which reaches a deadline is noticed, and is held against nobody.
+frequent ticks resume so early that any pause which reaches a client's deadline is noticed, and stops the clock.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ _QUIET_SLEEPS: Final = 2  # After work, the server stays awake for as long as th
 
 
 class TickSchedule:
-    """The time of one member's next tick. `is_host_idle_until` speaks for the timers outside the member.
+    """The time of one member's next tick. `host_due_ms` speaks for the timers outside the member.
 
     Attributes:
         due_ms: when to tick next.
         is_asleep: ticks are being skipped. Meanwhile, call `after_event` after each event.
     """
 
-    def __init__(self, member: Member, interval_ms: int, is_host_idle_until: Callable[[int], bool]) -> None:
+    def __init__(self, member: Member, interval_ms: int, host_due_ms: Callable[[], int]) -> None:
         self._member = member
         self._replica = member.replica
         self._interval_ms = interval_ms
-        self._is_host_idle_until = is_host_idle_until
+        self._host_due_ms = host_due_ms
         self._sleep_ms = min(_SLEEP_MS_MAX, self._replica.settings.session_timeout_ms_min // 2)
         self._ticked_ms = self._worked_ms = self._replica.now_ms
         self._work = self._signs_of_work()
@@ -45,7 +45,8 @@ class TickSchedule:
             self._work, self._worked_ms = work, now_ms
         self.due_ms, wake_ms = self._due_after(self._interval_ms), self._due_after(self._sleep_ms)
         is_quiet = now_ms - self._worked_ms >= _QUIET_SLEEPS * self._sleep_ms
-        self.is_asleep = is_quiet and wake_ms > self.due_ms and self._may_sleep_until(wake_ms)
+        is_far = wake_ms - now_ms > max(self._interval_ms, self._member.peer.settings.poll_ms)
+        self.is_asleep = is_quiet and is_far and self._may_sleep_until(wake_ms)
         if self.is_asleep:
             self.due_ms = wake_ms
             self._member.skip_ticks(wake_ms - self._interval_ms)
@@ -55,25 +56,23 @@ class TickSchedule:
         now_ms = self._replica.now_ms
         if not self.is_asleep or now_ms >= self.due_ms:
             return
-        if self._signs_of_work() != self._work or not self._may_sleep_until(self.due_ms):
+        is_due_sooner = self._due_after(self._sleep_ms) < self.due_ms
+        if is_due_sooner or self._signs_of_work() != self._work or not self._may_sleep_until(self.due_ms):
             self.is_asleep = False
             left_ms = self._interval_ms - (now_ms - self._ticked_ms) % self._interval_ms
             self.due_ms = min(self.due_ms, self._due_after(left_ms))
-            self._member.resume_ticks()
+            self._member.skip_ticks(now_ms)
 
     def _due_after(self, delay_ms: int) -> int:
-        now_ms, peer_ms = self._replica.now_ms, self._member.peer.next_due_ms
-        return now_ms + (delay_ms if peer_ms is None else min(delay_ms, max(peer_ms - now_ms, _DELAY_MS_MIN)))
+        peer = self._member.peer
+        if (peer_ms := peer.next_due_ms) is not None:
+            delay_ms = min(delay_ms, max(peer_ms - peer.now_ms, _DELAY_MS_MIN))
+        return self._replica.now_ms + delay_ms
 
     def _signs_of_work(self) -> tuple[int, ...]:
         replica = self._replica
         return replica.stats.received - replica.stats.pings, replica.tree.zxid, len(replica.connections)
 
     def _may_sleep_until(self, wake_ms: int) -> bool:
-        member = self._member
-        until_ms = wake_ms + member.stall_ms
-        return (
-            member.peer.is_idle_until(until_ms)
-            and self._replica.is_idle_until(until_ms)
-            and self._is_host_idle_until(until_ms)
-        )
+        until_ms = wake_ms + self._member.stall_ms + 1
+        return self._replica.next_due_ms(until_ms) >= until_ms and self._host_due_ms() >= until_ms

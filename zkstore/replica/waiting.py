@@ -13,6 +13,9 @@ from typing import Final, NamedTuple, Protocol
 
 from zkstore.model.acl import Identity
 
+NEVER_MS: Final = 1 << 59
+"""A time that no clock reaches: the deadline of an idle part, or the `lease_ms` of a connection that needs no lease."""
+
 UNKNOWN_ZXID: Final = 1 << 63
 """The zxid of a sync that the leader has not replied to yet. It is larger than any real zxid."""
 

@@ -251,7 +251,7 @@ class Service:
                 self._check_memory()
                 self._dispatch(self.member.start)  # Start it here, so that its log lines precede the announcement.
                 nursery.start_soon(self.port.run)
-                schedule = TickSchedule(self.member, self._tick_ms, self._is_idle_until)
+                schedule = TickSchedule(self.member, self._tick_ms, self._next_due_ms)
                 ticker = Ticker(schedule, self._now_ms, self._tick, self.view.stalls_ms)
                 nursery.start_soon(ticker.run)
                 nursery.start_soon(self.checkpoints.run, ticker.sleep)
@@ -341,9 +341,9 @@ class Service:
         self.host.batching.seal()
         self.port.settle()
 
-    def _is_idle_until(self, until_ms: int) -> bool:
+    def _next_due_ms(self) -> int:
         has_work = self._stopping.is_set() or self._scrubber.is_wanted or self.view.warnings.backups.is_busy
-        return not has_work and self.port.is_idle and self._limit_worker.enforcer.is_idle_until(until_ms)
+        return self.replica.now_ms if has_work or not self.port.is_idle else self._limit_worker.enforcer.next_due_ms
 
     def _check_memory(self) -> None:
         """Check memory use and update the limits. This runs on each tick, and after bursts of writes."""

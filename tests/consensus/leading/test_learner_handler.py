@@ -23,7 +23,7 @@ STAGES = (WAITING, JOINED, ASKED, PLACED, TRUNCATING, SNAPSHOT, INSTALLING, FEED
 
 def handle_at(stage: int) -> LearnerHandler:
     """Return a handler in epoch 3, whose learner's log ends at 10 and which has sent everything up to 20."""
-    handle = LearnerHandler(1, 0)
+    handle = LearnerHandler(1)
     handle.stage, handle.epoch = stage, 3
     handle.point, handle.sent = (10, 0), (20, 0)
     return handle

@@ -7,6 +7,7 @@ import pytest
 from tests.consensus.harness import make_chain, make_segment
 from tests.consensus.script import ENSEMBLE, LINK, LearnerScript, joining, new_epoch, proposal
 from zkstore.consensus import effects as fx
+from zkstore.consensus.reasons import Verdict
 from zkstore.protocol import messages as m
 from zkstore.protocol.versions import FIRST
 
@@ -68,7 +69,7 @@ def test_a_link_that_breaks_ends_the_role_and_nobody_waits_for_the_leaders_vote(
     script = joining()
     script.role.on_link_broken(LINK)
     assert script.core.leaving == "the link to the leader, server 3, broke"
-    assert script.core.gone == {3}
+    assert script.core.verdict is Verdict.GONE
 
 
 def test_a_leader_that_names_no_epoch_or_is_silent_is_left() -> None:

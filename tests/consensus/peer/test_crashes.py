@@ -228,7 +228,7 @@ def test_a_stopped_server_ignores_all_events(server_id: int) -> None:
     world = started()
     node, leader = world[server_id], world.leader()
     assert leader is world[3]
-    node.peer._core.stop("I4", EPOCH, "a test")
+    node.peer.core.stop("I4", EPOCH, "a test")
     world.take(node)
     end, epochs = node.disk.end, (node.disk.promised, node.disk.adopted)
     link = next(link for me, link in world.ends if me == server_id)
@@ -248,7 +248,7 @@ def test_a_stopped_server_ignores_all_events(server_id: int) -> None:
     ):
         node.call(*event)
         assert not node.pending_disk
-    assert node.peer.is_stopped and not node.peer.can_propose
+    assert node.peer.core.is_stopped and not node.peer.can_propose
     assert [stop.invariant for stop in node.stops] == ["I4"]
     assert (node.disk.end, (node.disk.promised, node.disk.adopted)) == (end, epochs)
     assert not any(

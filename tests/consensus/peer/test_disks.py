@@ -148,7 +148,7 @@ def test_a_disk_that_holds_something_else_after_a_failure_stops_the_server() -> 
     node.call("on_disk_ok")
     assert [stop.invariant for stop in node.stops] == ["I16"]
     node.call("tick")
-    assert not node.peer.effects, "nothing is done after a stop"
+    assert not node.peer.core.effects, "nothing is done after a stop"
 
 
 def test_a_disk_that_fails_while_nobody_leads_ends_the_election_here() -> None:

@@ -129,11 +129,11 @@ def test_the_status_of_learners_is_known_to_the_leader_only() -> None:
 def test_the_peer_reports_its_state_to_its_owner() -> None:
     world = started()
     peer = world.leader().peer
-    assert (peer.epoch, peer.promised_epoch, peer.adopted_epoch) == (1, 1, 1)
-    assert peer.ensemble_id == bytes([world.leader().server_id]) * 16
-    assert peer.leader_id == world.leader().server_id and peer.in_flight_count == 0 and peer.backlog_bytes == 0
-    assert peer.pending_config is None and peer.config == world.config and not peer.is_stopped
-    assert peer.committed_zxid == peer.logged_zxid == 0 and not peer.has_lost_data
+    assert (peer.epoch, peer.core.promised_epoch, peer.core.adopted_epoch) == (1, 1, 1)
+    assert peer.core.ensemble_id == bytes([world.leader().server_id]) * 16
+    assert peer.leader_id == world.leader().server_id and peer.in_flight_count == 0 and peer.core.backlog_bytes == 0
+    assert peer.pending_config is None and peer.config == world.config and not peer.core.is_stopped
+    assert peer.core.committed_zxid == peer.logged_zxid == 0 and not peer.has_lost_data
     assert peer.next_due_ms is not None and peer.next_due_ms - world.now_ms <= 1_000
     for node in world.nodes.values():
         assert node.peer.leader_id == peer.leader_id

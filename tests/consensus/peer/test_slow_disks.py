@@ -52,7 +52,7 @@ def test_a_leader_whose_disk_stands_still_hands_over_and_follows_without_it() ->
     write(world, 600)
     assert world.leader() is world[1] and old.peer.role == messages.FOLLOWING
     assert old.applied == world[1].applied and old.disk.end[0] == 0 and old.disk.promised == 1
-    assert old.peer.slow_disk_handovers == 1
+    assert old.peer.core.slow_disk_handovers == 1
     assert warnings(old) == [
         "this server hands over its leadership, because its disk is slow: a write takes 5150 ms or more, and its"
         " followers need 0 ms"
@@ -134,14 +134,14 @@ def test_a_leader_hands_over_at_once_if_no_more_txns_may_wait_for_its_disk() -> 
 def test_a_follower_leaves_if_no_more_txns_may_wait_for_its_disk(is_memory_tight: bool) -> None:
     world = ensemble(window_bytes=1 << 20 if is_memory_tight else 500)
     sick = world[1]
-    sick.is_slow, sick.peer.is_memory_tight = True, is_memory_tight
+    sick.is_slow, sick.peer.core.is_memory_tight = True, is_memory_tight
     write(world, 1_500)
     assert sick.peer.role == messages.LOOKING and not sick.peer.expects_leader
     assert "this server leaves the ensemble" in warnings(sick)[0]
-    backlog_bytes = sick.peer.backlog_bytes
+    backlog_bytes = sick.peer.core.backlog_bytes
     world[3].call("hand_over")
     write(world, 1_000)
-    assert sick.peer.backlog_bytes == backlog_bytes
+    assert sick.peer.core.backlog_bytes == backlog_bytes
     recover(world, sick)
 
 
@@ -184,7 +184,7 @@ def test_leadership_goes_to_the_follower_that_it_is_offered_to() -> None:
     world[3].propose()
     world[3].call("offer_leadership", 2)
     world.run(100)
-    assert world.leader() is world[2] and not world[3].peer.slow_disk_handovers
+    assert world.leader() is world[2] and not world[3].peer.core.slow_disk_handovers
     world.check_agreement()
 
 

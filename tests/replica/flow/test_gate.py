@@ -65,7 +65,7 @@ class Scene:
                 self.read()
             elif hold is Hold.QUORUM:
                 world.replica.gate.is_closed = False
-                world.replica.leases.release(self.connection)
+                world.replica.keep_alive.release(self.connection)
             elif hold is Hold.RATE:
                 world.replica.limiter.update([])
                 world.enforcer.release()

@@ -17,7 +17,7 @@ def restart(ensemble: Ensemble, server_id: int, ability: VersionSupport) -> None
     ensemble.start(server_id)
     said = {each.server_id: each.settings.ability for each in ensemble.nodes.values()}
     for each in ensemble.nodes.values():
-        each.peer.abilities = said
+        each.peer.core.abilities = said
     ensemble.pass_time(3_000)
 
 

@@ -79,7 +79,7 @@ def test_it_waits_for_a_member_that_is_away(ensemble: Ensemble) -> None:
     assert f"server {away} is down, and has to take part" in order.hindrances[0]
     assert ensemble.leader().peer.config.ensemble_version == 6
     ensemble.start(away)
-    ensemble.nodes[away].peer.abilities = ensemble.leader().peer.abilities
+    ensemble.nodes[away].peer.core.abilities = ensemble.leader().peer.core.abilities
     ensemble.pass_time(3_000)
     assert order_in(ensemble) == DowngradeRequest("alice", ())
     assert versions_of(ensemble) == {5}

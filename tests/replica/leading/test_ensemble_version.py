@@ -62,7 +62,7 @@ def test_servers_speak_version_7_in_pairs_and_can_go_back_to_6_at_any_time(ensem
     ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     restart(ensemble, 3, NEW)
     assert versions_of(ensemble) == {6} and len(ensemble.followers()) == 2
-    assert [ensemble[1].peer.version_with(other) for other in (2, 3)] == [7, 6]
+    assert [ensemble[1].peer.core.version_with(other) for other in (2, 3)] == [7, 6]
 
 
 def test_the_version_drops_at_once_when_all_servers_ask_for_a_downgrade(ensemble: Ensemble) -> None:

@@ -194,11 +194,11 @@ def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_foun
     ensemble.pass_time(15_000)
     assert not any(node.peer.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.established_peers = {4}
+        ensemble[server_id].peer.core.established_peers = {4}
     ensemble.pass_time(15_000)
     assert not any(node.peer.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.established_peers = set()
+        ensemble[server_id].peer.core.established_peers = set()
     ensemble.pass_time(5_000)
     assert members_of(ensemble) == {1, 2}
     assert ensemble.leader().client().get_data(b"/a").code == 0
@@ -223,7 +223,7 @@ def test_a_copy_needs_none_of_the_servers_that_it_was_made_of(
     ensemble.settle()
     copy = start_anew(ensemble, elsewhere(*voters), **data_of)
     for server_id in voters:  # The handshakes tell new servers who has an ensemble already.
-        copy[server_id].peer.established_peers = {int(name[1:]) for name in data_of} - {server_id}
+        copy[server_id].peer.core.established_peers = {int(name[1:]) for name in data_of} - {server_id}
     copy.pass_time(copy[voters[0]].settings.init_ms + 5_000)
     assert members_of(copy) == set(voters)
     found = members_in(copy.leader().tree)

@@ -240,7 +240,7 @@ def test_a_leader_survives_a_check_that_begins_just_as_it_steps_down() -> None:
     leader = ensemble.leader()
     late = leader.raw_client()
     late.send_connect(session_id=7, password=bytes(16))
-    leader.peer.abilities = dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT._replace(keeps_connections=False))
+    leader.peer.core.abilities = dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT._replace(keeps_connections=False))
     leader.call("hand_over")
     ensemble.pass_time(1_000)
     assert late.is_ended and ensemble.leader() is not leader

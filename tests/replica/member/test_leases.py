@@ -96,7 +96,7 @@ def test_a_follower_that_wakes_up_reports_no_client_that_it_has_heard_before_its
     for _ in range(2):  # The second request waits for the next report.
         client.send.exists(b"/")
         ensemble.turn()
-    assert client.session_id in ensemble[FOLLOWER].replica.leases.touched
+    assert client.session_id in ensemble[FOLLOWER].replica.touched
     ensemble[FOLLOWER].is_up = False
     ensemble.pass_time(15_000)
     ensemble[FOLLOWER].is_up = True

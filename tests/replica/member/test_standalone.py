@@ -107,8 +107,8 @@ def test_a_standalone_server_whose_data_knows_epochs_begins_a_new_one() -> None:
     client = standalone.client()
     assert client.create(b"/a").zxid == zxids.make(6, 2)
     assert client.sync().code == 0
-    assert standalone.member.peer.promised_epoch == standalone.member.peer.adopted_epoch == 6
-    assert standalone.member.peer.ensemble_id is None, "there are no others to be told apart"
+    assert standalone.member.peer.core.promised_epoch == standalone.member.peer.core.adopted_epoch == 6
+    assert standalone.member.peer.core.ensemble_id is None, "there are no others to be told apart"
     assert members_in(standalone.replica.tree) is None
 
 

@@ -181,7 +181,7 @@ async def test_the_only_voter_serves_reads_when_it_is_started_on_a_full_disk(
             assert (await client.ask(create(2, b"/b"))).code == -1
             assert "writes are refused until there is space; reads are still served" in caplog.text
             full.undo()
-            await until(lambda: services[1].member.peer.adopted_epoch == 2)
+            await until(lambda: services[1].member.peer.core.adopted_epoch == 2)
             assert (await client.ask(create(3, b"/b"))).code == 0
             await client.close()
 

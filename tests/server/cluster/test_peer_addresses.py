@@ -65,7 +65,7 @@ class FakePeer:
     is_catching_up = False
 
     def __init__(self, config: Membership, pending: Membership | None, **facts: Any) -> None:
-        self.config, self.pending_config = config, pending
+        self.config, self.pending_config, self.core = config, pending, self
         vars(self).update(facts)
 
 
@@ -156,7 +156,7 @@ def test_a_server_that_is_no_member_says_what_becomes_of_it(
 
 def test_consensus_learns_which_servers_already_belong_to_an_ensemble() -> None:
     _, peer, _ = make()
-    assert peer.established_peers == {3}
+    assert peer.core.established_peers == {3}
 
 
 def test_a_peer_port_that_moves_is_listened_at(
@@ -194,7 +194,7 @@ def test_local_lines_that_apply_are_used_until_they_are_committed() -> None:
     peer_addresses, peer, links = make(agreed, local_members=lines)
     assert links.members[2] == [("new", 2888), ("h2", 2888)]
     assert links.agreed == []
-    peer.config, peer.local_members = replace(lines, version=2 << 32), None
+    peer.config, peer.core.local_members = replace(lines, version=2 << 32), None
     peer_addresses.refresh()
     peer_addresses.refresh()
     assert links.members[2] == [("new", 2888)]

@@ -155,11 +155,11 @@ class ModelServer:
                 pending.append(changed)
         self.configs = tuple(pending)
         self.peer = Peer(settings, config, state, self.disk, 0)
-        self.peer._core = _ModelCore(settings, config, state, self.disk, 0)
+        self.peer.core = _ModelCore(settings, config, state, self.disk, 0)
         self.peer._roles = Roles(self._core)
         self.peer._fork_notices = ForkNotices(self._core, self.peer._roles)
         self._core.is_disk_slow = False
-        self.peer.abilities = dict.fromkeys(self._others(), DEFAULT_SUPPORT)
+        self.peer.core.abilities = dict.fromkeys(self._others(), DEFAULT_SUPPORT)
         self.history = self.disk.points
         self._observe("applied", self.server_id, self._applied())
         for changed in pending:
@@ -210,7 +210,7 @@ class ModelServer:
         self._peer.now_ms += _LONG_MS
         self._peer.tick()
         # Drop the last heartbeat, which would only be lost with the link.
-        self._peer.effects = [e for e in self._peer.effects if not isinstance(e, fx.Send) or not _is_ping(e)]
+        self._peer.core.effects = [e for e in self._peer.core.effects if not isinstance(e, fx.Send) or not _is_ping(e)]
 
     def accepted(self, event: ServerEvent) -> None:
         """Accept a link from another server."""
@@ -238,7 +238,7 @@ class ModelServer:
         assert epoch is not None
         prev_zxid = self.history[-1][0]
         zxid = prev_zxid + 1 if epoch_of(prev_zxid) == epoch else make(epoch, 1)
-        segment = new_segment(self.server_id, zxid, self.history[-1], peer.committed_zxid, event.voters)
+        segment = new_segment(self.server_id, zxid, self.history[-1], peer.core.committed_zxid, event.voters)
         config = new_config(segment)
         voters = config.voters if config is not None else None
         self._observe("proposed", self.server_id, epoch, (zxid, segment.crc), self._applied(), voters)
@@ -249,7 +249,7 @@ class ModelServer:
 
     def purge(self, event: ServerEvent) -> None:
         """Move the committed segments from the log into the checkpoint."""
-        self.disk.purge(min(self._peer.committed_zxid, self._peer.logged_zxid))
+        self.disk.purge(min(self._peer.core.committed_zxid, self._peer.logged_zxid))
 
     # --- effects --------------------------------------------------------------------------------------
 
@@ -260,8 +260,8 @@ class ModelServer:
 
     @property
     def _core(self) -> _ModelCore:
-        assert isinstance(self._peer._core, _ModelCore)
-        return self._peer._core
+        assert isinstance(self._peer.core, _ModelCore)
+        return self._peer.core
 
     def _others(self) -> list[int]:
         """Return every other possible server id. The peer knows which of them vote."""
@@ -274,7 +274,7 @@ class ModelServer:
         self._take()
 
     def _applied(self) -> tuple[LogPosition, ...]:
-        return tuple(point for point in self.history if point[0] <= self._peer.committed_zxid)
+        return tuple(point for point in self.history if point[0] <= self._peer.core.committed_zxid)
 
     def _observe(self, name: str, *arguments: Any) -> None:
         self.out.append(Observation(name, arguments))
@@ -289,8 +289,8 @@ class ModelServer:
         return out
 
     def _take(self) -> None:
-        while self._peer.effects:
-            effects, self._peer.effects = self._peer.effects, []
+        while self._peer.core.effects:
+            effects, self._peer.core.effects = self._peer.core.effects, []
             for effect in effects:
                 self._carry_out(effect)
 
@@ -398,7 +398,7 @@ class ModelServer:
             wishes_to_lead=peer is not None and peer.leader_id == self.server_id,
             has_disk_work=bool(self.work),
             can_propose=peer is not None and self.leading is not None and peer.can_propose,
-            can_purge=peer is not None and min(peer.committed_zxid, peer.logged_zxid) > self.disk.start[0],
+            can_purge=peer is not None and min(peer.core.committed_zxid, peer.logged_zxid) > self.disk.start[0],
             can_reconfigure=peer is not None and self.leading is not None and peer.can_propose and not self.configs,
             links=self.links,
             disk=self.disk.seen(),

@@ -13,11 +13,12 @@ from tools.harness.plans.faults import LEADER, Crash, Partition, Pause
 from tools.sim.known_bugs.mutant import Patches, mutant
 from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.commit import Committer
-from zkstore.replica.connection import NO_LEASE_MS, ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.failover.writes import HeldWrites
 from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.renewal import Leases
 from zkstore.replica.quorum_contact import QuorumContact
+from zkstore.replica.waiting import NEVER_MS
 
 _planted = partial(mutant, origin="planted in zkstore 0.6.0", seeds_max=20, is_bare=False, bias=clean_changes)
 _released = partial(_planted, origin="zkstore 0.6.0")
@@ -83,7 +84,7 @@ def upgrade_without_lease(patches: Patches) -> None:
     """A local session got its lease only with the next report. Its server was cut off, and there were two masters."""
 
     def forget_lease(replica: Any, connection: ClientConnection) -> Any:
-        upgraded, connection.lease_ms = upgrade(replica, connection), NO_LEASE_MS
+        upgraded, connection.lease_ms = upgrade(replica, connection), NEVER_MS
         return upgraded
 
     upgrade = patches.set(sessions, "upgrade", forget_lease)

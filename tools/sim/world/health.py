@@ -64,7 +64,7 @@ class Health:
 
     def _absent(self) -> Iterator[tuple[int, str]]:
         for one, node in self._world.nodes.items():
-            if node.host is not None and not (peer := node.host.peer).has_quorum({one}):
+            if node.host is not None and not (peer := node.host.peer).core.has_quorum({one}):
                 route = self._world.network.routes.get((one, peer.leader_id or one))
                 reasons = {"paused": node.is_paused, "cut": route and route.blocked, "looking": peer.role == LOOKING}
                 yield from ((one, why) for why, holds in reasons.items() if holds)
@@ -80,7 +80,7 @@ class Health:
     def _is_sound(self, node: Node) -> bool:
         disk, condition = node.disk, node.disk.condition
         is_slow = condition.factor > 1 or condition.stalled_until_us > self._world.scheduler.now_us
-        is_slow = is_slow or (node.host is not None and node.host.peer.disk_wait_ms * 2_000 > self._tick_us)
+        is_slow = is_slow or (node.host is not None and node.host.peer.core.disk_wait_ms * 2_000 > self._tick_us)
         is_broken = condition.is_full or condition.is_failing or not disk.trusted
         return not (is_slow or is_broken) and disk.log.enrolment == ENROLLED and node.observer is self._world.observer
 

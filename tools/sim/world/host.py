@@ -31,6 +31,7 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.tick_schedule import TickSchedule
+from zkstore.replica.waiting import NEVER_MS
 from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.ensemble import EnsembleHost
@@ -162,7 +163,7 @@ class SimulatedHost:
         peers: EnsembleHost | NoPeers = self.ensemble or NoPeers()
         peers.handlers = {**peers.handlers, **node.handlers}
         self.host: Host = Host(self.member, machine, self.checkpoints, peers, machine.start_thread, lambda: disk)
-        self._schedule = TickSchedule(self.member, max(1, settings.tick_ms // 10), self._is_idle_until)
+        self._schedule = TickSchedule(self.member, self.peer.settings.poll_ms, self._next_due_ms)
 
     def _make_replica(self, *arguments: Any, **options: Any) -> ObservedReplica:
         return ObservedReplica(*arguments, **options)
@@ -204,8 +205,8 @@ class SimulatedHost:
         """Return whether the member ignores the node's regular timer, because its own tick is not due."""
         return self._schedule.is_asleep and now_ms < self._schedule.due_ms
 
-    def _is_idle_until(self, until_ms: int) -> bool:
-        return True
+    def _next_due_ms(self) -> int:
+        return NEVER_MS
 
     def tick(self) -> None:
         """Run the timers, if they are due."""

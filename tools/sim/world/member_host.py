@@ -149,8 +149,8 @@ class MemberHost(SimulatedHost):
     def take_turn(self) -> None:
         self.is_turn_scheduled = False  # `settle` takes the turn, as after every event.
 
-    def _is_idle_until(self, until_ms: int) -> bool:
-        return self._enforcer.is_idle_until(until_ms)
+    def _next_due_ms(self) -> int:
+        return self._enforcer.next_due_ms
 
     def _tick(self) -> None:
         self._history_reads.tick()

@@ -183,7 +183,7 @@ class OperatorWorld(OddWorld):
                 dialled = [self.nodes[one] for one in peer.addresses if one != node.server_id]
                 reached = [one for one in dialled if one.is_up and not routes[node.server_id, one.server_id].blocked]
                 peer.possible_peers = {one.server_id for one in reached}
-                peer.established_peers = {one.server_id for one in reached if one.disk.adopted_epoch}
+                peer.core.established_peers = {one.server_id for one in reached if one.disk.adopted_epoch}
 
     def is_told_to_reset(self, node: Node) -> bool:
         """Return whether the server's own warnings advise `zkstore reset` now."""

@@ -120,7 +120,7 @@ class World:
         """Create a new server process for a node."""
         settings = ReplicaSettings(server_id=node.server_id, tick_ms=self.case.tick_ms, reconfig_enabled=True)
         host = SimulatedHost(node, Configured(self.settings_of(node), self.config_of(node)), settings)
-        host.peer.abilities = self.abilities
+        host.peer.core.abilities = self.abilities
         return host
 
     def settings_of(self, node: Node) -> PeerSettings:
@@ -243,8 +243,8 @@ class World:
             else:
                 peer = node.host.peer
                 texts.append(
-                    f"s{server_id} role {peer.role} leader {peer.leader_id} epoch {peer.epoch}"
-                    f" promised {peer.promised_epoch} logged {peer.logged_zxid:#x} applied {node.host.applied[0]:#x}"
+                    f"s{server_id} role {peer.role} leader {peer.leader_id} epoch {peer.epoch} promised"
+                    f" {peer.core.promised_epoch} logged {peer.logged_zxid:#x} applied {node.host.applied[0]:#x}"
                 )
         return "; ".join(texts)
 

@@ -19,6 +19,7 @@ from zkstore.consensus.core import Core
 from zkstore.consensus.enrolment import EVERYBODY, FOUNDING, QUORUM
 from zkstore.consensus.forks import EPOCH_GAP_MAX
 from zkstore.consensus.leading.learner_handler import ASKED, BEFORE_ALL, JOINED, PLACED, LearnerHandler
+from zkstore.consensus.reasons import Reason
 from zkstore.protocol.messages import (
     ENROLLED,
     FRESH,
@@ -113,11 +114,12 @@ class Discovery:
         if core.now_ms - self._since_ms < limit_ms:
             self.gather()
             return
-        reason = f"no quorum took part in discovery within {limit_ms} ms"
-        if self.phase != GATHERING:
+        obstacle = self._obstacle() and f"; {self._obstacle()}"
+        if self.phase == GATHERING:
+            core.leave(Reason.NO_DISCOVERY, limit_ms, obstacle)
+        else:
             disk = "no quorum of disks has" if self.phase == ASKING else "this server's disk has not"
-            reason = f"{disk} stored epoch {self.epoch} within {limit_ms} ms (initLimit)"
-        core.leave("; ".join(filter(None, [reason, self._obstacle()])))
+            core.leave(Reason.EPOCH_NOT_STORED, disk, self.epoch, limit_ms, obstacle)
 
     def _kind(self) -> str | None:
         """Return the kind of quorum that has joined, or None if there is none yet."""
@@ -196,15 +198,16 @@ class Discovery:
         core, join = self._core, handle.join
         assert join is not None, "a learner joins first"
         if join.promised_epoch > self.epoch:
-            reason = f"server {join.server_id} has promised epoch {join.promised_epoch}, above {self.epoch}"
+            facts = join.server_id, join.promised_epoch, self.epoch
             if not core.is_member(join.server_id):
+                reason = Reason.HIGHER_PROMISE.text.format(*facts)
                 core.send(handle.link, Refusal(REFUSAL, reason))
                 return reason
             # This member can never follow our epoch, so a new one is needed.
             core.highest_promise = max(core.highest_promise, join.promised_epoch)
-            core.leave(reason)
+            core.leave(Reason.HIGHER_PROMISE, *facts)
         elif core.highest_promise >= self.epoch:
-            core.leave(f"servers that have given way to this one have used epoch {core.highest_promise}")
+            core.leave(Reason.EPOCH_USED, core.highest_promise)
         elif self.phase >= ASKING:
             handle.stage = ASKED
             handle.epoch = self.epoch
@@ -237,12 +240,9 @@ class Discovery:
             return
         # Txns that only zero-weight servers hold were never committed, and such servers cannot be elected.
         if ack.adopted_epoch >= 0 and handle.has_vote:
-            is_ahead = (ack.adopted_epoch, ack.last_zxid) > (core.adopted_epoch, core.end[0])
-            if core.has_weight(handle.server_id) and is_ahead:
-                core.leave(
-                    f"server {handle.server_id} has a more recent history: epoch {ack.adopted_epoch}, zxid"
-                    f" {ack.last_zxid:#x}; this server has epoch {core.adopted_epoch}, zxid {core.end[0]:#x}"
-                )
+            theirs, ours = (ack.adopted_epoch, ack.last_zxid), (core.adopted_epoch, core.end[0])
+            if core.has_weight(handle.server_id) and theirs > ours:
+                core.leave(Reason.NEWER_HISTORY, handle.server_id, *theirs, *ours)
                 return
             self._acks.add(handle.server_id)
         self._count()
@@ -257,9 +257,7 @@ class Discovery:
         joined = [handle for handle in self._handles.values() if handle.join is not None]
         replied = {handle.server_id for handle in joined if handle.stage != ASKED}
         if len(replied) == len(joined) and self._is_enough({core.server_id} | replied):
-            core.leave(
-                f"epoch {self.epoch} was already promised by too many servers; the next attempt uses a later one"
-            )
+            core.leave(Reason.EPOCH_TAKEN, self.epoch)
 
     def _is_enough(self, ids: set[int]) -> bool:
         core = self._core

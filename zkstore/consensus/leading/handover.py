@@ -13,6 +13,7 @@ from typing import Final
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.broadcast import Broadcast
 from zkstore.consensus.leading.learner_handler import LearnerHandler
+from zkstore.consensus.reasons import Reason
 from zkstore.consensus.settings import SLOW_DISK_MS, STALLED_DISK_MS
 from zkstore.protocol.messages import HAND_OVER, HandOver
 
@@ -61,7 +62,7 @@ class Handover:
         if self._core.now_ms < self._until_ms:
             self.advance()
         elif self._offered_to is None:
-            self._core.leave("this server stepped down, although no other server was ready to take over")
+            self._core.leave(Reason.NO_SUCCESSOR)
         else:
             self.is_in_progress = self._is_for_slow_disk = False
             self._core.log(f"this server goes on leading: no successor had all txns within {OFFER_MS} ms")
@@ -77,9 +78,9 @@ class Handover:
                 if handle.is_up_to_date:
                     core.send(handle.link, HandOver(HAND_OVER, min(ready)))
             core.slow_disk_handovers += self._is_for_slow_disk
-            core.leave("leadership was handed over", first_choice=min(ready))
+            core.leave(Reason.HANDED_OVER, first_choice=min(ready))
         elif not core.config.voters - {core.server_id}:
-            core.leave("this server has stopped leading")
+            core.leave(Reason.NO_OTHER_VOTER)
 
     def _candidates(self) -> Set[int]:
         """Return the followers that may take over. A slow one, or a failed leader, qualifies only as the last."""
@@ -89,7 +90,7 @@ class Handover:
         if self._offered_to is not None:
             return electable & self._offered_to
         fast = {each for each in electable if followers[each] < SLOW_DISK_MS} or electable
-        return fast - {core.failed_leader} or fast
+        return fast - {core.evidence.failed_leader} or fast
 
 
 class DiskMonitor:
@@ -126,7 +127,7 @@ class DiskMonitor:
             self._slow_ms = 0
             return
         if not core.is_disk_idle:
-            self._slow_ms += min(passed_ms, core.settings.tick_ms // 2)  # A pause of the process proves nothing.
+            self._slow_ms += min(passed_ms, core.settings.ping_ms)  # A handover skips this method.
         blocks_writes = core.disk_wait_ms >= STALLED_DISK_MS and not self._broadcast.has_room
         stands_still = min(self._slow_ms, core.disk_wait_ms) >= core.settings.sync_ms
         if (self._slow_ms >= self._patience_ms and core.keeps_connections) or blocks_writes or stands_still:

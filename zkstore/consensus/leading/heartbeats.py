@@ -29,7 +29,7 @@ class Heartbeats:
     """
 
     __slots__ = (
-        "_asked_ticket", "_core", "_echoes", "_handles", "_heard_ms", "_pinged_ms", "_probe", "_probes", "due_ms",
+        "_asked_ticket", "_core", "_echoes", "_handles", "_pinged_ms", "_probe", "_probes", "due_ms",
         "has_unsent_check",
     )  # fmt: skip
 
@@ -38,33 +38,11 @@ class Heartbeats:
         self.has_unsent_check = False
         self._core = core
         self._handles = handles
-        self._heard_ms: dict[int, int] = {}
         self._probe = 0
         self._echoes: dict[int, int] = {}
         self._asked_ticket = 0
         # (Ping number, the confirmation ticket that it covers), oldest first.
         self._probes: deque[tuple[int, int]] = deque()
-
-    # --- liveness ---------------------------------------------------------------------------------
-
-    @compiled
-    def mark_alive(self, server_id: int) -> None:
-        """Record that a message has arrived from the server."""
-        self._heard_ms[server_id] = self._core.now_ms
-
-    def link_lost(self, server_id: int) -> None:
-        """Record that the server's link broke. It counts as alive for one more tick, because it may be reconnecting."""
-        settings = self._core.settings
-        still_ms = self._core.now_ms - settings.silence_ms + settings.tick_ms
-        self._heard_ms[server_id] = min(self._heard_ms.get(server_id, still_ms), still_ms)
-
-    def alive(self) -> set[int]:
-        """Return this server and all servers heard from within `silence_ms`."""
-        core = self._core
-        since_ms = core.now_ms - core.settings.silence_ms
-        return {core.server_id} | {server_id for server_id, heard in self._heard_ms.items() if heard > since_ms}
-
-    # --- pings ------------------------------------------------------------------------------------
 
     def ping(self) -> None:
         """Send a Ping with the commit point to every learner that has joined."""

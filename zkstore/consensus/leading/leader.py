@@ -27,6 +27,7 @@ from zkstore.consensus.leading.watchdog import Watchdog
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.progress import StallKind
 from zkstore.consensus.quorums import agreed_point
+from zkstore.consensus.reasons import Reason
 from zkstore.consensus.settings import LATE_DISK_MS, STALLED_DISK_MS
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
@@ -132,11 +133,6 @@ class Leader:
         """Whether this server has established its epoch."""
         return self.phase == ACTIVE or self.is_read_only
 
-    @property
-    def next_due_ms(self) -> int | None:
-        """The latest time at which `tick` must be called."""
-        return None if self.is_standalone else self.heartbeats.due_ms
-
     # --- links ------------------------------------------------------------------------------------
 
     def accept(self, link: int) -> None:
@@ -145,14 +141,14 @@ class Leader:
         if len(self._handles) >= limits.LEARNERS_MAX:
             self._refuse(link, f"server {self.core.server_id} has {limits.LEARNERS_MAX} learners, which is the limit")
             return
-        self._handles[link] = LearnerHandler(link, self.core.now_ms)
+        self._handles[link] = LearnerHandler(link)
+        self.core.evidence.link_heard_ms[link] = self.core.now_ms
 
     def on_link_broken(self, link: int) -> None:
-        """Remove a broken link. Its server counts as alive for one more tick, because it may be reconnecting."""
-        handle = self._handles.pop(link, None)
-        if handle is not None and handle.has_vote:
-            self.heartbeats.link_lost(handle.server_id)
-            self._watchdog.note_link_lost(handle)
+        """Remove a broken link."""
+        if (handle := self._handles.pop(link, None)) is not None:
+            votes = handle.has_vote and self.core.is_voter(handle.server_id)
+            self.core.evidence.on_link_lost(link, handle.server_id if votes else None, self.core.now_ms)
 
     def _drop(self, handle: LearnerHandler, reason: str) -> None:
         self.on_link_broken(handle.link)
@@ -167,6 +163,7 @@ class Leader:
         for link in self._handles:
             self._refuse(link, reason)
         self._handles.clear()
+        self.core.evidence.forget_links()
 
     @compiled
     def received(self, link: int, message: LinkMessage) -> None:
@@ -186,12 +183,10 @@ class Leader:
 
     @compiled
     def _heard(self, handle: LearnerHandler) -> None:
-        handle.heard_ms = self.core.now_ms
-        if handle.has_vote:
-            self.heartbeats.mark_alive(handle.server_id)
-            # A learner replies only to what has reached it, so here even a Pong shows that the history is flowing.
-            if self.phase == SYNCING and handle.stage >= PLACED and not handle.has_adopted:
-                self._watchdog.note_progress()
+        self.core.evidence.link_heard_ms[handle.link] = self.core.now_ms
+        # A learner replies only to what has reached it, so here even a Pong shows that the history is flowing.
+        if self.phase == SYNCING and handle.has_vote and handle.stage >= PLACED and not handle.has_adopted:
+            self._watchdog.note_progress()
 
     @compiled
     def _dispatch(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
@@ -234,15 +229,13 @@ class Leader:
         for former in [former for former in self._handles.values() if former.server_id == join.server_id]:
             self._drop(former, f"server {join.server_id} has connected again")
         handle.joined(join)
-        self._watchdog.note_joined(join.server_id)
+        core.evidence.on_joined(join.server_id, core.now_ms)
         ability = core.abilities.get(join.server_id)
         handle.takes_leader_acks = ability is not None and ability.takes_leader_acks
-        if handle.has_vote:
-            self.heartbeats.mark_alive(join.server_id)
-        elif self.phase != ACTIVE and self._discovery.needs(join.server_id):
-            core.leave(f"server {join.server_id} has come back without a vote, and this epoch needs its vote")
-            return None
-        else:
+        if not handle.has_vote:
+            if self.phase != ACTIVE and self._discovery.needs(join.server_id):
+                core.leave(Reason.VOTE_LOST, join.server_id)
+                return None
             handle.enrol_above = core.end[0]
         if self._discovery.phase == GATHERING:
             self._discovery.gather()
@@ -282,7 +275,7 @@ class Leader:
             is_ahead = other.promised_epoch > self.epoch or other.last_zxid > max(core.end[0], self.epoch << 32)
             if is_ahead and other.promised_epoch <= self.epoch + forks.EPOCH_GAP_MAX:
                 core.highest_promise = max(core.highest_promise, other.promised_epoch)
-                core.leave(f"server {server_id} has gone on to epoch {other.promised_epoch}, without any write")
+                core.leave(Reason.FORK_AHEAD, server_id, other.promised_epoch)
 
     def _own_adopted(self) -> None:
         """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
@@ -364,7 +357,6 @@ class Leader:
             return
         if core.known_committed > handle.enrol_above:
             handle.is_enrolled = handle.has_vote = True
-            self.heartbeats.mark_alive(handle.server_id)
             core.send(handle.link, Enrol(ENROL, self.epoch))
             self.broadcast.count(handle)
         elif core.end[0] <= handle.enrol_above:
@@ -503,21 +495,24 @@ class Leader:
     def heard_ms(self) -> int | None:
         """The last time since which a quorum has been heard, or None if too few followers are connected."""
         core = self.core
-        heard = {handle.server_id: handle.heard_ms for handle in self._handles.values()}
+        heard = {handle.server_id: core.evidence.link_heard_ms[link] for link, handle in self._handles.items()}
         return agreed_point(core.config.quorums, {**heard, core.server_id: core.now_ms})
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether `tick` has only heartbeats to send up to that time, unless an event comes."""
+    @property
+    def next_due_ms(self) -> int | None:
+        """The latest time at which `tick` must be called, or None if no timer is running."""
         if self.is_standalone:
-            return True
-        core, watchdog = self.core, self._watchdog
-        present, since_ms = {core.server_id}, until_ms - core.settings.silence_ms
-        for handle in self._handles.values():
-            if not handle.is_up_to_date or handle.heard_ms <= since_ms or watchdog.lag_ms(handle):
-                return False
-            if handle.has_vote:
-                present.add(handle.server_id)
-        return core.has_quorum(present) and not (self._handover.is_in_progress or watchdog.stuck_links())
+            return None
+        core, handles = self.core, self._handles.values()
+        is_busy = self._handover.is_in_progress or core.evidence.stuck_links(core.now_ms)
+        are_in_sync = all(handle.is_up_to_date and not self._watchdog.lag_ms(handle) for handle in handles)
+        if is_busy or not are_in_sync or not core.has_quorum(self._connected_voters()):
+            return min(self.heartbeats.due_ms, core.now_ms + core.settings.poll_ms)
+        heard_ms = min(core.evidence.link_heard_ms.values(), default=core.now_ms)
+        return min(self.heartbeats.due_ms, heard_ms + core.settings.silence_ms)
+
+    def _connected_voters(self) -> set[int]:
+        return {self.core.server_id, *(handle.server_id for handle in self._handles.values() if handle.has_vote)}
 
     def tick(self) -> None:
         """Send heartbeats and check the timeouts."""
@@ -529,41 +524,39 @@ class Leader:
             self.heartbeats.ping()
         if self.phase == ACTIVE:
             self._watchdog.tick()
-        if core.now_ms < core.grace_until_ms:
-            return
         self._drop_useless()
         if self.phase == DISCOVERING:
             if self._is_disk_in_the_way():
-                core.leave(f"the disk has not stored the new epoch within {core.disk_wait_ms} ms")
+                core.leave(Reason.EPOCH_DISK_STALLED, core.disk_wait_ms)
             elif not self.is_read_only:
                 self._discovery.tick()
             return
         self.broadcast.trim()
         self._resume_learners()
-        alive = self.heartbeats.alive()
+        alive = self._connected_voters() | core.evidence.reconnecting(core.now_ms)
         if not core.has_quorum(alive):
-            core.leave(f"no quorum: of the voters, only {', '.join(map(str, sorted(alive)))} can be reached")
+            core.leave(Reason.NO_QUORUM, ", ".join(map(str, sorted(alive))))
         elif self._is_disk_stuck():
-            core.leave(f"the disk has made no progress for {core.settings.sync_ms} ms")
+            core.leave(Reason.LEADER_DISK_HUNG, core.settings.sync_ms)
         elif self.phase == SYNCING and self._sync is not None and not self._sync.makes_progress:
-            core.leave(f"no quorum adopted epoch {self.epoch}; no progress for {core.settings.init_ms} ms")
+            core.leave(Reason.NOT_ADOPTED, self.epoch, core.settings.init_ms)
         elif (stall := self._stall()) is not None:
-            core.log(f"this server steps down, so that another one can lead: {stall}", is_warning=True)
+            text = core.leave(*stall)
+            core.log(f"this server steps down, so that another one can lead: {text}", is_warning=True)
             core.last_stall = StallKind.NO_COMMITS, core.now_ms - self._watchdog.waited_ms
-            core.leave(stall)
         elif self._handover.is_in_progress:
             self._handover.tick()
         else:
             self._check_counter()
             self._disk_monitor.tick()
 
-    def _stall(self) -> str | None:
+    def _stall(self) -> tuple[Reason, object] | None:
         """Return how this leader fails, although a quorum is alive, or None."""
         core, waited_ms = self.core, self._watchdog.waited_ms
         if waited_ms >= core.settings.silence_ms and not core.has_quorum({core.server_id}):
-            return f"nothing was committed for {waited_ms} ms, although a quorum of voters is connected"
-        if (stuck := self._watchdog.stuck_links()) and core.has_quorum(stuck):
-            return f"the links from servers {', '.join(map(str, sorted(stuck)))} got stuck, although they were alive"
+            return Reason.NO_COMMITS, waited_ms
+        if (stuck := core.evidence.stuck_links(core.now_ms)) and core.has_quorum(stuck):
+            return Reason.LINKS_STUCK, ", ".join(map(str, sorted(stuck)))
         return None
 
     @property
@@ -575,7 +568,7 @@ class Leader:
         if self.phase == DISCOVERING:  # Its votes got through, so the others may be unable to dial it.
             return waited_ms >= core.settings.ping_ms and not self._discovery.had_participants
         is_stalled = waited_ms >= core.settings.sync_ms // 2 or self._stall() is not None
-        return core.first_choice is None and (is_stalled or self._watchdog.has_just_lost_silent_link)
+        return core.first_choice is None and (is_stalled or bool(core.evidence.lost_in_silence(core.now_ms)))
 
     def _resume_learners(self) -> None:
         """Go on with the learners that wait for this server's log to be read, or for a Commit."""
@@ -609,13 +602,13 @@ class Leader:
         core = self.core
         is_at_rest = core.committed_zxid == core.end[0]
         if self.phase == ACTIVE and self.broadcast.is_epoch_full and is_at_rest:
-            core.leave(f"the zxids of epoch {self.epoch} are exhausted; a new epoch must begin")
+            core.leave(Reason.ZXIDS_EXHAUSTED, self.epoch)
 
     def _drop_useless(self) -> None:
         """Drop the learners that are silent, and those that serve although they lag. Those rejoin to catch up."""
         core, limit_ms = self.core, self.core.settings.silence_ms
         for handle in list(self._handles.values()):
-            if core.now_ms - handle.heard_ms >= limit_ms:
+            if core.now_ms - core.evidence.link_heard_ms[handle.link] >= limit_ms:
                 self._drop(handle, f"server {handle.server_id} was silent for {limit_ms} ms")
             elif handle.is_up_to_date and self._watchdog.lag_ms(handle) >= limit_ms:
                 reason = f"server {handle.server_id} is {limit_ms} ms behind: its disk or its link is too slow"
@@ -648,7 +641,7 @@ class Leader:
         if self.phase == ACTIVE:
             self._handover.begin()
         else:
-            self.core.leave("leadership was to be handed over before it began")
+            self.core.leave(Reason.HANDED_OVER_EARLY)
 
     # --- calls from the owner ---------------------------------------------------------------------
 

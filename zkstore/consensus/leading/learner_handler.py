@@ -63,7 +63,6 @@ class LearnerHandler:
     Attributes:
         server_id: The learner's id, or -1 until it has joined.
         stage: One of the stages above.
-        heard_ms: When its last message arrived.
         epoch: The epoch sent in NewEpoch, or 0 before that.
         point: The end of its log, as last reported in EpochAck or Position.
         awaits_log: Whether the leader's log is still being read, to compare it with `point`.
@@ -88,17 +87,16 @@ class LearnerHandler:
 
     __slots__ = (
         "_last_ack_ms", "acked_zxid", "acks_ms", "awaits_log", "claims", "enrol_above", "epoch", "has_adopted",
-        "has_vote", "heard_ms", "is_enrolled", "is_up_to_date", "join", "link", "new_leader", "pings_ms", "point",
+        "has_vote", "is_enrolled", "is_up_to_date", "join", "link", "new_leader", "pings_ms", "point",
         "sent", "sent_committed", "sent_leader_ack", "serve_from_zxid", "server_id", "stage", "takes_leader_acks",
         "unacked", "unacked_bytes", "unacked_since_ms",
     )  # fmt: skip
 
-    def __init__(self, link: int, now_ms: int) -> None:
+    def __init__(self, link: int) -> None:
         self.link = link
         self.server_id = -1
         self.join: Join | None = None
         self.stage = WAITING
-        self.heard_ms = now_ms
         self.epoch = 0
         self.point: LogPosition = (0, 0)
         self.awaits_log = False

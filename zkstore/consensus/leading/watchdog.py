@@ -6,12 +6,9 @@ It looks at the commit point once in each call of `tick`, so that a write costs 
 from __future__ import annotations
 
 from collections import deque
-from typing import Final
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.learner_handler import LearnerHandler
-
-_REMEMBERED_TIMEOUTS: Final = 4  # A client whose write hangs at one follower tries the next within this time.
 
 
 class Watchdog:
@@ -21,8 +18,6 @@ class Watchdog:
         self._core = core
         self._waiting_since_ms: int | None = core.now_ms
         self._commits: deque[tuple[int, int]] = deque()  # (when it was first seen, commit point), oldest first
-        self._silent_ms: dict[int, int] = {}  # when each follower's silent link has ended
-        self._stuck_ms: dict[int, int] = {}
 
     @property
     def waited_ms(self) -> int:
@@ -54,28 +49,3 @@ class Watchdog:
     def lag_ms(self, handle: LearnerHandler) -> int:
         """Return the age of the oldest commit that a learner has not stored. Beyond `silence_ms`, it may be older."""
         return next((self._core.now_ms - seen_ms for seen_ms, zxid in self._commits if zxid > handle.acked_zxid), 0)
-
-    # --- links that are stuck towards the leader --------------------------------------------------
-
-    def note_link_lost(self, handle: LearnerHandler) -> None:
-        """Record if a follower was silent before its link ended. Either side, or its kernel, may give up first."""
-        core = self._core
-        if core.is_voter(handle.server_id) and core.now_ms - handle.heard_ms >= core.settings.sync_ms // 2:
-            self._silent_ms[handle.server_id] = core.now_ms
-
-    def note_joined(self, server_id: int) -> None:
-        """Record a Join. A silent server that is back at once was alive, so its link was stuck."""
-        core, silent_ms = self._core, self._silent_ms.pop(server_id, None)
-        if silent_ms is not None and core.now_ms - silent_ms <= core.settings.tick_ms:
-            self._stuck_ms[server_id] = core.now_ms
-
-    @property
-    def has_just_lost_silent_link(self) -> bool:
-        """Whether a follower's link has ended in silence, so lately that it may still be back at once."""
-        core = self._core
-        return any(core.now_ms - silent_ms <= core.settings.tick_ms for silent_ms in self._silent_ms.values())
-
-    def stuck_links(self) -> set[int]:
-        """Return the servers whose links have got stuck lately. If they are many, the fault is likely to be here."""
-        since_ms = self._core.now_ms - _REMEMBERED_TIMEOUTS * self._core.settings.silence_ms
-        return {server_id for server_id, stuck_ms in self._stuck_ms.items() if stuck_ms > since_ms}

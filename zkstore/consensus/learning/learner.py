@@ -41,7 +41,8 @@ from zkstore.consensus.learning import validation
 from zkstore.consensus.learning.catch_up import CatchUpMeter
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.progress import CatchUp, StallKind
-from zkstore.consensus.settings import STALLED_DISK_MS
+from zkstore.consensus.reasons import Reason
+from zkstore.consensus.settings import RETRY_MS, STALLED_DISK_MS
 from zkstore.errors import DamageError, FormatTooNewError
 from zkstore.model.zxid import epoch_of, txns_between
 from zkstore.native import compiled, use_compiled
@@ -96,7 +97,6 @@ ADOPTING: Final = 7
 ADOPTED: Final = 8
 SERVING: Final = 9
 _FEEDABLE: Final = frozenset({SYNCING, ADOPTING, ADOPTED, SERVING})
-_REDIAL_MS: Final = 50
 _REPORT_MS: Final = 10_000
 
 
@@ -109,7 +109,6 @@ class Learner:
 
     Attributes:
         epoch: The leader's epoch, once it is known.
-        heard_ms: When the leader was last heard.
         link: The link to the leader, or None between connection attempts.
         stage: One of the stages above.
         is_established: Whether `Follow` has been emitted.
@@ -118,7 +117,7 @@ class Learner:
     __slots__ = (
         "_acked_epoch", "_arriving", "_began_ms", "_deposed_ms", "_dial_at_ms", "_dial_ms", "_dials", "_had_room_ms",
         "_joined_zxid", "_joins_ahead", "_lacking", "_leader_acked_zxid", "_leader_lineage", "_meter",
-        "_ponged_ms", "_probe", "_reported_ms", "_serve_from_zxid", "core", "epoch", "heard_ms", "is_established",
+        "_ponged_ms", "_probe", "_reported_ms", "_serve_from_zxid", "core", "epoch", "is_established",
         "leader", "link", "next_link", "stage",
     )  # fmt: skip
 
@@ -131,7 +130,7 @@ class Learner:
         self.is_established = False
         self.next_link = first_link
         self._dial_ms = dial_ms
-        self._began_ms = self.heard_ms = core.now_ms
+        self._began_ms = core.evidence.leader_heard_ms = core.now_ms
         self._dial_at_ms: int | None = None
         self._dials = 0
         self._acked_epoch = -1
@@ -166,10 +165,10 @@ class Learner:
         if link != self.link or self.stage != DIALLING:
             return  # This attempt was abandoned in the meantime.
         if server_id != self.leader:
-            self._disconnect(f"dialled server {self.leader}, but reached server {server_id}")
+            self._disconnect(Reason.WRONG_SERVER, self.leader, server_id)
             return
         self.stage = JOINING
-        self._began_ms = self.heard_ms = core.now_ms
+        self._began_ms = core.evidence.leader_heard_ms = core.now_ms
         version, wish = core.config.version, core.local_members_crc
         ensemble_id = core.ensemble_id or b""
         spoken = core.version_with(self.leader)
@@ -183,22 +182,18 @@ class Learner:
             return
         self.link = None
         if self.stage == DIALLING:
-            self._dial_at_ms = self.core.now_ms + _REDIAL_MS * self._dials
+            self._dial_at_ms = self.core.now_ms + RETRY_MS * self._dials
         else:
-            reason = f"the link to the leader, server {self.leader}, broke"
-            self.core.leave(reason, gone=frozenset({self.leader}))
+            self.core.leave(Reason.LINK_BROKEN, self.leader)
 
-    def _disconnect(self, reason: str) -> None:
+    def _disconnect(self, reason: Reason, *facts: object) -> None:
         """End the link and the role."""
-        if self.link is not None:
-            self.core.close_link(self.link, reason)
-            self.link = None
-        self.core.leave(reason)
+        self.end(self.core.leave(reason, *facts))
 
-    def end(self) -> None:
+    def end(self, reason: str = "this server has stopped following") -> None:
         """End the role and its link."""
         if self.link is not None:
-            self.core.close_link(self.link, "this server has stopped following")
+            self.core.close_link(self.link, reason)
             self.link = None
 
     @property
@@ -210,49 +205,40 @@ class Learner:
         """Return how far this server has got, if it is catching up."""
         return self._meter.read(self.core.now_ms) if self.is_catching_up else None
 
-    @property
-    def next_due_ms(self) -> int | None:
-        """The latest time at which `tick` must be called."""
-        settings = self.core.settings
-        if self._dial_at_ms is not None:
-            return self._dial_at_ms
+    def _first_timeout(self) -> tuple[int, Reason, tuple[int, ...]]:
+        """Return when the role ends unless the leader acts, with the reason and its facts."""
+        settings, leader = self.core.settings, self.leader
         if self.stage == DIALLING:
-            return self._began_ms + self._dial_ms
-        silent_ms = self.heard_ms + settings.silence_ms
-        return min(silent_ms, self._began_ms + settings.init_ms) if self.stage < SYNCING else silent_ms
+            return self._began_ms + self._dial_ms, Reason.UNREACHABLE, (leader, self._dial_ms)
+        silent_ms, late_ms = self.core.evidence.leader_heard_ms + settings.silence_ms, self._began_ms + settings.init_ms
+        if self._deposed_ms is not None and self._deposed_ms + settings.ping_ms < silent_ms:
+            return self._deposed_ms + settings.ping_ms, Reason.LEADER_STEPPED_DOWN, (leader,)
+        if self.stage >= SYNCING or silent_ms < late_ms:
+            return silent_ms, Reason.LEADER_SILENT, (leader, settings.silence_ms)
+        if self.stage == JOINING:
+            return late_ms, Reason.NO_EPOCH, (leader, settings.init_ms)
+        return late_ms, Reason.PROMISE_NOT_STORED, (settings.init_ms,)
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
-        has_doubts = self._deposed_ms is not None or self._lacking is not None
-        return self.is_established and not has_doubts and until_ms < self.heard_ms + self.core.settings.silence_ms
+    @property
+    def next_due_ms(self) -> int:
+        """The latest time at which `tick` must be called."""
+        lag_ms = None if self._lacking is None else self._lacking[0] + self.core.settings.ping_ms
+        return min(each for each in (self._first_timeout()[0], self._dial_at_ms, lag_ms) if each is not None)
 
     def tick(self) -> None:
         """Check the timeouts, and dial again if a retry is due."""
-        core, settings = self.core, self.core.settings
-        if self.stage > DIALLING and core.now_ms < core.grace_until_ms:
-            return
-        if self.stage == DIALLING and core.now_ms - self._began_ms >= self._dial_ms:
-            self._disconnect(f"server {self.leader} could not be reached within {self._dial_ms} ms")
-        elif self.stage < SYNCING and core.now_ms - self._began_ms >= settings.init_ms:
-            what = f"server {self.leader} sent no" if self.stage == JOINING else "this server's disk has not stored the"
-            self._disconnect(f"{what} epoch within {settings.init_ms} ms")
-        elif self.stage > DIALLING and core.now_ms - self.heard_ms >= settings.silence_ms:
-            self._give_up_leader(f"was silent for {settings.silence_ms} ms")
-        elif self._deposed_ms is not None and core.now_ms - self._deposed_ms >= settings.ping_ms:
-            self._give_up_leader("has stepped down")
-        elif self._lacking is not None and core.now_ms - self._lacking[0] >= settings.ping_ms:
+        core, (timeout_ms, reason, facts) = self.core, self._first_timeout()
+        if core.now_ms >= timeout_ms:
+            self._disconnect(reason, *facts)
+        elif self._lacking is not None and core.now_ms - self._lacking[0] >= core.settings.ping_ms:
             self._check_lag(self._lacking[1])
         elif self._joins_ahead and self.stage < SYNCING and core.is_disk_idle:
-            self._disconnect("the disk has caught up, so this server can vote again")
+            self._disconnect(Reason.CAN_VOTE_AGAIN)
         elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
             self._dial()
         else:
             self._check_disk()
             self._report_progress()
-
-    def _give_up_leader(self, what: str) -> None:
-        self.core.failed_leader = self.leader
-        self._disconnect(f"the leader, server {self.leader}, {what}")
 
     def on_vote(self, vote: Vote, *, leads: bool) -> None:
         """Learn from a vote what a slow or stuck link cannot tell. The link then gets a moment to say it itself.
@@ -273,15 +259,14 @@ class Learner:
     def _check_lag(self, committed_zxid: int) -> None:
         core, self._lacking = self.core, None
         if committed_zxid > core.end[0]:
-            reason = f"this server has fallen too far behind its leader, server {self.leader}"
-            core.log(f"{reason}; it serves no clients until it has caught up", is_warning=True)
+            self._disconnect(Reason.LAGGING, self.leader)
+            core.log(f"{core.leaving}; it serves no clients until it has caught up", is_warning=True)
             core.last_stall = StallKind.LAG, core.now_ms - core.settings.silence_ms
-            self._disconnect(reason)
 
     def _report_progress(self) -> None:
         """Repeat the last Pong while Pings wait behind other data, and log how a long catch-up is going."""
-        core = self.core
-        is_due = self.heard_ms > self._ponged_ms and core.now_ms - self._ponged_ms >= core.settings.tick_ms
+        core, heard_ms = self.core, self.core.evidence.leader_heard_ms
+        is_due = heard_ms > self._ponged_ms and core.now_ms - self._ponged_ms >= core.settings.tick_ms
         if is_due and self.stage >= SYNCING and core.takes_lineages(self.leader):
             self._pong()
         if self.is_catching_up and core.now_ms - self._reported_ms >= _REPORT_MS:
@@ -294,11 +279,8 @@ class Learner:
         if not (self.is_established and core.is_backlog_full):
             self._had_room_ms = core.now_ms
         if core.is_disk_hung or min(core.now_ms - self._had_room_ms, core.disk_wait_ms) >= STALLED_DISK_MS:
-            reason = (
-                f"the disk has made no progress for {core.disk_wait_ms} ms, and {core.backlog_bytes} bytes wait for it"
-            )
-            core.log(f"{reason}; this server leaves the ensemble until they are written", is_warning=True)
-            self._disconnect(reason)
+            self._disconnect(Reason.LEARNER_DISK_HUNG, core.disk_wait_ms, core.backlog_bytes)
+            core.log(f"{core.leaving}; this server leaves the ensemble until they are written", is_warning=True)
 
     # --- messages ---------------------------------------------------------------------------------
 
@@ -307,16 +289,16 @@ class Learner:
         """Process a message from the leader. An unexpected message ends the link and the role."""
         if link != self.link or self.stage == DIALLING:
             return  # The message belongs to an earlier link.
-        self.heard_ms = self.core.now_ms
+        self.core.evidence.leader_heard_ms = self.core.now_ms
         problem = self._dispatch(message)
         if problem is not None:
             self.core.log(problem)
-            self._disconnect(problem)
+            self._disconnect(Reason.BAD_MESSAGE, problem)
 
     def on_partial_message(self, link: int) -> None:
         """Record that more of a long message has arrived."""
         if link == self.link:
-            self.heard_ms = self.core.now_ms
+            self.core.evidence.leader_heard_ms = self.core.now_ms
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Install the rows of the incoming snapshot from memory, rather than from the link."""
@@ -363,12 +345,11 @@ class Learner:
             case Touch() if self.stage == SERVING:
                 return None  # The leader repeats it.
             case HandOver() if self.stage == SERVING:
-                reason = f"server {self.leader} hands leadership to server {message.designated}"
                 # The old leader is about to stop or has lost its vote, so the election does not wait for it.
-                core.leave(reason, first_choice=message.designated, gone=frozenset({self.leader}))
+                core.leave(Reason.SUCCESSOR_NAMED, self.leader, message.designated, first_choice=message.designated)
                 return None
             case Refusal():
-                self._disconnect(f"server {self.leader}: {message.reason}")
+                self._disconnect(Reason.REFUSED, self.leader, message.reason)
                 return None
             case _:
                 return self._unexpected(message)

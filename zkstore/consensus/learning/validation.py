@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
+from zkstore.consensus.reasons import Reason
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import LOST, NewEpoch, NewLeader
@@ -85,7 +86,7 @@ def _refuse(core: Core, leader: int, invariant: str, zxid: int, demand: str) -> 
     reason = f"{demand}, but all up to {core.known_committed:#x} is committed here"
     if core.is_enrolled and core.is_voter(core.server_id):
         core.forked.add_diverged(leader, core.now_ms)
-        core.leave(reason)
+        core.leave(Reason.BAD_MESSAGE, reason)
     else:
         core.stop(invariant, zxid, f"{reason} (the histories have forked: see `zkstore manual recovery`)")
 

@@ -60,8 +60,8 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     if left_ms is not None and (request.session_id or replica.now_ms - left_ms >= replica.settings.tick_ms):
         connection.end(None)  # The client has given up, and its session may be in use elsewhere by now.
         return
-    if request.session_id and replica.leases.is_active and sessions.proved_session_id(replica, request):
-        replica.leases.touched[request.session_id] = None  # The client is alive, whether or not it gets in here.
+    if request.session_id and sessions.proved_session_id(replica, request):
+        replica.keep_alive.tell_voters(request.session_id)  # The client is alive, whether or not it gets in here.
     if should_hold(replica):
         connection.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:

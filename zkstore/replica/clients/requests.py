@@ -99,9 +99,9 @@ def _receive(replica: ReplicaState, connection: ClientConnection, data: bytes) -
 
 def _answer_ping_behind_close(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Keep a client from giving up while its close waits for the next leader. All its other input is dropped."""
-    if replica.leases.is_active and len(data) == connection.xid_bytes + 8 and connection.opcode_at(data, 0) == _PING:
-        replica.role.touch(connection.session_id)
-        _execute(replica, connection, XID_PING, _PING, Reader(b""))
+    if len(data) == connection.xid_bytes + 8 and connection.opcode_at(data, 0) == _PING:
+        replica.keep_alive.hold(connection, is_ping=True)
+        replica.keep_alive.release(connection)
 
 
 def _assemble(replica: ReplicaState, connection: ClientConnection, data: bytes) -> bytes:
@@ -124,7 +124,7 @@ def _touch(replica: ReplicaState, connection: ClientConnection, data: bytes) -> 
     if len(data) > low_byte_at and data[low_byte_at] in LOGIN_OPCODES and handshake.has_only_logins(connection, data):
         return replica.role.has_session(connection.session_id)
     if replica.now_ms > connection.lease_ms:
-        replica.leases.hold(connection)
+        replica.keep_alive.hold(connection)
     return replica.role.touch(connection.session_id)
 
 
@@ -262,7 +262,7 @@ def _execute(replica: ReplicaState, connection: ClientConnection, xid: i64, opco
     elif opcode in WRITES:
         _write(replica, connection, xid, opcode, body)
     elif opcode == _PING and replica.now_ms > connection.lease_ms:
-        replica.leases.hold_ping(connection)
+        replica.keep_alive.hold(connection, is_ping=True)
     elif opcode == _PING:
         connection.reply(XID_PING, replica.tree.zxid, 0, b"")
     elif opcode in _NOT_PLAIN_READS:
@@ -288,8 +288,6 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
     connection.written_bytes = max(body.end - body.offset, connection.written_bytes if connection.waiting else 0)
     operation_ns: i64 = costs.operation_ns(replica, connection, opcode, body)
     proposal: Proposal = replica.role.propose_request(connection, connection.cxid_of(xid), opcode, body)
-    if replica.leases.is_active:
-        proposal.identities = connection.identities
     proposal.xid, proposal.queued_ms = xid, connection.queued_ms
     proposal.work_ns = costs.write_ns(connection, proposal, operation_ns)
     connection.waiting.append(proposal)

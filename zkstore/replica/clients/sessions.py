@@ -70,10 +70,9 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         previous.end(None)
     if request.session_id in replica.local_sessions and replica.role.is_serving:
         _resume_local(replica, connection, request, timeout_ms)
-    elif replica.leases.is_active and replica.role.is_serving and not replica.role.is_read_only:
-        connection.state = ConnectionState.CONNECTING
+    elif replica.role.is_serving and not replica.role.is_read_only:
         resume = partial(replica.role.resume_session, connection, request, timeout_ms)
-        replica.leases.before_resuming(connection, proved_session_id(replica, request), timeout_ms, resume)
+        replica.keep_alive.before_resuming(connection, proved_session_id(replica, request), timeout_ms, resume)
     else:
         replica.role.resume_session(connection, request, timeout_ms)
 
@@ -173,7 +172,7 @@ def _open_local(replica: ReplicaState, connection: ClientConnection, timeout_ms:
         connection.end(NO_MEMORY)
         return
     session_id, password = new_session_id(replica), replica.make_password()
-    replica.local_sessions.add(session_id, timeout_ms, password, replica.now_ms)
+    replica.local_sessions.add(session_id, timeout_ms, password, replica.running_ms())
     connection.is_local = True
     admit(replica, connection, session_id, timeout_ms, password)
 
@@ -186,7 +185,7 @@ def _resume_local(
     if password is None or request.password != password:
         refuse(replica, connection)
         return
-    replica.local_sessions.tracker.touch(request.session_id, replica.now_ms, timeout_ms)
+    replica.local_sessions.tracker.touch(request.session_id, replica.running_ms(), timeout_ms)
     connection.is_local = True
     readmit(replica, connection, request.session_id, timeout_ms, password)
 
@@ -197,13 +196,13 @@ def upgrade(replica: ReplicaState, connection: ClientConnection) -> tuple[int, b
     assert password is not None, "the session is not local"
     replica.local_sessions.remove(connection.session_id)
     connection.is_local = False
-    replica.leases.begin(connection, connection.timeout_ms, replica.now_ms)  # Its timeout begins with its txn.
+    replica.keep_alive.begin(connection, connection.timeout_ms, replica.now_ms)  # Its timeout begins with its txn.
     return connection.timeout_ms, password
 
 
 def expire_local(replica: ReplicaState) -> None:
     """Expire a bounded number of local sessions that have timed out."""
-    for session_id in replica.local_sessions.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
+    for session_id in replica.local_sessions.tracker.expired(replica.running_ms(), _EXPIRIES_PER_TICK):
         replica.stats.sessions_expired += 1
         replica.local_sessions.remove(session_id)
         connection = replica.by_session.get(session_id)

@@ -25,7 +25,7 @@ class HoldingRole(IdleRole):
 
     def touch(self, session_id: int) -> bool:
         """Mark the session as active for the next report."""
-        self._replica.leases.touched[session_id] = None
+        self._replica.touched[session_id] = None
         return True
 
 
@@ -92,4 +92,4 @@ class Failover:
         self.writes.propose_again()
         replica.gate.is_closed = False
         for connection in list(replica.gate.held):
-            replica.leases.release(connection)
+            replica.keep_alive.release(connection)

@@ -142,12 +142,7 @@ class HeldWrites:
         role.on_identified(connection)
         write = role.propose_request(connection, connection.cxid_of(lost.xid), lost.opcode, Reader(lost.request))
         connection.identities = identities
-        write.xid, write.work_ns, write.identities, write.losses = (
-            lost.xid,
-            lost.work_ns,
-            lost.identities,
-            lost.losses + 1,
-        )
+        write.xid, write.work_ns, write.losses = (lost.xid, lost.work_ns, lost.losses + 1)
         write.queued_ms = lost.queued_ms + write.started_ms - lost.started_ms
         return write
 

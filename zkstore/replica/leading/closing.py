@@ -88,7 +88,7 @@ class SessionCloser:
         self._in_flight_weight = 0
         self._closings: OrderedDict[int, _Closing] = OrderedDict()
         self._is_running = self._is_stopping = False
-        self._tick_ms = self._retry_ms = replica.now_ms  # Sessions expire as of the last tick.
+        self._tick_ms, self._retry_ms = replica.running_ms(), replica.now_ms  # Sessions expire as of the last tick.
         self._find_tombstones()
 
     def __contains__(self, session_id: int) -> bool:
@@ -133,7 +133,7 @@ class SessionCloser:
 
     def tick(self) -> None:
         """Begin to close the sessions that have timed out."""
-        self._tick_ms = self._replica.now_ms
+        self._tick_ms = self._replica.running_ms()
         self._wake()
 
     def session_ids(self) -> set[int]:
@@ -265,7 +265,7 @@ class SessionCloser:
     def _expire(self) -> None:
         """Look for expired sessions and close them, for one slice."""
         end_weight = self._in_flight_weight + self._slice_weight
-        wait_ms = self._replica.leases.expiry.wait_ms if self._replica.leases.is_active else None
+        wait_ms = self._replica.keep_alive.expiry_wait_ms
         for _ in range(1 + self._slice_weight // self._session_weight):
             for session_id in self._replica.tracker.expired(self._tick_ms, 1, wait_ms):
                 self._replica.stats.sessions_expired += 1

@@ -14,7 +14,7 @@ on the local disk.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final, final
+from typing import final
 
 from zkstore.model.acl import OPEN_ACL, READ_ACL
 from zkstore.model.paths import ROOT, parent_of
@@ -39,11 +39,9 @@ from zkstore.replica.leading.syncs import LeaderSyncs
 from zkstore.replica.leading.writes import LeaderWrites
 from zkstore.replica.proposal import Proposal, Requester
 from zkstore.replica.role import Claim, OtherServers, unclaimed
+from zkstore.replica.settings import OWN_WRITE_RETRY_MS
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import PendingSync
-
-_RECONFIG_RETRY_MS: Final = 5_000
-"""The pause before an automatic reconfig after the disk was full. Without it, every tick would retry and log it."""
 
 
 @compiled
@@ -109,7 +107,7 @@ class LeaderRole:
         """Fail all outstanding proposals because the disk was full, and send their clients errors."""
         self._writes.abort_all()
         self._must_close_root = self._replica.settings.close_root
-        self._reconfig_retry_ms = self._replica.now_ms + _RECONFIG_RETRY_MS
+        self._reconfig_retry_ms = self._replica.now_ms + OWN_WRITE_RETRY_MS
 
     def unfinished(self) -> list[Proposal]:
         """Return the proposals that await their commit, their segment, or room to close a session."""
@@ -141,8 +139,7 @@ class LeaderRole:
     @compiled
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
-        if self._replica.leases.is_active:
-            self._replica.leases.touched[session_id] = None
+        self._replica.keep_alive.tell_voters(session_id)
         return self.sessions.touch(session_id)
 
     def open_session(self, connection: ClientConnection, timeout_ms: int) -> None:
@@ -197,16 +194,12 @@ class LeaderRole:
         """Re-evaluate whether writes that grow the tree are refused."""
         self.queue.memory_limit.tick(self.queue.reconfiguration.members)
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
-        replica = self._replica
-        return (
-            replica.now_ms >= self._reconfig_retry_ms
-            and self.queue.reconfiguration.is_idle_until(until_ms)
-            and not self.sessions.closer.session_ids()
-            and replica.tracker.is_idle_until(until_ms)
-            and self._reaper.is_idle_until(until_ms)
-        )
+    @property
+    def next_due_ms(self) -> int:
+        """When `tick` next has work to do, apart from expiring sessions."""
+        if self._replica.now_ms < self._reconfig_retry_ms or self.sessions.closer.session_ids():
+            return self._replica.now_ms
+        return min(self.queue.reconfiguration.next_due_ms, self._reaper.next_due_ms)
 
     def tick(self) -> None:
         """Do the periodic work: check memory and membership, expire sessions, and reap container and TTL znodes."""

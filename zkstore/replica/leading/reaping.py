@@ -10,6 +10,7 @@ from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.model.large_table import parts_of
 from zkstore.model.record import CONTAINER_OWNER, ttl_ms_of
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import NEVER_MS
 
 _MINUTE_MS: Final = 60_000
 _CHECKS_PER_TICK: Final = 5_000  # Bounds the deletions in flight, behind which other writes wait.
@@ -35,9 +36,12 @@ class Reaper:
         self._left = 0
         self._next_sweep_ms = replica.now_ms + replica.settings.container_check_interval_ms
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether `tick` has nothing to do up to that time, unless an event comes."""
-        return not (self._paths or self._unswept or (self._replica.tree.reapable and self._next_sweep_ms <= until_ms))
+    @property
+    def next_due_ms(self) -> int:
+        """When `tick` next has work to do."""
+        if self._paths or self._unswept:
+            return self._replica.now_ms
+        return self._next_sweep_ms if self._replica.tree.reapable else NEVER_MS
 
     def tick(self) -> None:
         """Continue the sweep, and propose deletions up to the configured rate per minute."""

@@ -23,6 +23,7 @@ from zkstore.protocol.versions import FIRST, OVERFLOWING, SUPPORTED_BY_0_1
 from zkstore.replica.leading.prepare import RequestContext, TxnPreparer
 from zkstore.replica.role import OtherServers
 from zkstore.replica.state import ReplicaState
+from zkstore.replica.waiting import NEVER_MS
 
 
 def members_in(tree: Tree) -> Membership | None:
@@ -110,11 +111,13 @@ class Reconfiguration:
         self._replica.notice(f"the members change to those of the server lines: {' '.join(wanted.lines())}")
         return self._own_change(replace(wanted, version=zxid, ensemble_version=self.members.ensemble_version), time_ms)
 
-    def is_idle_until(self, until_ms: int) -> bool:
-        """Return whether no change of the version is due up to that time."""
+    @property
+    def next_due_ms(self) -> int:
+        """When a change of the version is due."""
         replica, since_ms = self._replica, self._supported_since_ms
-        is_due = since_ms is not None and until_ms - since_ms >= replica.settings.go_over_ms
-        return not is_due and downgrade_request.ORDER not in replica.tree.records
+        if downgrade_request.ORDER in replica.tree.records:
+            return replica.now_ms
+        return NEVER_MS if since_ms is None else since_ms + replica.settings.go_over_ms
 
     def change_version(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that changes the ensemble's protocol and format version, or None if no change is due.

@@ -34,7 +34,6 @@ from zkstore.replica.waiting import ConnectionState
 
 _CONNECTING: Final = ConnectionState.CONNECTING
 _CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
-_DEADLINES_PER_TICK: Final = 16
 
 
 class _PendingRevalidation:
@@ -78,21 +77,18 @@ class LeaderSessions:
         self._undecided: dict[int, _PendingRevalidation] = {}  # The last one of each session.
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
-        replica.tracker = SessionTracker(self._rounding_ms())
-        expiry = replica.leases.expiry
-        expiry.restart_timeouts(replica.now_ms)
-        for session_id, session in replica.tree.sessions.items():
-            timeout_ms = expiry.last_active(session_id)[1] if replica.leases.is_active else session.timeout_ms
-            replica.tracker.add(session_id, timeout_ms, replica.now_ms)
+        replica.tracker = SessionTracker(replica.keep_alive.rounding_ms)
+        replica.expiry.restart_timeouts(replica.now_ms)
+        for session_id in replica.tree.sessions:
+            replica.tracker.add(session_id, replica.keep_alive.timeout_ms(session_id), replica.running_ms())
         self.closer = SessionCloser(replica, queue, self.opening)
 
     @compiled
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
         replica = self._replica
-        return replica.tracker.touch(session_id, replica.now_ms) or replica.local_sessions.touch(
-            session_id, replica.now_ms
-        )
+        running_ms: i64 = replica.running_ms()
+        return replica.tracker.touch(session_id, running_ms) or replica.local_sessions.touch(session_id, running_ms)
 
     @compiled
     def check_forwarded(self, session_id: int, server_id: int) -> i64:
@@ -104,13 +100,8 @@ class LeaderSessions:
 
     def tick(self) -> None:
         """Expire sessions."""
-        self._replica.tracker.set_tick(self._rounding_ms())
+        self._replica.tracker.set_tick(self._replica.keep_alive.rounding_ms)
         self.closer.tick()
-
-    def _rounding_ms(self) -> int:
-        """Return to what deadlines are rounded up. With leases, their grace and their check take most of the tick."""
-        tick_ms = self._replica.settings.tick_ms
-        return max(1, tick_ms // _DEADLINES_PER_TICK) if self._replica.leases.is_active else tick_ms
 
     # --- opening ----------------------------------------------------------------------------------
 
@@ -128,7 +119,7 @@ class LeaderSessions:
     def open_again(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
         """Propose a new or upgraded session of this server's that an earlier leader has not created."""
         if connection.session_id:
-            self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.now_ms)
+            self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.running_ms())
         self._queue.log_origin(lost.session_id, connection.identities, connection.peer[1])
         return self._propose_session(connection, lost.session_id, lost.timeout_ms, lost.password)
 
@@ -146,7 +137,7 @@ class LeaderSessions:
         if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body.rest())):
             return
         timeout_ms, password = sessions.upgrade(replica, connection)
-        replica.tracker.add(session_id, timeout_ms, replica.now_ms)
+        replica.tracker.add(session_id, timeout_ms, replica.running_ms())
         self._propose_session(connection, session_id, timeout_ms, password)
 
     @compiled
@@ -180,7 +171,7 @@ class LeaderSessions:
             return
         replica, connection = self._replica, proposal.connection
         self.opening.remove(session_id)
-        replica.tracker.add(session_id, timeout_ms, replica.now_ms)
+        replica.tracker.add(session_id, timeout_ms, replica.running_ms())
         own_id = replica.settings.server_id
         self.owners[session_id] = connection.server_id if isinstance(connection, RemoteRequester) else own_id
 
@@ -211,7 +202,7 @@ class LeaderSessions:
 
     def mark_move(self, session_id: int) -> int:
         """Propose the no-op that marks a session's move, and return its zxid, or 0 if none is needed."""
-        return self._queue.propose_noop_of(session_id) if self._replica.leases.is_enabled else 0
+        return self._queue.propose_noop_of(session_id) if self._replica.allows_leases else 0
 
     def revalidate(
         self, session_id: int, password: bytes, timeout_ms: int, server_id: int, tell: Callable[[int], None]
@@ -248,12 +239,12 @@ class LeaderSessions:
         if (
             session is None
             or session.password != password
-            or not replica.tracker.touch(session_id, replica.now_ms, timeout_ms)
+            or not replica.tracker.touch(session_id, replica.running_ms(), timeout_ms)
         ):
             return 0
         self.owners[session_id] = server_id
-        if replica.leases.is_enabled:
-            replica.leases.expiry.promise((session_id,), timeout_ms)
+        if replica.allows_leases:
+            replica.expiry.promise((session_id,), timeout_ms)
         return timeout_ms
 
 

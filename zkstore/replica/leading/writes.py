@@ -58,13 +58,15 @@ class LeaderWrites:
         replica, session_id = self._replica, requester.session_id
         is_local: bool = requester.is_local
         proposal = Proposal(UNKNOWN_TXN, requester, xid, opcode, replica.now_ms, body.end - body.offset)
+        if isinstance(requester, ClientConnection):
+            replica.keep_alive.keep_request(proposal, requester, body)
         if opcode == _CLOSE_SESSION:
             self._sessions.closer.close(session_id, proposal)
             return proposal
         if is_local and isinstance(requester, ClientConnection):
             self._sessions.upgrade_for(requester, opcode, body)
             is_local = requester.is_local
-        if replica.audit is not None or (replica.leases.is_active and isinstance(requester, ClientConnection)):
+        if replica.audit is not None:
             proposal.request = body.rest()
         zxid = self._queue.proposed_zxid + 1
         context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, is_local)
@@ -157,7 +159,7 @@ class LeaderWrites:
     def _abort(self, proposal: Proposal) -> None:
         replica, txn, connection = self._replica, proposal.txn, proposal.connection
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
-            replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
+            replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.running_ms())
             if txn.session_id in replica.by_session:
                 # Its requests since then were dropped without a reply, so the client has to reconnect.
                 replica.by_session[txn.session_id].end("its session could not be closed, because the disk is full")

@@ -3,9 +3,10 @@
 Each server tells all voters which of its clients are active, and the leader asks the voters before it expires a
 session. Any two quorums share a voter, so a lease holds under any leader, and also while there is none.
 
-    renewal   the side of the client's server: it reports, and sends the client away if no quorum replies
-    expiry    the voters' side: when each session was last active, and the leader's check
-    host      what both need of the replica and the ensemble
+    keep_alive   the interface for all other code, and its implementation without leases
+    renewal      the side of the client's server: it reports, and sends the client away if no quorum replies
+    expiry       the voters' side: when each session was last active, and the leader's check
+    host         what these need of the replica and the ensemble
 
 `zkstore manual consensus` has the rules, and the argument for them.
 """

@@ -20,12 +20,17 @@ class LeaseHost(Protocol):
     """A part of `ReplicaState`."""
 
     by_session: dict[int, ClientConnection]
+    connections: dict[ClientConnection, None]
     gate: Gate
     now_ms: int
     settings: ReplicaSettings
     time_ms: int
+    touched: dict[int, None]
     tracker: SessionTracker
     tree: Tree
+
+    def running_ms(self) -> int:
+        """Return the time of the clock that stops in a pause."""
 
     def close_all(self, connections: list[ClientConnection], reason: str) -> None:
         """End these connections."""

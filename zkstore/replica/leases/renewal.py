@@ -18,15 +18,16 @@ from itertools import count, islice
 from typing import Final, NamedTuple, final
 
 from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import LEADING, TOUCH, TOUCHED, Touch, Touched
 from zkstore.protocol.opcodes import XID_PING
-from zkstore.replica.connection import NO_LEASE_MS, ClientConnection
+from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.host import SESSIONS_PER_MESSAGE, LeaseHost, Voters, first_ticket
-from zkstore.replica.waiting import ConnectionState, Hold
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.waiting import NEVER_MS, ConnectionState, Hold
 
 _REPORTS_PER_TICK: Final = 8
-_REPEATS_PER_TICK: Final = 4
 _IN_FLIGHT_MAX: Final = 4  # Further sessions wait for the next report, so that an outage builds no backlog.
 
 
@@ -61,62 +62,63 @@ class Leases:
     """The leases of one server's connections.
 
     Attributes:
-        is_enabled: whether this server has other members, and its own settings keep connections through elections.
-        is_active: whether those members do so too. Otherwise there are no leases, and sessions work as in ZooKeeper.
-        touched: the sessions that have been active since the last report.
         expiry: this server's side as a voter.
+        rounding_ms: to what the leader rounds deadlines up. The voters' grace and their check take most of the tick.
     """
 
     __slots__ = (
-        "_confirmed_ms", "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_repeat_ms", "_replica", "_reports",
-        "_tickets", "expiry", "is_active", "is_enabled", "touched",
+        "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_repeat_ms", "_replica", "_report_ms", "_reports",
+        "_tickets", "_touched", "_unconfirmed_since_ms", "expiry", "rounding_ms",
     )  # fmt: skip
 
-    def __init__(self, replica: LeaseHost) -> None:
-        self.is_enabled: bool = False
-        self.is_active: bool = False
-        self.touched: dict[int, None] = {}
-        self.expiry = Expiry(replica)
+    def __init__(self, replica: LeaseHost, expiry: Expiry) -> None:
+        self.expiry = expiry
         self._replica = replica
+        self._touched: dict[int, None] = replica.touched
         self._due_ms: i64 = replica.now_ms
-        self._confirmed_ms = replica.now_ms
-        self._repeat_ms = replica.settings.tick_ms // _REPEATS_PER_TICK
+        self._unconfirmed_since_ms = 0  # by the running clock, because it blames the voters
+        self._report_ms = replica.settings.tick_ms // _REPORTS_PER_TICK
+        self._repeat_ms, self.rounding_ms = 2 * self._report_ms, max(1, self._report_ms // 2)
         self._tickets = count(first_ticket(replica))
         self._reports: dict[int, _Report] = {}
         self._passed_on: dict[int, _Report] = {}
         self._newcomers: list[_Newcomer] = []
         self._owed_pings: dict[ClientConnection, int] = {}
 
-    def set_active(self, is_active: bool) -> None:
-        """Begin or end to use leases, because the members or their releases have changed."""
-        self.is_active = is_active
-        self.expiry.presume_all_active()
+    def start(self) -> None:
+        """Give all connections a lease, because all members have come to keep connections through elections."""
+        for connection in self._replica.by_session.values():
+            self.begin(connection, connection.timeout_ms, self._replica.now_ms)
+
+    def stop(self) -> None:
+        """Let all connections go on without a lease, including those that wait for their session."""
         newcomers = self.take_newcomers()
         self._reports.clear()
-        for connection in list(self._replica.by_session.values()):
-            connection.lease_ms = NO_LEASE_MS
-            self.begin(connection, connection.timeout_ms, self._replica.now_ms)
-            self.release(connection)
         self._admit(newcomers, self._replica.now_ms)
+        for connection in list(self._replica.connections):
+            connection.lease_ms = NEVER_MS
+            self.release(connection)
 
     # --- connections ------------------------------------------------------------------------------
 
     @compiled
     def begin(self, connection: ClientConnection, timeout_ms: int, since_ms: int) -> None:
         """Give a connection a lease, because a quorum knows that its client was active at that time."""
-        if self.is_active and not connection.is_local:
+        if not connection.is_local:
             connection.lease_ms = since_ms + self.expiry.grace_ms + timeout_ms // 3
 
-    def hold(self, connection: ClientConnection) -> None:
-        """Let the new requests of a connection whose lease has ended wait for its renewal."""
-        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
-        if connection.hold is None:
+    def hold(self, connection: ClientConnection, *, is_ping: bool = False) -> None:
+        """Ask for a renewal, and let the connection's new requests, or the reply to a ping, wait for `release`."""
+        self._touched[connection.session_id], self._due_ms = None, self._replica.now_ms
+        if is_ping:
+            self._owed_pings[connection] = self._owed_pings.get(connection, 0) + 1
+        elif connection.hold is None:
             self._replica.gate.hold(connection, Hold.QUORUM)
 
-    def hold_ping(self, connection: ClientConnection) -> None:
-        """Reply to a ping only once the connection's lease is renewed."""
-        self.touched[connection.session_id], self._due_ms = None, self._replica.now_ms
-        self._owed_pings[connection] = self._owed_pings.get(connection, 0) + 1
+    @compiled
+    def keep_request(self, proposal: Proposal, connection: ClientConnection, body: Reader) -> None:
+        """Keep what `failover` needs to propose a write again."""
+        proposal.request, proposal.identities = body.rest(), connection.identities
 
     @compiled
     def drop(self, connection: ClientConnection) -> None:
@@ -131,6 +133,7 @@ class Leases:
         Otherwise a server that is cut off would tell a client that its session lives, while the others expire it. A
         learner sends that report through the leader. On a stuck link, a Revalidate would outlast the client's patience.
         """
+        connection.state = ConnectionState.CONNECTING
         self._newcomers.append(_Newcomer(connection, session_id, timeout_ms, proceed))
         self._due_ms = self._replica.now_ms
 
@@ -159,7 +162,7 @@ class Leases:
                 connection.end("its session may have expired")  # The leader may have checked before this report.
                 continue
             self.begin(connection, connection.timeout_ms, since_ms)
-            if connection.lease_ms < before_ms < NO_LEASE_MS:
+            if connection.lease_ms < before_ms < NEVER_MS:
                 connection.lease_ms = before_ms  # A later report has overtaken this one.
             if now_ms > before_ms:
                 self.release(connection)
@@ -169,7 +172,7 @@ class Leases:
         replica = self._replica
         if replica.now_ms > connection.lease_ms:
             if connection.hold is Hold.QUORUM or connection in self._owed_pings:
-                self.touched[connection.session_id] = None
+                self._touched[connection.session_id] = None
             return
         for _ in range(self._owed_pings.pop(connection, 0)):
             connection.reply(XID_PING, replica.tree.zxid, 0, b"")
@@ -184,27 +187,37 @@ class Leases:
 
     # --- reports ----------------------------------------------------------------------------------
 
+    @compiled
+    def tell_voters(self, session_id: int) -> None:
+        """Name a session in the next report."""
+        self._touched[session_id] = None
+
+    def take_for_pong(self) -> tuple[int, ...]:
+        """Return no sessions, because the reports name them."""
+        return ()
+
+    def timeout_ms(self, session_id: int) -> int:
+        """Return the timeout that a session's client has negotiated last."""
+        return self.expiry.last_active(session_id)[1]
+
+    def expiry_wait_ms(self, session_id: int) -> int:
+        """See `Expiry.wait_ms`."""
+        return self.expiry.wait_ms(session_id)
+
     @property
-    def is_idle(self) -> bool:
-        """Whether no report waits for its time. One that is in flight is repeated at the next tick."""
-        return not (self.is_active and (self.touched or self._newcomers or self.unconfirmed_ms > self._repeat_ms))
+    def next_due_ms(self) -> int:
+        """When the next report is due. One in flight is repeated at the next tick, whenever that comes."""
+        return self._due_ms if self._touched or self._newcomers or self.unconfirmed_ms > self._repeat_ms else NEVER_MS
 
     @property
     def unconfirmed_ms(self) -> int:
         """How long reports have been in flight without any confirmation."""
-        oldest = next(iter(self._reports.values()), None)
-        return 0 if oldest is None else self._replica.now_ms - max(oldest.sent_ms, self._confirmed_ms)
-
-    def on_resumed(self, paused_ms: int) -> None:
-        """Answer no client whose session may have expired in a pause of this process, and blame no voter for it."""
-        self.send_away(thirds=2)
-        self._forget_departed()
-        self._confirmed_ms = self._replica.now_ms - max(0, self.unconfirmed_ms - paused_ms)
+        return self._replica.running_ms() - self._unconfirmed_since_ms if self._reports else 0
 
     @compiled
     def send(self, voters: Voters, now_ms: i64) -> None:
         """Send the report and the check that are due. Every turn passes here."""
-        if now_ms >= self._due_ms and (self.touched or self._newcomers) and len(self._reports) < _IN_FLIGHT_MAX:
+        if now_ms >= self._due_ms and (self._touched or self._newcomers) and len(self._reports) < _IN_FLIGHT_MAX:
             self._report(voters)
         if self.expiry.overdue:
             self.expiry.check_overdue(voters)
@@ -216,21 +229,23 @@ class Leases:
         newcomers, self._newcomers = self._newcomers[:SESSIONS_PER_MESSAGE], self._newcomers[SESSIONS_PER_MESSAGE:]
         for newcomer in newcomers:
             if newcomer.session_id:
-                self.touched.pop(newcomer.session_id, None)
+                self._touched.pop(newcomer.session_id, None)
                 by_timeout[newcomer.timeout_ms].append(newcomer.session_id)
-        for session_id in list(islice(self.touched, SESSIONS_PER_MESSAGE)):
-            del self.touched[session_id]
+        for session_id in list(islice(self._touched, SESSIONS_PER_MESSAGE)):
+            del self._touched[session_id]
             connection = replica.by_session.get(session_id)
             if connection is not None and not connection.is_local:
                 by_timeout[connection.timeout_ms].append(session_id)
                 connections.append(connection)
             elif session_id in replica.tree.sessions:
-                by_timeout[self.expiry.last_active(session_id)[1]].append(session_id)
-        if not (self.touched or self._newcomers):
-            self._due_ms = now_ms + replica.settings.tick_ms // _REPORTS_PER_TICK
+                by_timeout[self.timeout_ms(session_id)].append(session_id)
+        if not (self._touched or self._newcomers):
+            self._due_ms = now_ms + self._report_ms
         if by_timeout or newcomers:
             sessions = tuple((timeout_ms, tuple(ids)) for timeout_ms, ids in by_timeout.items())
             message = Touch(TOUCH, next(self._tickets), 0, sessions, tuple(each.session_id for each in newcomers))
+            if not self._reports:
+                self._unconfirmed_since_ms = replica.running_ms()
             self._reports[message.ticket] = _Report(message, now_ms, now_ms, connections, newcomers)
             if newcomers and voters.peer.role != LEADING:
                 voters.send_on_links(message)
@@ -254,11 +269,12 @@ class Leases:
         self._passed_on = {ticket: each for ticket, each in self._passed_on.items() if each.sent_ms >= since_ms}
         self._newcomers = [each for each in self._newcomers if each.connection.state is ConnectionState.CONNECTING]
         if self.unconfirmed_ms >= voters.peer.settings.suspicion_ms:
-            self._forget_departed()
+            self.forget_departed()
 
-    def _forget_departed(self) -> None:
+    def forget_departed(self) -> None:
         """Report no client that has left. After a delay, it would pass for being active."""
-        self.touched = {each: None for each in self.touched if each in self._replica.by_session}
+        for session_id in self._touched.keys() - self._replica.by_session.keys():
+            del self._touched[session_id]
 
     def pass_on(self, voters: Voters, touch: Touch, reply: Callable[[Touched], None]) -> None:
         """As the leader, get a quorum for a learner that reaches none by itself."""
@@ -270,14 +286,15 @@ class Leases:
 
     def answer(self, voters: Voters, touch: Touch) -> Touched:
         """Promise the sessions of a report their timeout."""
-        tracker, now_ms = self._replica.tracker, self._replica.now_ms
+        tracker, running_ms = self._replica.tracker, self._replica.running_ms()
         self.expiry.withdraw(() if touch.age_ms else touch.resumed)
         for timeout_ms, session_ids in touch.sessions:
             self.expiry.promise(session_ids, timeout_ms, touch.age_ms)
-            if tracker and not (touch.age_ms and self.is_active):
+            # Servers switch to leases one by one. A leader that has not yet done so goes by its tracker alone.
+            if tracker and not (touch.age_ms and voters.peer.core.keeps_connections):
                 for session_id in session_ids:
-                    tracker.touch(session_id, now_ms, timeout_ms)
-        return Touched(TOUCHED, touch.ticket, voters.peer.promised_epoch)
+                    tracker.touch(session_id, running_ms, timeout_ms)
+        return Touched(TOUCHED, touch.ticket, voters.peer.core.promised_epoch)
 
     def on_touched(self, voters: Voters, server_id: int, touched: Touched, *, is_of_quorum: bool = False) -> None:
         """Take a voter's reply, or with `is_of_quorum` that of a leader which has passed the report on."""
@@ -285,14 +302,14 @@ class Leases:
         if report is None:
             return
         report.epochs[server_id] = touched.promised_epoch
-        is_current = peer.has_quorum({each for each, epoch in report.epochs.items() if epoch <= peer.epoch})
+        is_current = peer.core.has_quorum({each for each, epoch in report.epochs.items() if epoch <= peer.epoch})
         if report.pass_back is not None:
             if is_current:
                 del self._passed_on[touched.ticket]
                 report.pass_back()
-        elif is_of_quorum or peer.has_quorum(set(report.epochs)):
+        elif is_of_quorum or peer.core.has_quorum(set(report.epochs)):
             del self._reports[touched.ticket]
-            self._confirmed_ms = self._replica.now_ms
+            self._unconfirmed_since_ms = self._replica.running_ms()
             self.renew(report.connections, report.sent_ms)
             if is_of_quorum or (is_current and peer.role == LEADING):
                 self._admit(report.newcomers, report.sent_ms)

@@ -23,6 +23,7 @@ from zkstore.replica.load.patterns import shortened
 from zkstore.replica.load.sampling import Part, operation_name, parts_of
 from zkstore.replica.load.tables import Client
 from zkstore.replica.proposal import OPERATION_BYTES, Proposal
+from zkstore.replica.waiting import NEVER_MS
 
 CAUSES: Final = ("turn", "disk", "quorum", "socket")
 LATEST_MAX: Final = 128
@@ -30,7 +31,6 @@ LATEST_MAX: Final = 128
 PER_SECOND_MAX: Final = 50
 PER_CLIENT_MAX: Final = 5
 
-_NEVER_MS: Final = 1 << 59
 _MULTI_HEADER_BYTES: Final = 9
 _SPANS_MAX: Final = 1_024
 _TICK_MS_MAX: Final = 150  # If a tick takes longer to come, the server stands still.
@@ -74,7 +74,7 @@ class SlowLog:
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.threshold_ms: i64 = _NEVER_MS
+        self.threshold_ms: i64 = NEVER_MS
         self.latest: deque[SlowRequest] = deque(maxlen=LATEST_MAX)
         self.unread: deque[SlowRequest] = deque(maxlen=LATEST_MAX)
         self.count = 0
@@ -83,13 +83,13 @@ class SlowLog:
         self._stalls: deque[tuple[int, int]] = deque(maxlen=_SPANS_MAX)
         self._progress_ms: i64 = 0
         self._logged_zxid: i64 = 0
-        self._ticked_ms = _NEVER_MS
+        self._ticked_ms = NEVER_MS
         self._to_wall_ms = self._second = self._slowest_ms = 0
         self._admitted: list[int] = []  # The session of each entry of this second.
 
     def enable(self, threshold_ms: int, *, has_peers: bool) -> None:
         """Set the threshold; 0 means none. A server without peers never waits for a quorum."""
-        self.threshold_ms = threshold_ms or _NEVER_MS
+        self.threshold_ms = threshold_ms or NEVER_MS
         self._has_peers = has_peers
 
     # --- the spans --------------------------------------------------------------------------------

@@ -255,7 +255,7 @@ class ApachePeers:
 
     async def _simulate_election(self, link: ApacheLink) -> None:
         """Feed the member votes from all voters until it dials their leader. It may be waiting for its disk."""
-        epoch, promised = link.interpreter.epoch, self._member.peer.promised_epoch
+        epoch, promised = link.interpreter.epoch, self._member.peer.core.promised_epoch
         if epoch < promised:
             self._fail(ForeignEnsembleError(f"it leads epoch {epoch}, and this server has followed epoch {promised}"))
             return
@@ -306,7 +306,7 @@ class ApachePeers:
 
     def _is_behind(self) -> bool:
         """Return whether this server's disk has too large a backlog to read more."""
-        return self._member.peer.backlog_bytes > _BACKLOG_BYTES_MAX
+        return self._member.peer.core.backlog_bytes > _BACKLOG_BYTES_MAX
 
     def _deliver(self) -> None:
         """Deliver the leader's messages to the member. The member's replies come back through `_send`."""

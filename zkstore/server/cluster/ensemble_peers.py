@@ -126,13 +126,13 @@ class EnsemblePeers:
         peer_access.warn_if_open(config, listeners, admits_non_members=admits_non_members)
         admission = links.admission
         admission.admits = lambda server_id: admits_non_members or server_id in config.membership.by_id
-        peer.abilities = admission.abilities
+        peer.core.abilities = admission.abilities
         admission.lineage_for, admission.on_lineage = peer.lineage_for_foreign, peer.on_foreign_lineage
         return links
 
     def fork_warnings(self) -> list[str]:
         """Return a line for each fork between this server and others that it reaches."""
-        ran_alone = self._peer.adopted_epoch == self._standalone_epoch
+        ran_alone = self._peer.core.adopted_epoch == self._standalone_epoch
         return fork_advice.warnings(self._peer, self.links.foreign_ids, self._directory, ran_alone=ran_alone)
 
     def add_facts(self, facts: Facts) -> Facts:
@@ -147,7 +147,7 @@ class EnsemblePeers:
             unreachable={
                 one: links.problem_with(one) for one in others if one in links.missing or not links.reaches(one)
             },
-            waits_to_join=self._peer.waits_to_join,
+            waits_to_join=self._peer.core.waits_to_join,
             forks=self.fork_warnings(),
             fork_counts=fork_advice.counts(self._peer, links.foreign_ids),
             forked_ids=sorted({*self._peer.forked_peers, *links.foreign_ids}),
@@ -184,7 +184,7 @@ class EnsemblePeers:
             if self._peer.role == LOOKING:
                 ended = f". The last attempt ended: {self._last_failure}" if self._last_failure else ""
                 logger.warning("%s yet: %s%s", self._service_status, self._why_no_leader(), ended)
-                if self._peer.waits_to_join and not self._peer.is_catching_up:
+                if self._peer.core.waits_to_join and not self._peer.is_catching_up:
                     logger.warning("this server begins no ensemble: %s. %s", WAITS_TO_JOIN, HOW_TO_JOIN)
 
     async def resign(self) -> None:

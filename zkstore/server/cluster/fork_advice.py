@@ -126,7 +126,7 @@ def _is_left_out(peer: Peer, side: dict[int, ForkedPeer]) -> bool:
     """Return whether this server will take no write, however long the operator takes to read the advice."""
     if any(other.fork.kind is ForkKind.FORCED for other in side.values()):
         return any(other.theirs and peer.forks.waits_for(other) for other in side.values())
-    return (peer.local_members or peer.config).has_quorum(set(side))
+    return (peer.core.local_members or peer.config).has_quorum(set(side))
 
 
 def _text(writes: Writes | None) -> str:

@@ -61,15 +61,15 @@ class PeerAddresses:
     def _apply_members(self) -> None:
         peer, admission = self._peer, self._links.admission
         # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
-        if peer.ensemble_id is not None and (peer.adopted_epoch > 0 or peer.has_lost_data):
-            admission.ensemble_id = peer.ensemble_id
-        peer.established_peers = self._links.elders
+        if peer.core.ensemble_id is not None and (peer.core.adopted_epoch > 0 or peer.has_lost_data):
+            admission.ensemble_id = peer.core.ensemble_id
+        peer.core.established_peers = self._links.elders
         peer.possible_peers = peer.config.voters - self._links.missing - admission.foreign_ids.keys()
-        memberships = (peer.config, peer.pending_config, peer.local_members)
+        memberships = (peer.config, peer.pending_config, peer.core.local_members)
         if memberships == self._memberships or peer.is_catching_up:
             return
         self._memberships = memberships
-        if peer.config.version and peer.local_members is None:
+        if peer.config.version and peer.core.local_members is None:
             self._on_members(self._for_own_files(peer.config))
         self._links.set_members(self._with_dialable_hosts(peer.addresses))
         admission.ensemble_version = peer.required_version
@@ -94,7 +94,7 @@ class PeerAddresses:
         """Record the address at which another server says that it reaches this one."""
         addresses = parse_addresses(line)
         if addresses:
-            self._peer.set_own_addresses(addresses)
+            self._peer.core.set_own_addresses(addresses)
 
     def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
         """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""

@@ -56,7 +56,7 @@ class OwnFacts:
             leader_id=peer.leader_id,
             stored_zxid=peer.logged_zxid,
             sync_ms=peer.settings.sync_ms,
-            disk_wait_ms=peer.disk_wait_ms,
+            disk_wait_ms=peer.core.disk_wait_ms,
             full_disk=self._warnings.disks.full(),
             is_catching_up=peer.is_catching_up,
             memory=f"{used_bytes >> 20} of {limit_bytes >> 20} MiB" if replica.is_memory_tight else "",
@@ -86,16 +86,16 @@ class OwnFacts:
         configs = [each for each in (peer.config, peer.pending_config) if each is not None]
         if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
             del configs[1:]
-        abilities = {**peer.abilities, facts.server_id: peer.settings.ability}
+        abilities = {**peer.core.abilities, facts.server_id: peer.settings.ability}
         unable = {key for key, each in abilities.items() if key in peer.config.by_id and not each.keeps_connections}
         older = {key for key in unable if abilities[key].versions.most < RELEASE_0_6}
         return self.add_peers(
             facts._replace(
                 member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
-                omitted_ids=sorted(peer.config.by_id.keys() - (peer.local_members or peer.config).by_id.keys()),
+                omitted_ids=sorted(peer.config.by_id.keys() - (peer.core.local_members or peer.config).by_id.keys()),
                 votings=[Voting.of(each) for each in configs],
                 learners=[_learner(peer, each) for each in peer.learners()],
-                is_enrolled=peer.is_enrolled,
+                is_enrolled=peer.core.is_enrolled,
                 commit_age_ms=peer.commit_age_ms,
                 older_ids=sorted(older),
                 closing_ids=sorted(unable - older),

@@ -123,10 +123,10 @@ def _facts(error: InvariantError, tree: Tree, member: Member | None) -> dict[str
     peer, pending = member.peer, member.peer.pending_config
     return facts | {
         "server_id": peer.settings.server_id,
-        "promised_epoch": peer.promised_epoch,
-        "adopted_epoch": peer.adopted_epoch,
+        "promised_epoch": peer.core.promised_epoch,
+        "adopted_epoch": peer.core.adopted_epoch,
         "leader_id": peer.leader_id,
-        "committed": f"{peer.committed_zxid:#x}",
+        "committed": f"{peer.core.committed_zxid:#x}",
         "logged": f"{peer.logged_zxid:#x}",
         "learned": f"{member.replica.learned_zxid:#x}",
         "members": list(peer.config.lines()),

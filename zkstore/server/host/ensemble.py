@@ -65,7 +65,7 @@ class EnsembleHost:
         self.backlog_bytes_max = 2 * member.peer.settings.window_bytes
         self._leader_link = 0
         self._is_paused: bool = False
-        self._lines_crc = None if member.peer.local_members is None else lines.members_crc
+        self._lines_crc = None if member.peer.core.local_members is None else lines.members_crc
         self._stored_starts = machine.store.log.epoch_starts
         member.were_old, member.send_now = machine.store.log.old_servers, self._send_now
         self.handlers: dict[type[Any], Callable[[Any], None]] = {
@@ -83,7 +83,7 @@ class EnsembleHost:
         if peer.is_catching_up:
             self._stored_starts = ()  # A snapshot may be about to erase them.
             return
-        if self._lines_crc is not None and peer.local_members is None:
+        if self._lines_crc is not None and peer.core.local_members is None:
             self._record(partial(log.set_overridden_members_crc, self._lines_crc))
             self._lines_crc = None
         if peer.role != LOOKING and (starts := peer.committed_starts) != self._stored_starts:
@@ -128,7 +128,7 @@ class EnsembleHost:
             failpoints.hit("write.proposed")
             self.role_metrics.proposed(len(newest.segment.data))
         bytes_max = self.backlog_bytes_max // 2 if self._is_paused else self.backlog_bytes_max
-        if (self._peer.backlog_bytes > bytes_max) is not self._is_paused:
+        if (self._peer.core.backlog_bytes > bytes_max) is not self._is_paused:
             self._is_paused = not self._is_paused
             self._links.pause(self._leader_link, self._is_paused)
 

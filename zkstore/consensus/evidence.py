@@ -1,0 +1,89 @@
+"""What a server knows about whether its peers are alive. The roles and `suspicion` record it here, and decide by it.
+
+Like all times in this package, these come from the running clock, which stops while this process stands still.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from zkstore.consensus.settings import PeerSettings
+from zkstore.native import compiled, use_compiled
+
+_REMEMBERED_TIMEOUTS: Final = 4  # A client whose write hangs at one follower tries the next within this time.
+
+
+@compiled
+@final
+class Evidence:
+    """One server's evidence.
+
+    Attributes:
+        leader_heard_ms: When a learner has last heard its leader.
+        link_heard_ms: When a leader has last heard each of its open links.
+        looking_ms: When each voter has last said that it hears no leader.
+        failed_leader: The last leader that stalled or fell silent, perhaps this server. Others are preferred to it.
+        led_ms: The last time at which this server had a leader, or as the leader, a quorum.
+        paused_ms: How long this process has stood still since then.
+    """
+
+    __slots__ = (
+        "_lost", "_resumed_ms", "_settings", "_stuck_ms", "failed_leader", "leader_heard_ms", "led_ms", "link_heard_ms",
+        "looking_ms", "paused_ms",
+    )  # fmt: skip
+
+    def __init__(self, settings: PeerSettings, now_ms: int) -> None:
+        self.leader_heard_ms = self.led_ms = self._resumed_ms = now_ms
+        self.link_heard_ms: dict[int, int] = {}
+        self.looking_ms: dict[int, int] = {}
+        self.failed_leader: int | None = None
+        self.paused_ms = 0
+        self._settings = settings
+        self._lost: dict[int, tuple[int, int]] = {}  # when each follower's link has ended, and after what silence
+        self._stuck_ms: dict[int, int] = {}
+
+    def on_led(self, heard_ms: int) -> None:
+        """Record that this server was in touch with a quorum at that time."""
+        self.led_ms = max(self.led_ms, heard_ms)
+        if heard_ms >= self._resumed_ms:
+            self.paused_ms = 0
+
+    def on_paused(self, paused_ms: int, now_ms: int) -> None:
+        """Record a pause that has just ended."""
+        self.paused_ms += paused_ms
+        self._resumed_ms = now_ms
+
+    def on_link_lost(self, link: int, follower: int | None, now_ms: int) -> None:
+        """Record the end of a learner's link. Pass the server's id if it has a vote."""
+        heard_ms = self.link_heard_ms.pop(link)
+        if follower is not None:
+            self._lost[follower] = now_ms, now_ms - heard_ms
+
+    def on_joined(self, server_id: int, now_ms: int) -> None:
+        """Record a Join. A silent server that is back at once was alive, so its link was stuck."""
+        if server_id in self.lost_in_silence(now_ms):
+            self._stuck_ms[server_id] = now_ms
+        self._lost.pop(server_id, None)
+
+    def forget_links(self) -> None:
+        """Forget the links of a leadership that has ended."""
+        self.link_heard_ms, self._lost, self._stuck_ms = {}, {}, {}
+
+    def reconnecting(self, now_ms: int) -> set[int]:
+        """Return the followers without a link that still count as alive, because they may be dialling again."""
+        tick_ms, limit_ms = self._settings.tick_ms, self._settings.silence_ms
+        lost = self._lost.items()
+        return {each for each, (at_ms, silent_ms) in lost if now_ms - at_ms < min(tick_ms, limit_ms - silent_ms)}
+
+    def lost_in_silence(self, now_ms: int) -> set[int]:
+        """Return the followers whose silent links have just ended. Either side, or its kernel, may give up first."""
+        since_ms, long_ms = now_ms - self._settings.tick_ms, self._settings.sync_ms // 2
+        return {each for each, (at_ms, silent_ms) in self._lost.items() if at_ms >= since_ms and silent_ms >= long_ms}
+
+    def stuck_links(self, now_ms: int) -> set[int]:
+        """Return the servers whose links have got stuck lately. If they are many, the fault is likely to be here."""
+        since_ms = now_ms - _REMEMBERED_TIMEOUTS * self._settings.silence_ms
+        return {server_id for server_id, stuck_ms in self._stuck_ms.items() if stuck_ms > since_ms}
+
+
+use_compiled(__name__)

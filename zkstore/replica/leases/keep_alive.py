@@ -1,0 +1,82 @@
+"""How a server keeps its clients' sessions alive: one interface, with leases and without.
+
+`QuorumContact` chooses the implementation. All other code calls `ReplicaState.keep_alive`, whichever that is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeAlias, final
+
+from zkstore.native import compiled, i64, use_compiled
+from zkstore.protocol.jute import Reader
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.leases.host import LeaseHost, Voters
+from zkstore.replica.leases.renewal import Leases
+from zkstore.replica.proposal import Proposal
+from zkstore.replica.waiting import NEVER_MS, Hold
+
+
+@compiled
+@final
+class NoLeases:
+    """ZooKeeper's way: learners name their active sessions in Pongs, and the leader alone expires the others."""
+
+    __slots__ = ("_replica", "rounding_ms")
+
+    next_due_ms = NEVER_MS
+
+    def __init__(self, replica: LeaseHost) -> None:
+        self._replica = replica
+        self.rounding_ms = replica.settings.tick_ms
+
+    def begin(self, connection: ClientConnection, timeout_ms: int, since_ms: int) -> None:
+        """Leave the connection without a lease."""
+
+    def hold(self, connection: ClientConnection, *, is_ping: bool = False) -> None:
+        """Hold nothing, and owe no reply."""
+
+    def release(self, connection: ClientConnection) -> None:
+        """Let a connection's held requests go on."""
+        if connection.hold is Hold.QUORUM:
+            self._replica.gate.release(connection)
+
+    def drop(self, connection: ClientConnection) -> None:
+        """Do nothing: no connection is on record."""
+
+    def before_resuming(
+        self, connection: ClientConnection, session_id: int, timeout_ms: int, proceed: Callable[[], None]
+    ) -> None:
+        """Proceed at once."""
+        proceed()
+
+    @compiled
+    def keep_request(self, proposal: Proposal, connection: ClientConnection, body: Reader) -> None:
+        """Keep nothing: an election closes the connection, so no write is proposed again."""
+
+    @compiled
+    def tell_voters(self, session_id: int) -> None:
+        """Do nothing: the voters promise nothing."""
+
+    @compiled
+    def send(self, voters: Voters, now_ms: i64) -> None:
+        """Send nothing: the next Pong has the news."""
+
+    def take_for_pong(self) -> tuple[int, ...]:
+        """Return the sessions that have been active since the last call."""
+        touched = tuple(self._replica.touched)
+        self._replica.touched.clear()
+        return touched
+
+    def timeout_ms(self, session_id: int) -> int:
+        """Return the timeout with which the session was created."""
+        return self._replica.tree.sessions[session_id].timeout_ms
+
+    def expiry_wait_ms(self, session_id: int) -> int:
+        """Return 0: the leader asks nobody."""
+        return 0
+
+
+KeepAlive: TypeAlias = Leases | NoLeases
+
+use_compiled(__name__)
