@@ -7,6 +7,7 @@ import pytest
 from tests.consensus.harness import make_chain, members
 from tests.consensus.script import Script
 from zkstore.consensus import effects as fx
+from zkstore.consensus.learning.validation import refuses_snapshot
 from zkstore.consensus.reasons import Reason
 
 CHAIN = make_chain(1, 2, 3, 4)
@@ -62,6 +63,16 @@ def test_a_failed_truncation_leaves_the_log_as_it_was() -> None:
     script.core.fail(fx.TruncateLog(2, CHAIN[1].crc))
     assert script.core.end[0] == 4 and script.all(fx.Dropped) == []
     assert script.core.is_end(3)
+
+
+def test_a_snapshot_may_end_among_the_committed_txns_that_a_failed_disk_has_dropped() -> None:
+    script = Script()
+    appended(script, 3)
+    script.disk_step()
+    script.core.commit_to(3)
+    script.core.fail(script.asked[0])
+    assert not refuses_snapshot(script.core, 3, 1, 2)
+    assert refuses_snapshot(script.core, 3, 1, 0)
 
 
 def test_commits_are_reported_only_up_to_the_durable_end() -> None:

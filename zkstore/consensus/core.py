@@ -333,6 +333,7 @@ class Core:
             self._disk.pop()
             self._queued_ms.pop()
             self.backlog_bytes -= size
+        self.known_committed = min(self.known_committed, self.end[0])  # The leader may send a snapshot in between.
         self._ends.clear()  # `is_end` now queries the log, which may still hold segments that were to be truncated.
         if was_appending:
             self._drop(self.end[0])
