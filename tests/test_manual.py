@@ -15,6 +15,7 @@ import pytest
 from tests import documented
 from tests.offline.backup.apache_server import require_apache
 from tools.release import command_tables, manual_tables
+from tools.sim.exploration.leases import LEASE_SCENARIOS
 from tools.sim.exploration.scenarios import SCENARIOS
 from zkstore import client, manual
 from zkstore.admin.four_letter_words import WORDS
@@ -210,7 +211,7 @@ def test_the_page_on_consensus_has_every_message_and_names_only_what_exists() ->
     classes = {each.__name__: each for each in owners}
     assert all(hasattr(classes[owner], name) for owner, name in re.findall(r"`([A-Z]\w+)\.(\w+)` \|", page))
     assert set(re.findall(r"\b[FIRS]\d+\b", page)) <= INVARIANTS.keys()
-    assert set(re.findall(r"scenario `(.+?)`", page)) <= SCENARIOS.keys()
+    assert set(re.findall(r"scenario `(.+?)`", page)) <= {*SCENARIOS, *LEASE_SCENARIOS}
 
 
 @pytest.mark.parametrize("topic", ["architecture", "consensus", "formats", "hacking", "verification"])

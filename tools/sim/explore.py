@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from random import Random
 
 from tools.sim.exploration.explorer import ExplorationReport
+from tools.sim.exploration.leases import LEASE_SCENARIOS, LeaseSearch
 from tools.sim.exploration.scenarios import SCENARIOS, WALK
 from tools.sim.takeover_model.transitions import TakeoverExplorer
 from tools.sim.takeover_model.world import EventCounts, initial_state
@@ -32,6 +33,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the model checker, print the results, and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     names = "\n".join(f"  {name}: {scenario.what}" for name, scenario in SCENARIOS.items())
+    names += "".join(f"\n  {name}" for name in LEASE_SCENARIOS)
+    known = [*SCENARIOS, *LEASE_SCENARIOS]
     parser.add_argument("scenario", nargs="*", metavar="SCENARIO", help=f"one or more of\n{names}")
     parser.add_argument("--states", type=int, help="states per scenario (default: 200000; no limit if one is named)")
     parser.add_argument("--walks", type=int, help="take this many random walks")
@@ -42,21 +45,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _take_over(range(given.seed, given.seed + given.takeovers))
     if given.walks:
         return _walk(range(given.seed, given.seed + given.walks))
-    unknown = [name for name in given.scenario if name not in SCENARIOS]
+    unknown = [name for name in given.scenario if name not in known]
     if unknown:
-        parser.error(f"there is no scenario {unknown[0]!r}; choose from {', '.join(map(repr, SCENARIOS))}")
+        parser.error(f"there is no scenario {unknown[0]!r}; choose from {', '.join(map(repr, known))}")
     states_max = given.states or (sys.maxsize if given.scenario else 200_000)
-    return max(_explore(name, states_max) for name in given.scenario or SCENARIOS)
+    return max(_explore(name, states_max) for name in given.scenario or known)
 
 
 def _explore(name: str, states_max: int) -> int:
-    scenario = SCENARIOS[name]
-    print(f"{name}: {scenario.what}")
-    bounds = ", ".join(
-        f"{count} {kind.replace('_', ' ')}" for kind, count in scenario.bounds._asdict().items() if count
-    )
-    print(f"  at most {bounds}")
-    exploration, start = scenario.begin()
     began = time.perf_counter()
 
     def progress_line(report: ExplorationReport) -> str:
@@ -65,9 +61,23 @@ def _explore(name: str, states_max: int) -> int:
         counts = f"{report.states:,} states, {report.transitions:,} transitions, depth {report.depth}"
         return f"  {counts}, {rate:,.0f} states/s"
 
-    report = exploration.explore(
-        start, states_max=states_max, every=250_000, progress=lambda so_far: print(progress_line(so_far), flush=True)
-    )
+    if name in LEASE_SCENARIOS:
+        print(f"{name}: {LEASE_SCENARIOS[name]}")
+        report = LeaseSearch().run(LEASE_SCENARIOS[name], states_max)
+    else:
+        scenario = SCENARIOS[name]
+        print(f"{name}: {scenario.what}")
+        bounds = ", ".join(
+            f"{count} {kind.replace('_', ' ')}" for kind, count in scenario.bounds._asdict().items() if count
+        )
+        print(f"  at most {bounds}")
+        exploration, start = scenario.begin()
+        report = exploration.explore(
+            start,
+            states_max=states_max,
+            every=250_000,
+            progress=lambda each: print(progress_line(each), flush=True),
+        )
     print(f"{progress_line(report)}, {report.server_states:,} states of single servers")
     print("  checked: " + ", ".join(f"{check} {count:,}" for check, count in sorted(report.checks.items())))
     if report.violation is None:

@@ -15,7 +15,7 @@ from typing import Final
 
 from zkstore.consensus.effects import Notify
 from zkstore.consensus.peer import Peer
-from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, ExpiryCheck, LeaseMessage, Touch, Touched
+from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, LeaseMessage, Touch, Touched
 from zkstore.protocol.versions import RELEASE_0_6
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.leases.keep_alive import NoLeases
@@ -168,17 +168,8 @@ class QuorumContact:
 
     def on_gossip(self, server_id: int, message: LeaseMessage) -> None:
         """Handle a message that has come by gossip."""
-        leases = self._leases
-        if not self._takes_part(server_id):
-            return
-        if isinstance(message, Touch):
-            self._notify(server_id, leases.answer(self, message))
-        elif isinstance(message, Touched):
-            leases.on_touched(self, server_id, message)
-        elif isinstance(message, ExpiryCheck):
-            self._notify(server_id, leases.expiry.answer(message))
-        else:
-            leases.expiry.on_reply(self, server_id, message)
+        if self._takes_part(server_id) and (reply := self._leases.on_gossip(self, server_id, message)) is not None:
+            self._notify(server_id, reply)
 
     def on_link(self, link: int, server_id: int, message: Touch | Touched) -> None:
         """Handle a report that was repeated on a link, or its reply."""

@@ -28,9 +28,8 @@ class FakeMember:
         )
         self.clock = SteppingClock(0)
         self.replica.turns = Turns(limits.TURN_NS, self.replica.window, self.clock)
-        self.peer = SimpleNamespace(
-            core=SimpleNamespace(disk_queue_length=0, disk_latency_ms=0), has_unsent_check=False
-        )
+        core = SimpleNamespace(disk_queue_length=0, disk_latency_ms=0)
+        self.peer = SimpleNamespace(core=core, has_unsent_check=False)
         self.can_propose = True
         self.sealed: list[int] = []
         self.carried_out = 0

@@ -8,4 +8,5 @@ states     numbers the states of single servers, so that each step is computed o
 server     one server: a peer, a disk and a minimal state machine
 disk       that server's disk
 observer   the invariants, and the published properties that they correspond to
+leases     a model of its own for leases and expiry, which needs time
 """

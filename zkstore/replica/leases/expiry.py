@@ -32,11 +32,13 @@ class Expiry:
 
     Attributes:
         grace_ms: what a promise adds to the timeout. The other half of the tick is for the report and the check.
+        round_ms: how long a report waits for replies before it is repeated. A server that restarts waits it out.
         overdue: the sessions that the leader is about to check.
     """
 
     def __init__(self, replica: LeaseHost) -> None:
         self.grace_ms = replica.settings.tick_ms // 2
+        self.round_ms = max(1, self.grace_ms // 2)
         self.overdue: list[int] = []
         self._replica = replica
         self._active: dict[int, tuple[int, int]] = {}  # For each session, when it was active, and its timeout.
@@ -44,7 +46,7 @@ class Expiry:
         self._presumed_ms: int | None = replica.now_ms
         self._created_ms: dict[int, int] = {}  # Later presumptions. Unlike a promise, one can be corrected.
         self._unrecovered: list[int] | None = None
-        self._recover_at_ms = replica.now_ms
+        self._recover_at_ms = replica.now_ms + self.round_ms
         self._tickets = count(first_ticket(replica))
         self._checks: dict[int, _Check] = {}
         self._agreed_ms: dict[int, int] = {}  # A time at which a quorum had no promise left for the session.
@@ -91,7 +93,7 @@ class Expiry:
     def presume_all_active(self) -> None:
         """Give every session a full timeout, because this server may have missed its client."""
         self._presumed_ms, self._unrecovered, self._created_ms = self._replica.now_ms, None, {}
-        self._recover_at_ms = self._replica.now_ms + 1
+        self._recover_at_ms = self._replica.now_ms + self.round_ms
         self._checks.clear()
 
     def restart_timeouts(self, at_ms: int) -> None:
@@ -180,6 +182,8 @@ class Expiry:
             self.promise((session_id,), timeout_ms, now_ms - (end_ms - self.grace_ms - timeout_ms))
         assert self._unrecovered is not None, "a new presumption abandons the checks"
         del self._unrecovered[-SESSIONS_PER_MESSAGE:]
+        if not self._unrecovered:
+            self._presumed_ms = None
         self._checks = {ticket: each for ticket, each in self._checks.items() if not each.is_recovery}
 
     def forget_ended(self, checks_before_ms: int) -> None:

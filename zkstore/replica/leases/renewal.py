@@ -17,9 +17,10 @@ from dataclasses import dataclass, field
 from itertools import count, islice
 from typing import Final, NamedTuple, final
 
+from zkstore.consensus.peer import Peer
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.messages import LEADING, TOUCH, TOUCHED, Touch, Touched
+from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, TOUCHED, ExpiryCheck, LeaseMessage, Touch, Touched
 from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leases.expiry import Expiry
@@ -28,6 +29,7 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.waiting import NEVER_MS, ConnectionState, Hold
 
 _REPORTS_PER_TICK: Final = 8
+_TICKETS_MAX: Final = 64  # A reply to an earlier repeat is ignored.
 _IN_FLIGHT_MAX: Final = 4  # Further sessions wait for the next report, so that an outage builds no backlog.
 
 
@@ -44,6 +46,7 @@ class _Newcomer(NamedTuple):
 class _Report:
     """A Touch in flight, and the promised epoch of each voter that has replied.
 
+    `tickets` has one for each time that it was sent, and `prompt` the voters that have answered the last one at once.
     `pass_back` is set if a leader sends it for a learner, which repeats it itself.
     """
 
@@ -54,6 +57,8 @@ class _Report:
     newcomers: list[_Newcomer] = field(default_factory=list)
     pass_back: Callable[[], None] | None = None
     epochs: dict[int, int] = field(default_factory=dict)
+    tickets: list[int] = field(default_factory=list)
+    prompt: set[int] = field(default_factory=set)
 
 
 @compiled
@@ -67,7 +72,7 @@ class Leases:
     """
 
     __slots__ = (
-        "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_repeat_ms", "_replica", "_report_ms", "_reports",
+        "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_replica", "_report_ms", "_reports",
         "_tickets", "_touched", "_unconfirmed_since_ms", "expiry", "rounding_ms",
     )  # fmt: skip
 
@@ -78,7 +83,7 @@ class Leases:
         self._due_ms: i64 = replica.now_ms
         self._unconfirmed_since_ms = 0  # by the running clock, because it blames the voters
         self._report_ms = replica.settings.tick_ms // _REPORTS_PER_TICK
-        self._repeat_ms, self.rounding_ms = 2 * self._report_ms, max(1, self._report_ms // 2)
+        self.rounding_ms = max(1, self._report_ms // 2)
         self._tickets = count(first_ticket(replica))
         self._reports: dict[int, _Report] = {}
         self._passed_on: dict[int, _Report] = {}
@@ -207,7 +212,8 @@ class Leases:
     @property
     def next_due_ms(self) -> int:
         """When the next report is due. One in flight is repeated at the next tick, whenever that comes."""
-        return self._due_ms if self._touched or self._newcomers or self.unconfirmed_ms > self._repeat_ms else NEVER_MS
+        has_work = self._touched or self._newcomers or self.unconfirmed_ms > self.expiry.round_ms
+        return self._due_ms if has_work else NEVER_MS
 
     @property
     def unconfirmed_ms(self) -> int:
@@ -246,7 +252,8 @@ class Leases:
             message = Touch(TOUCH, next(self._tickets), 0, sessions, tuple(each.session_id for each in newcomers))
             if not self._reports:
                 self._unconfirmed_since_ms = replica.running_ms()
-            self._reports[message.ticket] = _Report(message, now_ms, now_ms, connections, newcomers)
+            self._reports[message.ticket] = report = _Report(message, now_ms, now_ms, connections, newcomers)
+            report.tickets.append(message.ticket)
             if newcomers and voters.peer.role != LEADING:
                 voters.send_on_links(message)
             else:
@@ -260,9 +267,10 @@ class Leases:
         """Send unconfirmed reports again, also on the links, which may work where gossip does not."""
         now_ms = self._replica.now_ms
         for report in list(self._reports.values()):
-            if now_ms - report.repeated_ms >= self._repeat_ms:
-                report.repeated_ms, message = now_ms, report.message._replace(age_ms=now_ms - report.sent_ms)
-                report.epochs.clear()  # A voter may have restarted since its reply.
+            if now_ms - report.repeated_ms >= self.expiry.round_ms:
+                message = report.message._replace(ticket=next(self._tickets), age_ms=now_ms - report.sent_ms)
+                report.repeated_ms, report.prompt = now_ms, set()
+                report.tickets = [*report.tickets[-_TICKETS_MAX:], message.ticket]
                 voters.send_on_links(message)
                 self._broadcast(voters, message)
         since_ms = now_ms - voters.peer.settings.sync_ms
@@ -284,6 +292,18 @@ class Leases:
         voters.send_on_links(message)
         self._broadcast(voters, message)
 
+    def on_gossip(self, voters: Voters, server_id: int, message: LeaseMessage) -> LeaseMessage | None:
+        """Handle a message from another server, and return the reply, if it needs one."""
+        if isinstance(message, Touch):
+            return self.answer(voters, message)
+        if isinstance(message, ExpiryCheck):
+            return self.expiry.answer(message)
+        if isinstance(message, Touched):
+            self.on_touched(voters, server_id, message)
+        else:
+            self.expiry.on_reply(voters, server_id, message)
+        return None
+
     def answer(self, voters: Voters, touch: Touch) -> Touched:
         """Promise the sessions of a report their timeout."""
         tracker, running_ms = self._replica.tracker, self._replica.running_ms()
@@ -298,23 +318,38 @@ class Leases:
 
     def on_touched(self, voters: Voters, server_id: int, touched: Touched, *, is_of_quorum: bool = False) -> None:
         """Take a voter's reply, or with `is_of_quorum` that of a leader which has passed the report on."""
-        report, peer = self._reports.get(touched.ticket) or self._passed_on.get(touched.ticket), voters.peer
+        own = (each for each in self._reports.values() if touched.ticket in each.tickets)
+        report, peer = next(own, None) or self._passed_on.get(touched.ticket), voters.peer
         if report is None:
             return
         report.epochs[server_id] = touched.promised_epoch
+        if touched.ticket in report.tickets[-1:] and self._replica.now_ms - report.repeated_ms < self.expiry.round_ms:
+            report.prompt.add(server_id)
         is_current = peer.core.has_quorum({each for each, epoch in report.epochs.items() if epoch <= peer.epoch})
         if report.pass_back is not None:
             if is_current:
                 del self._passed_on[touched.ticket]
                 report.pass_back()
-        elif is_of_quorum or peer.core.has_quorum(set(report.epochs)):
-            del self._reports[touched.ticket]
+        elif is_of_quorum or _is_confirmed(peer, report, is_current=is_current):
+            del self._reports[report.message.ticket]
             self._unconfirmed_since_ms = self._replica.running_ms()
             self.renew(report.connections, report.sent_ms)
             if is_of_quorum or (is_current and peer.role == LEADING):
                 self._admit(report.newcomers, report.sent_ms)
             else:
                 self._newcomers += report.newcomers
+
+
+def _is_confirmed(peer: Peer, report: _Report, *, is_current: bool) -> bool:
+    """Return whether the promises for a report will last.
+
+    Between two slow replies, the first voter may have restarted, and have heard from the second that nothing was
+    promised. That is harmless if the leader has promised too, because its successors restart all timeouts.
+    """
+    if len(report.epochs.keys() - {peer.settings.server_id}) < 2:
+        return peer.core.has_quorum(set(report.epochs))
+    has_leader = is_current and peer.role != LOOKING and peer.leader_id in report.epochs
+    return has_leader or peer.core.has_quorum(report.prompt)
 
 
 use_compiled(__name__)
