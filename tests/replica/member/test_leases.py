@@ -131,6 +131,16 @@ def test_an_upgraded_session_has_a_lease_at_once(server_id: int) -> None:
     assert ms_until(ensemble, lambda: client.is_ended, client) < TIMEOUT_MS
 
 
+def test_a_follower_that_hears_no_leader_stops_reporting_a_client_that_it_has_turned_away(ensemble: Ensemble) -> None:
+    client = ensemble[OTHER].client(timeout_ms=TIMEOUT_MS)
+    ensemble.muted.add((LEADER, FOLLOWER))
+    ensemble.pass_time(2 * TICK_MS)
+    ensemble[FOLLOWER].raw_client().send_connect(
+        session_id=client.session_id, password=client.password, timeout_ms=TIMEOUT_MS
+    )
+    assert ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
+
+
 def test_a_server_that_wakes_does_not_reply_to_the_write_of_a_session_that_has_expired(ensemble: Ensemble) -> None:
     client = ensemble[FOLLOWER].client(timeout_ms=TIMEOUT_MS)
     ensemble.muted.add((LEADER, FOLLOWER))

@@ -275,7 +275,7 @@ class Leases:
                 self._broadcast(voters, message)
         since_ms = now_ms - voters.peer.settings.sync_ms
         self._passed_on = {ticket: each for ticket, each in self._passed_on.items() if each.sent_ms >= since_ms}
-        self._newcomers = [each for each in self._newcomers if each.connection.state is ConnectionState.CONNECTING]
+        self._newcomers = _still_waiting(self._newcomers)
         if self.unconfirmed_ms >= voters.peer.settings.suspicion_ms:
             self.forget_departed()
 
@@ -337,7 +337,11 @@ class Leases:
             if is_of_quorum or (is_current and peer.role == LEADING):
                 self._admit(report.newcomers, report.sent_ms)
             else:
-                self._newcomers += report.newcomers
+                self._newcomers += _still_waiting(report.newcomers)
+
+
+def _still_waiting(newcomers: list[_Newcomer]) -> list[_Newcomer]:
+    return [each for each in newcomers if each.connection.state is ConnectionState.CONNECTING]
 
 
 def _is_confirmed(peer: Peer, report: _Report, *, is_current: bool) -> bool:
