@@ -138,6 +138,7 @@ def test_a_follower_that_hears_no_leader_stops_reporting_a_client_that_it_has_tu
     ensemble[FOLLOWER].raw_client().send_connect(
         session_id=client.session_id, password=client.password, timeout_ms=TIMEOUT_MS
     )
+    ensemble.turn()
     assert ms_until(ensemble, lambda: is_gone(ensemble, client)) <= TIMEOUT_MS + TICK_MS
 
 
