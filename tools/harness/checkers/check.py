@@ -228,12 +228,12 @@ def _check_eventual_expiry(
 
 
 def _check_timeliness(history: RunHistory, tolerances: Tolerances, verdict: Verdict) -> None:
-    """Check that no read is staler than `Tolerances.behind_us`."""
+    """Check that no read is staler than `Tolerances.behind_us`, unless its client was told of read-only mode."""
     ends = history.segment_ends
     first_zxids = [history.txns[start][0] for start in [0, *ends][:-1]] if ends else []
     for channel in history.connections:
         for item in channel.received:
-            if not isinstance(item, Call) or item.opcode in WRITES:
+            if not isinstance(item, Call) or item.opcode in WRITES or channel.is_read_only:
                 continue
             verdict.counts["timeliness"] += 1
             following = bisect_right(first_zxids, item.zxid)

@@ -119,8 +119,8 @@ class RecordedConnection:
     """
 
     __slots__ = (
-        "calls", "closed_us", "has_sent_eof", "heard_us", "identities", "is_lost", "number", "opened_us", "received",
-        "requested_us", "server_id", "session",
+        "calls", "closed_us", "has_sent_eof", "heard_us", "identities", "is_lost", "is_read_only", "number",
+        "opened_us", "received", "requested_us", "server_id", "session",
     )  # fmt: skip
 
     def __init__(
@@ -131,7 +131,7 @@ class RecordedConnection:
         self.server_id = server_id
         self.identities = identities
         self.requested_us = self.opened_us = self.heard_us = asked_us
-        self.is_lost = self.has_sent_eof = False
+        self.is_lost = self.is_read_only = self.has_sent_eof = False
         self.closed_us = -1
         self.calls: list[Call] = []
         self.received: list[Call | SeenNotification] = []

@@ -493,6 +493,7 @@ class RecordingClient:
         if self._watches:
             self._restoring = self.request(Opcode.SET_WATCHES2, self._watches.restoring(self.last_zxid))
         if response.read_only:  # It reads once, and looks for a server that takes writes.
+            self._channel.is_read_only = True
             self._last_read = self.request(Opcode.EXISTS, PathWatchRequest(b"/", False))
             return
         self._listener.connected()
