@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import gc
+import os
 import sys
 from contextlib import nullcontext
 from importlib import import_module
@@ -90,6 +91,7 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("leader", "move-leader", "transfer", "handover"), "lead"),
     **dict.fromkeys(("balance", "shed"), "rebalance"),
     "flock": "lock",
+    "completion": "--completion",
     **dict.fromkeys(("rejoin", "resync", "wipe"), "reset"),
     "snapshot": "backup",
     "upgrade": "`manual upgrade`",
@@ -108,7 +110,8 @@ usage: zkstore COMMAND [ARGUMENTS]
 
 {commands}
 
-`zkstore help COMMAND` explains a command, and `zkstore -V` prints the version. To try zkstore:
+`zkstore help COMMAND` explains a command, and `zkstore -V` prints the version.
+After `eval "$(zkstore --completion)"`, bash and zsh complete commands and flags. To try zkstore:
 
   zkstore serve                                   in one terminal
   zkstore shell create /hello world               in another
@@ -158,6 +161,10 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _run(name: str, arguments: list[str]) -> int:
+    if name == "--completion" or (not name and "_ARGCOMPLETE" in os.environ):
+        from zkstore.cli import completion
+
+        return completion.print_script(arguments) if name else completion.complete(COMMANDS, _run)
     if name in ("-h", "--help", "help") and arguments and not arguments[0].startswith("-") and arguments[0] != "help":
         return _run(arguments[0], ["--help"])
     if name in ("", "-h", "--help", "help"):

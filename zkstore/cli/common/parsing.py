@@ -10,7 +10,7 @@ import math
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, ClassVar, Final, NoReturn
 
 from zkstore.common import durations
 
@@ -33,6 +33,7 @@ _EQUIVALENT_OPTIONS: Final = {
 
 _HINTS: Final = {
     **dict.fromkeys(("V", "v", "version"), ("", "`zkstore --version` prints the version")),
+    "watch": ("ok_to_stop", "`watch zkstore status` repeats it, and `zkstore top` shows the servers live"),
     **dict.fromkeys(("c", "f", "conf", "config"), ("config", "name the file without an option")),
     **dict.fromkeys(
         ("daemon", "detach"), ("config", "it stays in the foreground; use systemd, or end the line with &")
@@ -47,6 +48,9 @@ class Parser(argparse.ArgumentParser):
     `usage` is the text after the command's name in the usage line. By default it lists the arguments and required
     options, followed by `[options]`.
     """
+
+    before_parsing: ClassVar[list[Callable[[Parser], None]]] = []
+    """Functions that get each complete parser. That is how `cli.completion` reads them."""
 
     def __init__(self, command: str, description: str, *, epilog: str | None = None, usage: str | None = None) -> None:
         super().__init__(
@@ -81,6 +85,8 @@ class Parser(argparse.ArgumentParser):
 
     def parse(self, arguments: Sequence[str]) -> argparse.Namespace:
         """Parse the arguments, which may be mixed with options. A usage error exits with code 2."""
+        for read in self.before_parsing:
+            read(self)
         self._short_usage = self._short_usage or self._needed()
         arity = [action.nargs for action in self._actions if not action.option_strings]
         # Plain parsing treats an optional argument as omitted if an option precedes it.

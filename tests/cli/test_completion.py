@@ -1,0 +1,33 @@
+"""bash completes commands and flags from the commands' own parsers."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+_TAB = """eval "$(zkstore --completion)"
+COMP_LINE=$1 COMP_POINT=${#1} COMP_TYPE=9
+$(complete -p zkstore | sed -E 's/.*-F ([^ ]+).*/\\1/') zkstore
+echo "${COMPREPLY[@]}"
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("typed", "offered"),
+    [
+        ("res", "restore reset"),
+        ("serve --data-dir new --tick", "--tick-ms"),
+        ("inspect data seg", "segments"),
+        ("inspect data du --fo", "--fold"),
+    ],
+)
+def test_tab_completes_a_word_and_runs_no_command(typed: str, offered: str, tmp_path: Path) -> None:
+    environ = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    command = ["bash", "-c", _TAB, "bash", f"zkstore {typed}"]
+    assert subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).strip() == offered
+    assert not any(tmp_path.iterdir())
