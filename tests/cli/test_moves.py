@@ -146,11 +146,12 @@ def test_rebalance_moves_no_more_clients_than_it_must(ensemble: Ensemble, capsys
         needed = sum(max(0, count - 4) for count in before)
         planned = run(capsys, ensemble, "rebalance", "--dry-run")["servers"]
         assert counts(ensemble) == before and before[2] == 0
-        assert run(capsys, ensemble, "rebalance")["servers"] == planned
+        done = run(capsys, ensemble, "rebalance")
+        assert (done["servers"], done["not_resumed"]) == (planned, 0)
         assert counts(ensemble) == [4, 4, 4] and sum(row["closed"] for row in planned) == needed
         assert all(client.exists(f"/{number}") for number, client in enumerate(clients))
         assert not any(row["closed"] for row in run(capsys, ensemble, "rebalance")["servers"])
-        assert all(each.run(lambda it: it.view.rebalancing._share) == 12 for each in ensemble.servers.values())
+        assert all(each.run(lambda it: it.view.rebalancing._share) > 12 for each in ensemble.servers.values())
 
 
 def test_clients_that_know_one_server_come_back_and_are_not_closed_again(ensemble: Ensemble, capsys: Capture) -> None:

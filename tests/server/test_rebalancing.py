@@ -20,4 +20,24 @@ def test_a_client_that_has_waited_for_a_frozen_server_is_let_in_at_once(waited_m
     world.pass_time(waited_ms)
     password = world.tree.sessions[client.session_id].password
     assert world.replica.sends_on is not None
-    assert world.replica.sends_on(ConnectRequest(0, 0, 6_000, client.session_id, password, False)) == is_sent_on
+    assert (
+        world.replica.sends_on(client.connection, ConnectRequest(0, 0, 6_000, client.session_id, password, False))
+        == is_sent_on
+    )
+
+
+def test_new_sessions_are_sent_on_only_beyond_the_share_and_briefly_for_each_address() -> None:
+    world = World()
+    rebalancing = Rebalancing(world.replica)
+    rebalancing.set_share(1)
+
+    def is_sent_on(host: str) -> bool:
+        assert world.replica.sends_on is not None
+        return world.replica.sends_on(world.raw_client(host).connection, ConnectRequest(0, 0, 30_000, 0, b"", False))
+
+    assert not is_sent_on("10.0.0.1")
+    world.client()
+    assert is_sent_on("10.0.0.1")
+    world.pass_time(3_000)
+    assert (is_sent_on("10.0.0.1"), is_sent_on("10.0.0.2")) == (False, True)
+    assert rebalancing.resumed_count() == 0

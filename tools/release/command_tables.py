@@ -40,7 +40,7 @@ MEANINGS: Final = {
     "observer_connection_stat_reset": "does nothing; ZooKeeper's tools may call it",
     "observers": "the observers that are in sync with this server",
     "refuse": 'refuses an address on all servers; the body is like `{"target": "10.0.0.7", "duration_s": 600}`',
-    "rebalance": "for 10 s, a server that has `share` clients turns reconnecting ones away, so that they try another;"
+    "rebalance": "for 10 s, a server that has `share` clients turns connecting ones away, so that they try another;"
     ' the body is like `{"server_id": 2, "share": 40}`',
     "restore": "makes the tree equal to the snapshot in the body; sessions stay",
     "ruok": "replies once the server has loaded its data",

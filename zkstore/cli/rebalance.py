@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Final
 
-from zkstore.cli.common import admin_options
+from zkstore.cli.common import admin_options, terminal
 from zkstore.cli.common.admin_options import Outcome
 from zkstore.cli.common.parsing import Parser
 from zkstore.control import members
@@ -16,10 +16,10 @@ from zkstore.control.members import Ensemble
 from zkstore.control.rebalancing import Row, rebalance
 
 _EPILOG: Final = f"""\
-Servers with more than their share close the surplus, idle connections first. Those clients reconnect with their
-sessions, and the servers that have enough send them on. A client stays if it has a local session, or knows no address
-of a server that has room. The voters count. With two addresses or more, exactly those servers count, which may be
-observers.
+Servers with more than their share close the surplus, idle connections first. Most clients reconnect with their
+sessions. ClickHouse opens a new one instead: it loses its ephemerals, and inserts may fail meanwhile. The servers
+that have enough send clients on. A client stays if it has a local session, or knows no address of a server that has
+room. The voters count. With two addresses or more, exactly those servers count, which may be observers.
 
 {admin_options.HELP}
 Exit code 0: the counts differ by one at most, or would with --dry-run; 1: they do not; 2: wrong usage.
@@ -29,6 +29,10 @@ examples:
   zkstore rebalance zk1:2181,zk2:2181,zk3:2181 --auth-file super.auth
 """
 _TIMEOUT_MS: Final = 5_000  # The server itself waits two seconds for a silent member.
+_PRICE: Final = (
+    "their requests in flight fail, and a client that never resumes a session, such as ClickHouse, loses its session"
+    " and its ephemerals"
+)
 _HEADINGS: Final = ("SERVER", "ID", "BEFORE", "CLOSED", "AFTER")
 
 
@@ -40,10 +44,23 @@ def _run(client: AdminClient, options: argparse.Namespace) -> Outcome:
     """Raises AdminError and ConfigError."""
     ports = members.ports_of_one(client, options.servers)
     named = ports if options.is_server_named else {}
-    rows, findings = rebalance(Ensemble(client, ports), named, dry_run=options.dry_run)
-    fields = [{name: value for name, value in asdict(row).items() if name != "movable"} for row in rows]
-    report = {"servers": fields, "dry_run": options.dry_run, "findings": findings}
+    rows, findings = rebalance(Ensemble(client, ports), named, _announce, dry_run=options.dry_run)
+    fields = [
+        {name: value for name, value in asdict(row).items() if name not in ("movable", "resumed")} for row in rows
+    ]
+    report: dict[str, object] = {"servers": fields, "dry_run": options.dry_run, "findings": findings}
+    report["not_resumed"] = None if options.dry_run else _not_resumed(rows)
     return Outcome(report, _as_text(rows, findings, is_dry_run=options.dry_run), not findings)
+
+
+def _announce(count: int) -> None:
+    terminal.print_error(f"zkstore rebalance: moving {terminal.counted(count, 'client')}: {_PRICE}")
+
+
+def _not_resumed(rows: Sequence[Row]) -> int | None:
+    if any(row.resumed is None for row in rows):
+        return None
+    return max(0, sum(row.closed - (row.resumed or 0) for row in rows))
 
 
 def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) -> str:
@@ -51,8 +68,10 @@ def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) 
     cells = [_HEADINGS, *((row.address, row.server_id, row.before, row.closed, row.after) for row in rows)]
     lines = [f"{name:<{width}}" + "".join(f"{number:>8}" for number in numbers) for name, *numbers in cells]
     closed = sum(row.closed for row in rows)
-    verb = "would reconnect; nothing was changed" if is_dry_run else "had to reconnect"
+    verb = f"would reconnect: {_PRICE}. Nothing was changed" if is_dry_run else "had to reconnect"
     summary = f"{closed} of {sum(row.before for row in rows)} clients {verb}"
+    if not is_dry_run and (lost := _not_resumed(rows)):
+        summary += f"; {lost} of them have not resumed their sessions, which expire with their ephemerals"
     return "\n".join([*lines, "", summary if closed or findings else "the clients are spread evenly", *findings])
 
 

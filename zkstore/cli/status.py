@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 import shutil
 import sys
 import time
@@ -16,7 +17,7 @@ from typing import Any, Final
 from zkstore import native
 from zkstore.cli.common import admin_options, parsing, terminal
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.screen import size_text
+from zkstore.cli.common.screen import Screen, size_text, time_text
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.client import connect_string
 from zkstore.client.connect_string import Address
@@ -24,19 +25,22 @@ from zkstore.common.durations import duration_text
 from zkstore.control.status import ok_to_stop
 from zkstore.control.status.member_status import MemberStatus
 from zkstore.control.status.query import Access
-from zkstore.control.status.survey import DEFAULT_ADDRESS, DEFAULT_TLS_ADDRESS, Survey, survey_all
+from zkstore.control.status.survey import DEFAULT_ADDRESS, DEFAULT_TLS_ADDRESS, Survey, member_text, survey_all
 from zkstore.errors import ConfigError
 from zkstore.model import zxid as zxids
 from zkstore.net import local_sockets
 from zkstore.protocol.versions import Versions
+from zkstore.server import events
 from zkstore.server.health.kinds import FaultKind, WarningKind
 from zkstore.server.health.stopping import Verdict
+from zkstore.server.reports.lags import lags_of
 from zkstore.version import VERSION
 
 _EPILOG: Final = """\
 Without addresses, it finds your zkstore servers on this machine, and shows all members of their ensembles. It also
 asks localhost:2181 if another program listens there, or if it finds no server. Below the table, it names each fault
-with its cause and its cure, and says how many more servers may fail.
+with its cause and its cure, and says how many more servers may fail. Then come the last recoveries, elections and
+catch-ups; --json has more of them.
 
 columns:
   LAG      how many txns the server is behind the leader
@@ -64,9 +68,14 @@ examples:
 _HEADINGS: Final = ("SERVER", "MODE", "EPOCH", "ZXID", "LAG", "DIGEST", "SESSIONS", "CLIENTS", "DISK", "HISTORY")
 _AGREEMENT: Final = {None: "-", True: "agrees", False: "DIFFERS"}
 _LEFT_ALIGNED: Final = frozenset({"SERVER", "MODE", "DIGEST", "HISTORY"})
-_DROPPED_FIRST: Final = ("HISTORY", "EPOCH", "SESSIONS", "DISK", "CLIENTS", "ZXID")
+_DROPPED_FIRST: Final = ("HISTORY", "EPOCH", "SESSIONS", "DISK", "CLIENTS", "PID", "ZXID")
 _OF_ZNODES: Final = (WarningKind.LARGE_VALUE, WarningKind.LARGE_LIST)
 _ZNODES_BESIDE_FAULTS: Final = 2  # More would push the faults off the screen.
+_EVENTS: Final = 5
+_EVENTS_BESIDE_FAULTS: Final = 2
+_COLOURED: Final = re.compile(
+    r"(?m)(?P<bold>^SERVER .*|  leader  )|(?P<green>  agrees\b)|(?P<red>  DIFFERS\b|^  ->)|(?P<yellow>^warning:)"
+)
 _WAIT_PAUSE_S: Final = 1.0
 
 
@@ -86,7 +95,7 @@ def main(arguments: list[str]) -> int:
     else:
         to_text = as_text if named else _as_text_of_local
         texts = (to_text(found, with_versions=options.versions, columns=columns) for found in surveys)
-        terminal.print_text("\n\n".join(texts))
+        _print_coloured("\n\n".join(texts))
     is_absent = any(each.data_dir is None and not each.has_answered for each in surveys[0].servers[:1])
     is_closed = [each.address for each in surveys[0].servers] == [str(DEFAULT_TLS_ADDRESS)]
     if not named and surveys[0].health is None and is_absent and is_closed:
@@ -152,12 +161,14 @@ def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | Non
     why = "" if health is None else health.why_elections_disconnect
     lines = [
         *_findings(surveyed),
-        *([_healthy_summary(surveyed.servers)] if is_led or not surveyed.findings else []),
+        *([_healthy_summary(surveyed)] if is_led or not surveyed.findings else []),
         *([health.summary] if health is not None and health.summary else []),
         *([f"an election closes all clients' connections: {why}"] if why else []),
+        *_unlisted(surveyed),
         *_whitelist_advice(surveyed.servers),
         *(f"warning: {note}" for note in (() if health is None else health.notes)),
         *_warnings(surveyed),
+        *_events(surveyed),
         *_versions(surveyed.servers, is_asked=with_versions),
         *_extension(surveyed.servers),
     ]
@@ -174,6 +185,32 @@ def _findings(surveyed: Survey) -> Iterator[str]:
         yield "for details, run `zkstore status` on a server's machine, as its user or as root, or log in as super"
 
 
+def _unlisted(surveyed: Survey) -> Iterator[str]:
+    """Yield the lags of the members that have no row."""
+    shown = {each.server_id for each in surveyed.servers}
+    lags = {key: lag for key, lag in lags_of(surveyed.reports.values()).items() if key not in shown}
+    if lags:
+        yield "txns behind the leader: " + ", ".join(
+            f"{member_text(surveyed, key)} {lags[key]}" for key in sorted(lags)
+        )
+
+
+def _events(surveyed: Survey) -> Iterator[str]:
+    """Yield the last recoveries, elections and catch-ups."""
+    if recent := events.merged(surveyed.reports.values())[-_EVENTS_BESIDE_FAULTS if surveyed.findings else -_EVENTS :]:
+        yield "recent events:"
+    for each in recent:
+        when = time_text(each["time_ms"]).partition(".")[0]
+        yield f"  {when}  server {each['server_id']}, epoch {each['epoch']}: {each['text']}"
+
+
+def _print_coloured(text: str) -> None:
+    if not (screen := Screen()).is_terminal:
+        terminal.print_text(text)
+        return
+    screen.line(_COLOURED.sub(lambda match: screen.colour(match[0], str(match.lastgroup)), text))
+
+
 def _wrapped(lines: Iterable[str], columns: int | None) -> Iterator[str]:
     for line in map(terminal.on_a_line, lines):
         if columns is None:
@@ -186,11 +223,13 @@ def _wrapped(lines: Iterable[str], columns: int | None) -> Iterator[str]:
 def _table(servers: Sequence[MemberStatus], columns: int | None) -> Iterator[str]:
     """Yield the table's lines, without the columns that do not fit. A server's trouble spans all columns."""
     headings = [*_HEADINGS, *["ID"] * any(each.server_id is not None and not each.trouble for each in servers)]
-    rows = [dict(zip(headings, map(terminal.on_a_line, row), strict=False)) for row in (headings, *map(_row, servers))]
+    headings += ["PID"] * any(each.pid and not each.trouble for each in servers)
+    names = (*_HEADINGS, "ID", "PID")
+    rows = [dict(zip(names, map(terminal.on_a_line, row), strict=False)) for row in (names, *map(_row, servers))]
     widths = {name: max(len(row[name]) for row in rows if len(row) > 2 or name == "SERVER") for name in headings}
     for name in _DROPPED_FIRST:
         if columns is not None and sum(widths.values()) + 2 * (len(widths) - 1) > columns:
-            del widths[name]
+            widths.pop(name, None)
     for row in rows:
         cells = (
             f"{row.get(name, ''):{'<' if name in _LEFT_ALIGNED else '>'}{width}}" for name, width in widths.items()
@@ -213,6 +252,7 @@ def _row(server: MemberStatus) -> tuple[str, ...]:
         "-" if server.disk_bytes is None else size_text(server.disk_bytes),
         _history(server),
         _text(server.server_id),
+        _text(server.pid),
     )
 
 
@@ -228,10 +268,12 @@ def _text(number: int | None) -> str:
     return "-" if number is None else str(number)
 
 
-def _healthy_summary(servers: Sequence[MemberStatus]) -> str:
+def _healthy_summary(surveyed: Survey) -> str:
+    servers, leader_id = surveyed.servers, surveyed.health and surveyed.health.leader_id
     leader = next((server for server in servers if server.mode == "leader"), None)
     if leader is None and servers[0].mode != "standalone":
-        return f"a server that is not shown leads in epoch {servers[0].epoch}"
+        who = "a server that is not shown" if leader_id is None else member_text(surveyed, leader_id)
+        return f"{who} leads in epoch {servers[0].epoch}"
     if leader is None:
         return f"{servers[0].address} runs standalone"
     epoch = leader.epoch or servers[0].epoch
@@ -345,6 +387,7 @@ def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
     addresses = [[server.address for server in group.servers] for group in groups]
     about_all: dict[str, object] = {"ensemble_version": version, "can_go_back": can_go_back, "groups": addresses}
     about_all["health"] = [group.health and group.health.fields() for group in groups]
+    about_all["events"] = [events.merged(group.reports.values()) for group in groups]
     if verdict is not None:
         about_all |= {"ok_to_stop": verdict.is_ok, "reason": verdict.reason}
     return json.dumps({"servers": servers, "findings": findings, **about_all}, indent=2)

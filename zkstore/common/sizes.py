@@ -1,4 +1,4 @@
-"""Parses numbers of bytes with units, for flags and settings."""
+"""Parses and formats numbers of bytes with units."""
 
 from __future__ import annotations
 
@@ -18,3 +18,11 @@ def parse(text: str) -> int:
     if not size_bytes:
         raise ValueError(f"{text!r} is no size")
     return size_bytes
+
+
+def size_text(count: float) -> str:
+    """Format a number of bytes with a binary unit."""
+    unit = 0
+    while count >= 1024 and unit < len(_UNITS) - 1:
+        count, unit = count / 1024, unit + 1
+    return f"{count:.1f} {_UNITS[unit]}iB" if unit else f"{count:.0f} B"

@@ -16,6 +16,7 @@ from zkstore.consensus.effects import DiskEffect, Effect, RowSlices
 from zkstore.consensus.fork_notices import ForkNotices
 from zkstore.consensus.forks import ForkedPeer, ForkedPeers
 from zkstore.consensus.leading.learner_handler import Claims
+from zkstore.consensus.learning.catch_up import Received
 from zkstore.consensus.local_config import Addresses
 from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Membership, ServerLine
@@ -216,6 +217,10 @@ class Peer:
         if core.is_disk_hung:
             return Stall(StallKind.DISK, core.disk_wait_ms)
         return None if core.last_stall is None else Stall(core.last_stall[0], core.now_ms - core.last_stall[1])
+
+    def caught_up(self) -> Received | None:
+        """Return what this server has needed to catch up, if it is a learner."""
+        return None if self._roles.learner is None else self._roles.learner.caught_up()
 
     def catch_up(self) -> CatchUp | None:
         """Return how far this server has got, if it is catching up with a leader."""

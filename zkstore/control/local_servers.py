@@ -25,6 +25,7 @@ class RunningServer(NamedTuple):
     token: str
     link: str
     addresses: ServerAddresses
+    pid: int | None = None
 
     def client_address(self, *, is_secure: bool) -> tuple[str, int] | None:
         """Return the address for local clients, preferring the TLS port if `is_secure`, and otherwise the plain one."""
@@ -74,7 +75,7 @@ def _servers_of(process: Path, listening: Mapping[str, tuple[str, int]]) -> Iter
                 link = owner_token.read(seen_from_here / owner_token.LINK_FILE, user=user)
             addresses = owner_token.read(seen_from_here / addresses_file.NAME, user=user)
         if token:
-            yield RunningServer(data_dir, listeners, token, link, addresses_file.parse(addresses))
+            yield RunningServer(data_dir, listeners, token, link, addresses_file.parse(addresses), int(process.name))
 
 
 def by_ensemble(servers: Iterable[RunningServer]) -> list[list[RunningServer]]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from zkstore.control.admin_ports import AdminError, AdminPort
 from zkstore.control.members import Ensemble
+from zkstore.server.rebalancing import UNLIMITED_SHARE
 
 _ROUND_MAX: Final = 500  # Connections that one server closes at once. More would be a burst of handshakes and watches.
 _SPARE_ROUNDS: Final = 4  # For clients that did not go where there was room.
@@ -19,7 +20,10 @@ _POLL_S: Final = 0.05
 
 @dataclass(slots=True)
 class Row:
-    """One server's numbers of connected sessions. `movable` are those that it could close now."""
+    """One server's numbers of connected sessions. `movable` are those that it could close now.
+
+    `resumed` are those that have come here with their sessions, or None if the server's release does not count them.
+    """
 
     address: str
     server_id: int
@@ -27,10 +31,16 @@ class Row:
     closed: int = 0
     after: int = 0
     movable: int = 0
+    resumed: int | None = 0
 
 
-def rebalance(ensemble: Ensemble, named: dict[str, AdminPort | str], *, dry_run: bool) -> tuple[list[Row], list[str]]:
-    """Even out the named servers, or else the voters. Return their counts, and the problems. Raises AdminError."""
+def rebalance(
+    ensemble: Ensemble, named: dict[str, AdminPort | str], announce: Callable[[int], None], *, dry_run: bool
+) -> tuple[list[Row], list[str]]:
+    """Even out the named servers, or else the voters. Return their counts, and the problems. Raises AdminError.
+
+    `announce` gets the number of clients that have to move, before the first does.
+    """
     rows, findings = _survey(ensemble, named)
     if len(rows) < 2:
         raise AdminError("; ".join(["this needs two servers or more", *findings]))
@@ -38,12 +48,13 @@ def rebalance(ensemble: Ensemble, named: dict[str, AdminPort | str], *, dry_run:
         for row, share in _shares_of(rows):
             row.closed, row.after = max(0, row.before - share), share
     elif _surplus(rows):
+        announce(_surplus(rows))
         try:
             _move_clients(ensemble, rows)
         finally:
             _lift_shares(ensemble, rows)
     if max(row.after for row in rows) - min(row.after for row in rows) > 1:
-        findings.append("the counts stay uneven: clients have local sessions, know too few addresses, or come and go")
+        findings.append("the counts stay uneven: clients have local sessions, know too few addresses, or return late")
     return rows, findings
 
 
@@ -97,29 +108,38 @@ def _move_clients(ensemble: Ensemble, rows: Sequence[Row]) -> None:
             return
         total, wanted = sum(row.after for row in rows), _shares_of(rows)
         for row, share in wanted:  # All servers must know their shares before the first client moves.
-            ensemble.run("rebalance", {"server_id": row.server_id, "share": share})
+            _order(ensemble, row, share, counts_resumed=any(each.closed for each in rows))
         for row, share in wanted:
             if row.after > share:
-                fields = ensemble.run(
-                    "rebalance", {"server_id": row.server_id, "share": share, "close_max": _ROUND_MAX}
-                )
+                fields = _order(ensemble, row, share, _ROUND_MAX)
                 row.after, row.movable = fields["connections"], fields["movable"]
                 row.closed += fields["closed"]
         until_s = time.monotonic() + _RECONNECT_S
         while sum(row.after for row in rows) < total and time.monotonic() < until_s:
             time.sleep(_POLL_S)
             _recount(ensemble, rows)
+        if sum(row.after for row in rows) < total:
+            return  # The others may yet come, and another round would close connections for nothing.
         if sum(max(0, row.after - share) for row, share in wanted) >= surplus:
             return
         surplus = _surplus(rows)
 
 
+def _order(
+    ensemble: Ensemble, row: Row, share: int, close_max: int = 0, *, counts_resumed: bool = True
+) -> dict[str, Any]:
+    """Give a server its share. It replies with the sessions that were resumed there under the one before."""
+    fields = ensemble.run("rebalance", {"server_id": row.server_id, "share": share, "close_max": close_max})
+    if counts_resumed:
+        row.resumed = None if row.resumed is None or "resumed" not in fields else row.resumed + fields["resumed"]
+    return fields
+
+
 def _lift_shares(ensemble: Ensemble, rows: Sequence[Row]) -> None:
     """Let each server take all clients again. Or else those of a server that fails now would find no room."""
-    share = sum(row.before for row in rows)
     for row in rows:
         with suppress(AdminError):  # A share also ends by itself.
-            ensemble.run("rebalance", {"server_id": row.server_id, "share": share})
+            _order(ensemble, row, UNLIMITED_SHARE)
 
 
 def _surplus(rows: Sequence[Row]) -> int:

@@ -421,9 +421,13 @@ class Committer:
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
         elif not txn.timeout_ms:
             # After a tombstone, a client must not go on as if it still had its ephemerals.
-            attached = self._replica.by_session.get(closing_session_id(txn.timeout_ms, txn.password) or 0)
+            session_id = closing_session_id(txn.timeout_ms, txn.password) or 0
+            if not txn.cxid:
+                self._replica.client_log.on_expired(session_id, self._tree.ephemerals.get(session_id, ()))
+            attached = self._replica.by_session.get(session_id)
             if attached is not None and attached.state != ConnectionState.CLOSING:
                 self._end(attached, None)
+            self._replica.client_log.departed.pop(session_id, None)
 
     def _move_session(self, session_id: int, zxid: int) -> None:
         """Apply the no-op that marks a session's move. Only the connection that has resumed it may go on."""
@@ -432,6 +436,7 @@ class Committer:
             self._end(attached, "its session has moved to another connection")
         elif attached is not None and attached.resumed_zxid == zxid:
             attached.resumed_zxid = 0
+        self._replica.client_log.departed.pop(session_id, None)
 
     @compiled
     def _close_session(self, proposal: Proposal, txn: CloseSessionTxn, zxid: i64) -> None:
@@ -440,6 +445,8 @@ class Committer:
             self._count_change()
             self._delete(path, zxid)
         apply.end_changes(self._tree)
+        if not txn.cxid:
+            self._replica.client_log.on_expired(txn.session_id, txn.paths)
         self._tree.close_session(txn.session_id)
         self._replica.role.on_session_closed(txn.session_id)
         if proposal.connection is not None:

@@ -331,6 +331,7 @@ class LearnerRole:
                     self._replica, connection, request.session_id, message.timeout_ms, password, message.zxid or 0
                 )
             else:
+                self._replica.client_log.on_not_resumed(connection, request.session_id)
                 sessions.refuse(self._replica, connection)
         else:
             raise PeerMessageError(f"{type(message).__name__} matches no pending request")

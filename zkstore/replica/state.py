@@ -23,6 +23,7 @@ from zkstore.protocol import segment as segments
 from zkstore.protocol.records import ConnectRequest
 from zkstore.protocol.segment import Segment
 from zkstore.replica.children_cache import ChildrenCache
+from zkstore.replica.client_log import ClientLog
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
 from zkstore.replica.flow.gate import Gate
@@ -104,7 +105,7 @@ class ReplicaState:
         expiry: what this server has promised about sessions as a voter.
         allows_leases: whether its settings let peers use leases. They then rely on its promises and its marks of moves.
         paused_ms: how long this process has stood still in all.
-        sends_on: says whether a returning client should try another server. It is set only during a rebalancing.
+        sends_on: says whether a connecting client should try another server. It is set only during a rebalancing.
         local_sessions: the sessions that only this server knows.
         failed_logins: the connections that wait for the reply to a failed login (`clients.authentication`).
         by_session: maps a session id to its connection on this server.
@@ -118,6 +119,7 @@ class ReplicaState:
         digest_due_zxid: when to call `keep_digest` next.
         after_commit: is called once, after the next commit. The leader sets it when it waits for room.
         apply_hook: is called around each txn. It is set only while the server observes Apache ZooKeeper.
+        client_log: says why clients fail. The server takes its lines.
         notices: messages for the server to log. The server empties the list.
         is_memory_tight: whether the server is at its memory limit. The server sets it.
         refuses_growth: whether the leader refuses writes that grow the tree (`leading.memory_limit`).
@@ -132,6 +134,7 @@ class ReplicaState:
         "audit",
         "by_session",
         "children_cache",
+        "client_log",
         "connections",
         "digest_due_zxid",
         "digests",
@@ -225,9 +228,10 @@ class ReplicaState:
         self.words: dict[bytes, FourLetterWordHandler] = {}
         self.is_memory_tight = self.refuses_growth = self.allows_leases = False
         self.audit: Audit | None = None
-        self.sends_on: Callable[[ConnectRequest], bool] | None = None
+        self.sends_on: Callable[[ClientConnection, ConnectRequest], bool] | None = None
         self.after_commit: Callable[[], None] | None = None
         self.apply_hook: ApplyHook | None = None
+        self.client_log = ClientLog(self)
         self.notices: list[str] = []
         self.keeper = KeeperFeatures(settings, self.notice)
         self.make_password = make_password
@@ -329,6 +333,9 @@ class ReplicaState:
             self.notice(f"connection from {connection.peer[0]}:{connection.peer[1]} closed: {login.reason}")
         if self.by_session.get(connection.session_id) is connection:
             del self.by_session[connection.session_id]
+            if connection.is_local or connection.session_id in self.tree.sessions:
+                departure = connection.peer, connection.timeout_ms, connection.last_response_ms, self.now_ms
+                self.client_log.departed[connection.session_id] = departure
 
     def _sweep_watches(self) -> Iterator[None]:
         while self.watches.sweep(SLICE_ITEMS):

@@ -3,6 +3,7 @@
 A client that loses its connection tries the other servers in an order of its own, and would as likely end up at one
 that has enough. So for some seconds, a server that has its share closes the connection of a returning client, which
 then tries the next server. It does so only briefly for each session, because a client may know no other server.
+ClickHouse opens a new session instead of resuming its own, so new sessions are sent on too, briefly for each address.
 
 The next server may be frozen, and then ties the client up for a large part of its timeout. So clients are sent on only
 in the first quarter of their timeouts after the order. One that has waited for a frozen server comes later than that,
@@ -22,8 +23,14 @@ from zkstore.replica.state import ReplicaState
 SHARE_MS: Final = 10_000
 """How long a share applies."""
 
+UNLIMITED_SHARE: Final = 1 << 31
+"""The share that ends a rebalancing."""
+
 _SEND_ON_MS: Final = 500
 """How long one client is sent on. kazoo shuffles its addresses between attempts, and may try a server twice."""
+
+_SEND_ON_NEW_MS: Final = 2_000
+"""The same for the new sessions of one address. It may have many clients, which come back at different times."""
 
 _TIMEOUT_DIVISOR: Final = 4
 
@@ -35,6 +42,8 @@ class Rebalancing:
         self._replica = replica
         self._share = self._since_ms = self._until_ms = self._inner_count = 0
         self._closed: set[int] = set()
+        self._returned: set[int] = set()
+        self._new_sent_on_ms: dict[str, int] = {}  # by host
         self._sent_on_ms: dict[int, int] = {}  # when each session was first sent on
 
     def count(self) -> int:
@@ -49,12 +58,18 @@ class Rebalancing:
             each for each in connections if not (each.is_local or each.is_preauthenticated or each.session_id in closed)
         ]
 
+    def resumed_count(self) -> int:
+        """Return how many sessions have been resumed here since the last `set_share`."""
+        return len(self._returned & self._replica.by_session.keys())
+
     def set_share(self, share: int) -> None:
-        """For `SHARE_MS`, send returning clients on to another server while this one has `share` of them."""
+        """For `SHARE_MS`, send connecting clients on to another server while this one has `share` of them."""
         replica = self._replica
         if replica.now_ms >= self._until_ms:
             self._closed.clear()
             self._sent_on_ms.clear()
+        self._returned.clear()
+        self._new_sent_on_ms.clear()
         self._share, self._since_ms, self._until_ms = share, replica.now_ms, replica.now_ms + SHARE_MS
         self._inner_count = len(replica.by_session) - self.count()
         replica.sends_on = self._sends_on
@@ -84,17 +99,24 @@ class Rebalancing:
             connection.end(None)
         return len(chosen)
 
-    def _sends_on(self, request: ConnectRequest) -> bool:
+    def _sends_on(self, connection: ClientConnection, request: ConnectRequest) -> bool:
         replica, session_id = self._replica, request.session_id
         if replica.now_ms >= self._until_ms:
             replica.sends_on = None
             return False
+        count = len(replica.by_session) + len(replica.pending_connections) - self._inner_count
+        if not session_id:
+            is_early = replica.now_ms - self._since_ms < request.timeout_ms // _TIMEOUT_DIVISOR
+            if count < self._share or connection.is_preauthenticated or not is_early:
+                return False
+            first_ms = self._new_sent_on_ms.setdefault(connection.peer[0], replica.now_ms)
+            return replica.now_ms - first_ms <= _SEND_ON_NEW_MS
         session = replica.tree.sessions.get(session_id)
         if session is None or session.password != request.password:
             return False
+        self._returned.add(session_id)
         if replica.now_ms - self._since_ms >= session.timeout_ms // _TIMEOUT_DIVISOR:
             return False
-        count = len(replica.by_session) + len(replica.pending_connections) - self._inner_count
         if count < self._share or session_id in replica.by_session:
             return False
         if replica.now_ms - self._sent_on_ms.setdefault(session_id, replica.now_ms) > _SEND_ON_MS:

@@ -29,9 +29,7 @@ from zkstore.common import failpoints, system
 from zkstore.common.clock import monotonic_ms, wall_ms
 from zkstore.consensus.membership import ServerLine
 from zkstore.errors import ConfigError, DiskFullError, InvariantError
-from zkstore.model import zxid
 from zkstore.model.acl import has_super
-from zkstore.model.sessions import without_tombstones
 from zkstore.net import locality
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
@@ -47,6 +45,7 @@ from zkstore.server.client_ports import move_ports, open_ports, with_committed_a
 from zkstore.server.cluster.cluster import Cluster, after_takeover
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.events import Events
 from zkstore.server.health import access_rules
 from zkstore.server.history.workers import HistoryWorkers
 from zkstore.server.host import boot, crash_dump
@@ -209,6 +208,7 @@ class Service:
         view = ServerView(
             self._bound, self.member, self._store, self.port, self.host.disk.sync_ms, self.checkpoints, role_metrics
         )
+        view.events = self.cluster.events
         self.cluster.bound_config = lambda: self._bound
         view.warnings.forks = lambda: self.cluster.fork_warnings()  # A takeover replaces the function.
         view.own_facts.add_peers = lambda facts: self.cluster.add_facts(facts)
@@ -337,6 +337,8 @@ class Service:
         for notice in self.replica.notices:
             logger.warning("%s", notice)
         self.replica.notices.clear()
+        for line in self.replica.client_log.take_lines():
+            logger.info("%s", line)
         self.port.tick()
         self.host.batching.seal()
         self.port.settle()
@@ -392,10 +394,14 @@ async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[
     at_start = [recovered]  # A leader's snapshot may replace this tree, so this frame must not keep a reference to it.
     del recovered
     try:
-        _log_recovery(at_start[0], (time.perf_counter() - started_s) * 1000)
+        for warning in at_start[0].report.warnings:
+            logger.warning("%s", warning)
+        events = Events()
+        events.on_recovered(logger, store, at_start[0], (time.perf_counter() - started_s) * 1000)
         _log_extension()
         with memory.limited_to(config.memory_bytes_max):
             service = Service(config, auth, store, at_start[0], words_of)
+            service.cluster.events.recent += events.recent
             at_start.clear()
             _tune_interpreter()
             yield service
@@ -478,22 +484,3 @@ def _log_extension() -> None:
     faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
     level = logging.WARNING if is_missed or state in faults else logging.INFO
     logger.log(level, "the server runs %s", native.describe(state, error))
-
-
-def _log_recovery(recovered: Recovered, took_ms: float) -> None:
-    tree, report = recovered.tree, recovered.report
-    for warning in report.warnings:
-        logger.warning("%s", warning)
-    if report.source == "nothing":
-        logger.info("a new data directory: the tree is empty")
-        return
-    logger.info(
-        "recovered %d znodes and %d sessions up to zxid %s: from the %s at %s and %d txns of the log, in %.0f ms",
-        len(tree.records),
-        len(without_tombstones(tree.sessions)),
-        zxid.text(tree.zxid),
-        report.source,
-        zxid.text(report.image_zxid),
-        report.txns,
-        took_ms,
-    )

@@ -25,6 +25,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import Member
 from zkstore.replica.waiting import ConnectionState
 from zkstore.server.config.config import Config
+from zkstore.server.events import Events
 from zkstore.server.health.facts import Facts
 from zkstore.server.health.own_facts import OwnFacts
 from zkstore.server.health.warnings import Warnings
@@ -113,6 +114,7 @@ class ServerView:
         transfers: HTTP snapshots and restores that were rejected or failed, by metric name.
         restore_ms: how long each successful restore took.
         warnings: what will fail later, unless the operator acts.
+        events: its last recovery, elections and catch-ups.
         reports: reaches the other servers. The service sets it.
     """
 
@@ -138,6 +140,7 @@ class ServerView:
         self.traffic, self.fsync_ms, self.checkpoints_ms = port.traffic, fsync_ms, checkpoints.duration_ms
         self._checkpoints = checkpoints
         self.role_metrics = role_metrics
+        self.events = Events()
         self.rebalancing = Rebalancing(replica)
         self.started_ms = replica.now_ms
         self.trace_mask = TRACE_MASK

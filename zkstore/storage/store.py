@@ -122,6 +122,7 @@ class Store:
         self._snapshots_kept = snapshots_kept
         self._checkpoint_zxid = 0
         self._has_checkpoint_overflowed = False  # Cached, because `set_version` may run while a checkpoint is written.
+        self.was_stopped_cleanly = False  # Recovery sets it.
         self._is_suspect = is_suspect
         self._has_peers = has_peers
         self._outgoing = OutgoingSnapshots()
@@ -244,6 +245,7 @@ class Store:
             f"{error}. The file was repaired, and no write is lost. Check the disk" for error in self.log.mended
         ]
         recovered.report.warnings += warnings
+        self.was_stopped_cleanly = marker is not None
         self.log.mended = []
         if marker is not None or unreadable is not None:
             with durable_files.storage_errors(self.directory.clean):

@@ -38,6 +38,9 @@ _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.D
 _IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +", re.MULTILINE)
 """Matches indentation, empty lines and lines of comment. No string in the modules spans lines."""
 
+_CSS_PADDING: Final = re.compile(r"\s?([{};])\s")
+"""Matches braces and semicolons with their spaces. No string in the style sheets has either."""
+
 _GZIP: Final = 31
 """zlib's `wbits` for gzip with the largest window."""
 
@@ -119,7 +122,7 @@ def _gzip(content: bytes) -> bytes:
 @cache
 def _code() -> tuple[bytes, bytes]:
     """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
-    style = json.dumps(_IDLE_TEXT.sub("", "".join(map(_read, _STYLES))))
+    style = json.dumps(_CSS_PADDING.sub(r"\1", _IDLE_TEXT.sub("", "".join(map(_read, _STYLES)))))
     code = (_read("prelude.js").replace('"{style}"', style) + _IDLE_TEXT.sub("", script("main"))).encode()
     return code, _gzip(code)
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import trio
 
+from zkstore.server import events
+from zkstore.server.health.facts import Facts
 from zkstore.server.health.judgement import Health, judge, judge_reports
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.load import load_merging, load_report
 from zkstore.server.reports import health_reports
 from zkstore.server.reports.ensemble_reports import EnsembleReports, Fields
+from zkstore.server.reports.lags import lags_of
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import server_status
@@ -32,19 +35,32 @@ async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRight
     load_report.check_minute(minute or None)  # In the nursery, the error would become a group.
     async with trio.open_nursery() as nursery:  # A silent server then delays the page only once.
         nursery.start_soon(ask_health)
-        by_server = await reports.gather(load_report.REPORT, rights, {"minute": minute} if minute else {})
+        by_server = await reports.gather(load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""})
     own = next(iter(by_server.values()))
+    recent = [each | {"server_id": str(each["server_id"])} for each in events.merged(by_server.values())]
     warnings: dict[str, Fields] = {}
     for name, each in by_server.items():
+        each.pop("recent_events", None)
         for warning in each.pop("warnings", ()):
             warnings.setdefault(warning["message"], warning | {"server": None if each is own else name})
     return found | {
         "health": _for_page(judge_reports(of_health)),
         "warnings": list(warnings.values()),
         "load": await report_thread.run(load_merging.merged, by_server, own["minute_ms"]),
+        "events": recent,
+        "states": _states(of_health),
         "data_bytes": replica.tree.data_bytes,
         "disk_bytes": sum(view.directory_sizes()),
         "backup_ms": view.warnings.backups.newest_ms(),
+    }
+
+
+def _states(reports: list[Fields]) -> Fields:
+    """Return each member's mode, epoch and lag, by id. A member that has not answered has None."""
+    facts = [Facts.decode(each["facts"]) for each in reports if "facts" in each]
+    lags = lags_of(reports)
+    return dict.fromkeys(str(each["server_id"]) for each in reports) | {
+        str(each.server_id): {"mode": each.mode, "epoch": each.epoch, "lag": lags.get(each.server_id)} for each in facts
     }
 
 

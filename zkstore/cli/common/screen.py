@@ -13,6 +13,7 @@ from typing import IO, Any, Final
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.progress import VERIFY_STEPS, ProgressMeter
+from zkstore.common.sizes import size_text as size_text
 from zkstore.model import escaping
 from zkstore.model.escaping import escape_line
 from zkstore.model.origins import Origin
@@ -20,7 +21,6 @@ from zkstore.model.paths import text_of
 from zkstore.offline.inspection.tree_usage import progress_text
 
 _CODES: Final = {"bold": "1", "dim": "2", "red": "31", "green": "32", "yellow": "33", "blue": "34", "cyan": "36"}
-_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB")
 _EIGHTHS: Final = " ▏▎▍▌▋▊▉"
 _PROGRESS_AFTER_S: Final = 0.5
 _LOGGED_PROGRESS_AFTER_S: Final = 3.0
@@ -110,14 +110,6 @@ class Screen:
         """Hide the progress and flush the output."""
         terminal.clear_status()
         self._out.flush()
-
-
-def size_text(count: float) -> str:
-    """Format a number of bytes with a binary unit."""
-    unit = 0
-    while count >= 1024 and unit < len(_UNITS) - 1:
-        count, unit = count / 1024, unit + 1
-    return f"{count:.1f} {_UNITS[unit]}" if unit else f"{count:.0f} {_UNITS[unit]}"
 
 
 def time_text(time_ms: int) -> str:

@@ -2,7 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from zkstore.consensus.progress import CatchUp
+
+
+@dataclass(slots=True)
+class Received:
+    """All that a learner has got from its leader before it served, for the server's log."""
+
+    from_zxid: int = 0
+    began_ms: int = 0
+    snapshot_bytes: int = 0
+    log_bytes: int = 0
+    segments: int = 0
+    txns: int = 0
 
 
 class CatchUpMeter:
@@ -11,7 +25,8 @@ class CatchUpMeter:
     The log grows meanwhile, so the time left follows from how fast the remainder shrinks, not from the link's speed.
     """
 
-    def __init__(self, *, is_snapshot: bool) -> None:
+    def __init__(self, received: Received | None = None, *, is_snapshot: bool) -> None:
+        self.received = received or Received()
         self._is_snapshot = is_snapshot
         self._done_bytes = self._done_units = self._left_units = 0
         self._first: tuple[int, int] | None = None  # (when, units left)
@@ -22,6 +37,11 @@ class CatchUpMeter:
         self._done_units += units
         if self._is_snapshot:
             self._left_units = max(0, self._left_units - units)
+            self.received.snapshot_bytes += size_bytes
+        else:
+            self.received.log_bytes += size_bytes
+            self.received.segments += 1
+            self.received.txns += units
 
     def set_left(self, units: int, now_ms: int) -> None:
         """Record what is still to come."""

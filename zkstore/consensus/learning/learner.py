@@ -38,7 +38,7 @@ from zkstore.consensus.effects import (
     TruncateLog,
 )
 from zkstore.consensus.learning import validation
-from zkstore.consensus.learning.catch_up import CatchUpMeter
+from zkstore.consensus.learning.catch_up import CatchUpMeter, Received
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.progress import CatchUp, StallKind
 from zkstore.consensus.reasons import Reason
@@ -142,7 +142,7 @@ class Learner:
         self._joined_zxid = core.end[0] if self._joins_ahead else 0
         self._had_room_ms = self._ponged_ms = self._reported_ms = core.now_ms
         self._probe = 0
-        self._meter = CatchUpMeter(is_snapshot=False)
+        self._meter = CatchUpMeter(Received(core.end[0], core.now_ms), is_snapshot=False)
         self._deposed_ms: int | None = None  # when a vote has shown that the leader has stepped down
         self._lacking: tuple[int, int] | None = None  # when a vote has named a commit that is not here, and its zxid
 
@@ -200,6 +200,10 @@ class Learner:
     def is_catching_up(self) -> bool:
         """Whether this server is catching up with the leader."""
         return self.stage >= SYNCING and not self.is_established
+
+    def caught_up(self) -> Received:
+        """Return what this server has needed to catch up."""
+        return self._meter.received
 
     def catch_up(self) -> CatchUp | None:
         """Return how far this server has got, if it is catching up."""
@@ -399,6 +403,7 @@ class Learner:
         point = validation.truncation_point(core, self.leader, self.epoch, message.zxid)
         if point is not None:
             self.stage = TRUNCATING
+            self._meter.received.from_zxid = point[0]
             core.truncate(point)
         return None
 
@@ -409,7 +414,7 @@ class Learner:
                 return None
             self.stage = RECEIVING
             self._arriving = (message.zxid, message.crc)
-            self._meter = CatchUpMeter(is_snapshot=True)
+            self._meter = CatchUpMeter(self._meter.received, is_snapshot=True)
             if message.size_bytes is not None:
                 self._meter.set_left(message.size_bytes, core.now_ms)
             core.install_begin(message.zxid, message.crc, message.digest)
@@ -550,7 +555,7 @@ class Learner:
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
                 self._ack_epoch()
             case TruncateLog() | Install() if self.stage in (TRUNCATING, INSTALLING):
-                self.stage, self._meter = SYNCING, CatchUpMeter(is_snapshot=False)
+                self.stage, self._meter = SYNCING, CatchUpMeter(self._meter.received, is_snapshot=False)
                 self._reply(Position(POSITION, *core.durable))
             case Adopt() if self.stage == ADOPTING:
                 self._ack_new_leader()

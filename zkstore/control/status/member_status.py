@@ -69,7 +69,7 @@ class MemberStatus:
         voters: the number of voters in its ensemble.
         compiled, extension: whether it uses the C extension, and the extension's state, which says why not.
         extension_error: the error of the extension's build or import. Only a health report has it.
-        data_dir: its data directory, if the server was found on this machine.
+        data_dir, pid: its data directory and its process, if the server was found on this machine.
         refused_words: the four-letter words that its whitelist lacks.
         warnings: as the admin command `warnings` returns them. From `mntr`, each has only `kind` and `message`.
         server_id: its id, if it is known as a member of a zkstore ensemble.
@@ -105,6 +105,7 @@ class MemberStatus:
     refused_words: list[str] | None = None
     warnings: list[Fields] | None = None
     server_id: int | None = None
+    pid: int | None = None
     symptoms: list[Finding] = field(default_factory=list, repr=False)
     digests: dict[int, int] = field(default_factory=dict, repr=False)
 

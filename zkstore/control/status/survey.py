@@ -26,6 +26,7 @@ from zkstore.control.status.query import Access, Query
 from zkstore.errors import ConfigError
 from zkstore.net import local_sockets
 from zkstore.server.health.judgement import Health, judge_reports
+from zkstore.server.reports.lags import lags_of
 
 DEFAULT_ADDRESS: Final = Address("localhost", 2181)
 DEFAULT_TLS_ADDRESS: Final = Address("localhost", TLS_PORT)
@@ -94,12 +95,17 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
     servers = [_completed(each.server, reports) for each in queries]
     for server, here in zip(servers, group.values(), strict=True):
         server.data_dir = here and str(here.data_dir)
+        server.pid = here and here.pid
     if shows_all and any(each.server_id is not None for each in servers):
         rows, of_upgraded = await _other_members(queries, reports or old_members)
         servers += rows
         reports = reports or {key: old_members.get(key, {}) | each for key, each in of_upgraded.items()}
     found = Survey(servers, [], judge_reports(list(reports.values())) if reports else None, reports)
     found.findings.extend(_findings(found, queries, may_lack_leader=shows_all))
+    if all(each.mode != "leader" for each in servers):  # Then the rows have only been compared with each other.
+        lags = lags_of(reports.values())
+        for server in servers:
+            server.lag = server.lag if server.server_id is None else lags.get(server.server_id, server.lag)
     are_silent = all(each.trouble and each.trouble.kind is Kind.SILENT for each in servers)
     if are_silent and access.tls is None and not any(each.http for each in queries):
         found.findings.append(Finding(Kind.SILENT, _TRY_TLS))
@@ -221,7 +227,7 @@ def _findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool)
         if finding.kind is Kind.TREE_DIFFERS or finding.server not in explained:
             yield finding
     for server_id, kind, cause, cure in health.faults:
-        name = "" if server_id is None else _member_text(found, server_id) if health.votings else servers[0].address
+        name = "" if server_id is None else member_text(found, server_id) if health.votings else servers[0].address
         yield Finding(kind, cause, name, cure)
     yield from (*_clones(queries), *symptoms)
     for query in queries:
@@ -230,7 +236,8 @@ def _findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool)
             yield Finding(trouble.kind, text, str(query.address))
 
 
-def _member_text(found: Survey, server_id: int) -> str:
+def member_text(found: Survey, server_id: int) -> str:
+    """Name a member by its id, and by its address if that is known."""
     who, shown = f"server {server_id}", (each.address for each in found.servers if each.server_id == server_id)
     name = next(shown, None) or _name_of(found.reports.get(server_id, {"server_id": server_id}))
     return who if name == who else f"{who} ({name})"

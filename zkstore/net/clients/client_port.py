@@ -81,6 +81,7 @@ _SENDS_AT_ONCE: Final = 500
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
+_CLOSE_WINDOW_MS: Final = 10_000
 _SWEEP_MS: Final = 500
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
@@ -606,6 +607,10 @@ class ClientPort:
     def _log_end(self, connection: ClientConnection, reason: str) -> None:
         if not connection.session_id and not self._close_log.should_log(reason, self._replica.now_ms):
             return  # Connections without a session that close for the same reason are logged in summary.
+        if connection.session_id and not self._replica.client_log.admits(
+            f"connections closed: {reason}", connection.peer, _CLOSE_WINDOW_MS
+        ):
+            return
         host, port = connection.peer
         session = f" (session {hex_text(connection.session_id)})" if connection.session_id else ""
         logger.info("connection from %s:%d%s closed: %s", host, port, session, reason)

@@ -26,9 +26,12 @@ from zkstore.errors import (
     TruncatedRecordError,
     UnimplementedError,
 )
+from zkstore.model.paths import text_of
+from zkstore.model.txns import ErrorTxn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
+from zkstore.replica.client_log import CAUSES
 from zkstore.replica.clients import blocking_reads, events
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.frozen_reads import FrozenRead
@@ -38,6 +41,7 @@ from zkstore.replica.clients.reads import READS, Response, SlicedRead
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow import costs
 from zkstore.replica.flow.turns import SLICE_NS
+from zkstore.replica.load.slow_log import requested_path
 from zkstore.replica.long_requests import NO_MEMORY, TOO_LARGE
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
@@ -94,8 +98,11 @@ def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, 
         connection.end(None)
     elif opcode in _REFUSALS:
         connection.reply(xid, replica.tree.zxid, _REFUSALS[opcode], b"")
+        if opcode == THROTTLED:
+            replica.client_log.on_failed(connection, connection.last_opcode, ThrottledOpError.code)
     else:
         connection.reply(xid, -1, UnimplementedError.code, b"")
+        replica.client_log.on_failed(connection, opcode, UnimplementedError.code)
 
 
 def _reply_with_error(
@@ -105,6 +112,19 @@ def _reply_with_error(
         replica.notice(f"{connection.peer[0]}:{connection.peer[1]}, {Opcode(opcode).name}: {error}")
     code = error.code if isinstance(error, RequestError) else MarshallingError.code
     connection.reply(xid, zxid, code, b"")
+    if code in CAUSES and isinstance(error, RequestError):
+        replica.client_log.on_failed(connection, opcode, code, error.path)
+
+
+@compiled
+def _log_failure(replica: ReplicaState, connection: ClientConnection, proposal: Proposal, code: int) -> None:
+    """A multi's reply has no code of its own, and its first path need not be the one that has failed."""
+    txn = proposal.txn
+    if not code and type(txn) is ErrorTxn:
+        code = txn.code
+    if code in CAUSES:
+        path = b"" if proposal.opcode in (Opcode.MULTI, Opcode.RECONFIG) else requested_path(proposal)
+        replica.client_log.on_failed(connection, proposal.opcode, code, text_of(path))
 
 
 @compiled
@@ -127,6 +147,8 @@ def reply_to_write(
     if latency_ms + proposal.queued_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_write(connection, proposal, replica.now_ms)
     connection.reply(proposal.xid, zxid, code, body)
+    if proposal.failure is not None:
+        _log_failure(replica, connection, proposal, code)
     # Call this only if needed: it settles the tree, which would defeat `model.deferred_writes`.
     if connection.waiting and type(connection.waiting[0]) is not Proposal:
         serve_deferred(replica, connection)

@@ -55,11 +55,13 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
             " it must look for another server"
         )
         return
-    if replica.sends_on is not None and replica.sends_on(request):
+    if replica.sends_on is not None and replica.sends_on(connection, request):
         connection.end("this server has its share of the clients (zkstore rebalance)")
         return
     timeout_ms = negotiate(request.timeout_ms, settings.session_timeout_ms_min, settings.session_timeout_ms_max)
     if request.session_id == 0:
+        if timeout_ms != request.timeout_ms and not connection.is_preauthenticated:
+            replica.client_log.on_timeout_changed(connection, request.timeout_ms, timeout_ms)
         if settings.local_sessions and replica.role.is_serving:
             _open_local(replica, connection, timeout_ms)
         else:
@@ -183,6 +185,7 @@ def _resume_local(
     """Resume a local session if the password is correct, and refuse the client otherwise."""
     password = replica.local_sessions.password(request.session_id)
     if password is None or request.password != password:
+        replica.client_log.on_not_resumed(connection, request.session_id)
         refuse(replica, connection)
         return
     replica.local_sessions.tracker.touch(request.session_id, replica.running_ms(), timeout_ms)
@@ -204,6 +207,7 @@ def expire_local(replica: ReplicaState) -> None:
     """Expire a bounded number of local sessions that have timed out."""
     for session_id in replica.local_sessions.tracker.expired(replica.running_ms(), _EXPIRIES_PER_TICK):
         replica.stats.sessions_expired += 1
+        replica.client_log.on_expired(session_id, ())
         replica.local_sessions.remove(session_id)
         connection = replica.by_session.get(session_id)
         if connection is not None:

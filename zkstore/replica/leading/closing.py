@@ -269,6 +269,7 @@ class SessionCloser:
         for _ in range(1 + self._slice_weight // self._session_weight):
             for session_id in self._replica.tracker.expired(self._tick_ms, 1, wait_ms):
                 self._replica.stats.sessions_expired += 1
+                self._replica.client_log.expiring[session_id] = self._queue.origins.logged.get(session_id, ((), 0))
                 self.close(session_id)
                 self._note_proposed(self._session_weight)
                 if session_id in self._closings or self._in_flight_weight >= end_weight or not self._has_room():

@@ -196,6 +196,7 @@ class LeaderSessions:
             if granted_ms:
                 sessions.readmit(replica, connection, session_id, granted_ms, password, self.mark_move(session_id))
             else:
+                replica.client_log.on_not_resumed(connection, session_id)
                 sessions.refuse(replica, connection)
 
         self.revalidate(session_id, password, timeout_ms, replica.settings.server_id, tell)

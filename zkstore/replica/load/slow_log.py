@@ -130,7 +130,7 @@ class SlowLog:
         """Add a write that has just been committed. A multi is listed with its first path."""
         if self._admits(connection, now_ms - proposal.started_ms + proposal.queued_ms, now_ms):
             paths = paths_of(proposal.txn)
-            part = Part(operation_name(proposal.opcode), shortened(paths[0]) if paths else _requested_path(proposal))
+            part = Part(operation_name(proposal.opcode), shortened(paths[0]) if paths else requested_path(proposal))
             turn_ms, disk_ms, quorum_ms = self._divide(proposal.started_ms, now_ms)
             size = max(0, proposal.size - OPERATION_BYTES * len(proposal.operations))
             self._add(connection, part, size, (turn_ms + proposal.queued_ms, disk_ms, quorum_ms, 0), now_ms)
@@ -200,7 +200,7 @@ def describe(connection: ClientConnection, frame: bytes) -> tuple[Part, int]:
     return Part(operation_name(opcode), first.path), size
 
 
-def _requested_path(proposal: Proposal) -> bytes:
+def requested_path(proposal: Proposal) -> bytes:
     """Return the first path of a failed write, whose txn has none. Every operation begins like a delete."""
     start = _MULTI_HEADER_BYTES if proposal.opcode == Opcode.MULTI else 0
     return parts_of(Opcode.DELETE, Reader(proposal.request, start))[0].path

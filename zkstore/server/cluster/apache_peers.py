@@ -42,6 +42,7 @@ from zkstore.replica.member import Member
 from zkstore.server.cluster.leader_search import LeaderSearch
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.config.observed_ensemble import unused_id
+from zkstore.server.events import Events
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.disk_tasks import Task
 from zkstore.server.host.peers import AttemptLog
@@ -108,6 +109,7 @@ class ApachePeers:
         *,
         dispatch: Callable[[Callable[[], None]], None],
         record: Callable[[Callable[[], None]], None],
+        events: Events,
         certificates: Certificates | None = None,
         takeover: TakeoverHooks | None = None,
     ) -> None:
@@ -115,6 +117,7 @@ class ApachePeers:
         self._takeover = takeover
         if takeover is not None:
             takeover.wake = self._deliver
+        self._events = events
         self.serving = trio.Event()
         self.role_metrics = RoleMetrics(member.replica.now_ms)
         self._peer_stream = PeerStream(dispatch)
@@ -410,7 +413,9 @@ class ApachePeers:
 
     def _follow(self, effect: Follow) -> None:
         how = "observes" if self._takeover is None else "follows, without a vote,"
-        logger.info("this server %s %s, which leads epoch %d; clients are served", how, self._leader, effect.epoch)
+        self._events.on_caught_up(logger, effect.epoch, str(self._leader), self._member.peer.caught_up())
+        text = f"this server {how} {self._leader}, which leads epoch {effect.epoch}"
+        self._events.on_serving(logger, effect.epoch, text)
         self._attempts.reset()
         self._in_sync_since_s = trio.current_time()
         if self._takeover is not None:
@@ -424,6 +429,7 @@ class ApachePeers:
 
     def _on_looking(self, effect: Look) -> None:
         self._attempts.info(f"no clients are served until there is a leader: {effect.reason}")
+        self._events.on_looking(effect.reason)
         self.role_metrics.on_looking(self._replica.now_ms)
 
     def send(self, disk_tasks: Sequence[Task]) -> None:

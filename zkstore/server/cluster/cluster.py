@@ -28,6 +28,7 @@ from zkstore.replica.member import Member
 from zkstore.server.access.authentication import tls_settings
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.events import Events
 from zkstore.server.health.facts import Facts
 from zkstore.server.host import boot
 from zkstore.server.host.checkpoints import Checkpoints
@@ -113,6 +114,7 @@ class Cluster:
         self.bound_config: Callable[[], Config] = lambda: config
         self.fork_warnings: Callable[[], list[str]] = list
         self.add_facts: Callable[[Facts], Facts] = lambda facts: facts
+        self.events = Events()
         self.takeover = self._make_participant(token, is_super)
         self.peers = self._make_peers(config.ensemble)
 
@@ -166,6 +168,7 @@ class Cluster:
                 dispatch=self._dispatch,
                 record=lambda store: self._host.record(store),
                 certificates=self._certificates,
+                events=self.events,
                 takeover=self.takeover if ensemble.successor is not None else None,
             )
         from zkstore.server.cluster.ensemble_peers import EnsemblePeers
@@ -180,6 +183,7 @@ class Cluster:
             on_client_move=self._on_client_move,
             record=lambda store: self._host.record(store),
             certificates=self._certificates,
+            events=self.events,
             server_config=lambda: self.bound_config(),
         )
         self.fork_warnings, self.add_facts = peers.fork_warnings, peers.add_facts

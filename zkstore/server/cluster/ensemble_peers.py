@@ -33,6 +33,7 @@ from zkstore.server.cluster.dynamic_config import DynamicConfigFiles
 from zkstore.server.cluster.peer_addresses import PeerAddresses
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.events import Events
 from zkstore.server.health.facts import Facts
 from zkstore.server.health.judgement import ELECTIONS_WINDOW_MS, HOW_TO_JOIN, WAITS_TO_JOIN
 from zkstore.server.host import startup
@@ -68,6 +69,7 @@ class EnsemblePeers:
         on_client_move: Callable[[ServerLine, ServerLine], None],
         record: Callable[[Callable[[], None]], None],
         server_config: Callable[[], Config],
+        events: Events,
         certificates: Certificates | None = None,
     ) -> None:
         """`dispatch` runs a member event that does not come from `sources`, and `record` stores metadata.
@@ -77,6 +79,7 @@ class EnsemblePeers:
         self._config, self._server_config, self._directory = config, server_config, machine.store.directory
         self._member, self._replica = member, member.replica
         self._peer: Peer = member.peer
+        self._events = events
         self.serving = trio.Event()
         self.on_vote, self.on_dialled = member.on_vote, member.on_dialled
         self.on_message, self.on_link_broken = member.on_message, member.on_link_broken
@@ -224,15 +227,17 @@ class EnsemblePeers:
 
     def _lead(self, effect: Lead) -> None:
         failpoints.hit("election.lead")
-        self._serve(f"this server leads epoch {effect.epoch}", leads=True)
+        self._serve(effect.epoch, f"this server leads epoch {effect.epoch}", leads=True)
 
     def _follow(self, effect: Follow) -> None:
         failpoints.hit("election.follow")
         how = "follows" if effect.votes else "observes"
-        self._serve(f"this server {how} server {effect.leader}, which leads epoch {effect.epoch}", votes=effect.votes)
+        self._events.on_caught_up(logger, effect.epoch, f"server {effect.leader}", self._peer.caught_up())
+        text = f"this server {how} server {effect.leader}, which leads epoch {effect.epoch}"
+        self._serve(effect.epoch, text, votes=effect.votes)
 
-    def _serve(self, text: str, *, leads: bool = False, votes: bool = True) -> None:
-        logger.info("%s; clients are served", text)
+    def _serve(self, epoch: int, text: str, *, leads: bool = False, votes: bool = True) -> None:
+        self._events.on_serving(logger, epoch, text, leads=leads)
         self._attempts.reset()
         self._warn_at_ms = None
         self._has_served = True
@@ -260,6 +265,7 @@ class EnsemblePeers:
             self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS
         self._last_failure = "" if self._has_served else effect.reason
         self._has_served = False
+        self._events.on_looking(effect.reason)
         self.role_metrics.on_looking(self._replica.now_ms)
 
     @property

@@ -17,6 +17,7 @@ from zkstore.errors import NoAuthError
 from zkstore.protocol.messages import LEADING
 from zkstore.server.commands.operator_commands import Call, Command, CommandError, Fields
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.rebalancing import UNLIMITED_SHARE
 from zkstore.server.reports.ensemble_reports import Reporter
 from zkstore.server.view import ServerView
 
@@ -55,7 +56,7 @@ class _Call(Call):
         """Set a server's share of the clients, and close up to `close_max` connections beyond it."""
         given = {"close_max": 0, "server_id": self._view.member.peer.settings.server_id, **given}
         share, close_max, server_id = (_number(given, name) for name in ("share", "close_max", "server_id"))
-        self.subject = f"a share of {share} clients for server {server_id}"
+        self.subject = f"a share of {share if share < UNLIMITED_SHARE else 'all'} clients for server {server_id}"
         result = await self._order(server_id, "rebalance", share=share, close_max=close_max)
         self.subject += f", {result['closed']} connections closed"
         return result
@@ -100,7 +101,7 @@ async def _rebalance(view: ServerView, rights: HttpRights, order: Mapping[str, s
     view.rebalancing.set_share(int(order["share"]))
     closed = view.rebalancing.close_surplus(int(order["close_max"]))
     view.settle()
-    return {**_counts(view), "closed": closed}
+    return {**_counts(view), "closed": closed, "resumed": counts["resumed"]}  # The new share has reset that count.
 
 
 def _check(rights: HttpRights) -> None:
@@ -113,7 +114,8 @@ def _counts(view: ServerView) -> Fields:
     port = {"client_port": config.client_port or config.secure_client_port}
     if not view.is_serving() or view.is_read_only():
         return {**port, "trouble": "has no leader"}
-    return {**port, "connections": rebalancing.count(), "movable": len(rebalancing.movable())}
+    counts = {"connections": rebalancing.count(), "movable": len(rebalancing.movable())}
+    return {**port, **counts, "resumed": rebalancing.resumed_count()}
 
 
 def _number(given: Fields, name: str) -> int:

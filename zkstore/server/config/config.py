@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from zkstore import limits
+from zkstore.model import size_warnings
 from zkstore.model.acl import DIGEST_ALGORITHM
 from zkstore.net.listeners import ClientAuth
 from zkstore.protocol.keeper import Feature
@@ -128,7 +129,8 @@ class Config:
         "use the C extension if it is built; false runs pure Python")
 
     # Warnings.
-    size_warning_percent: int = setting(75, "zkstore.sizeWarningPercent", parse.whole_number(0, 100),
+    size_warning_percent: int = setting(size_warnings.DEFAULT_PERCENT, "zkstore.sizeWarningPercent",
+        parse.whole_number(0, 100),
         "warn of a value or a list of children from this share of jute.maxbuffer on; 0: never")
     certificate_warning_days: int = setting(21, "zkstore.certificateWarningDays", parse.whole_number(0),
         "warn this many days before a certificate expires; 0: never")

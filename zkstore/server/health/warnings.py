@@ -14,6 +14,7 @@ import trio
 
 from zkstore.common.alarm import Sleep
 from zkstore.model import acl as acls
+from zkstore.model import size_warnings
 from zkstore.model.acl import SUPER, Identity
 from zkstore.model.escaping import escape_line, shorten
 from zkstore.model.paths import ROOT, parent_of, text_of
@@ -180,18 +181,18 @@ class Warnings:
     def _of_znodes(
         self, kind: WarningKind, sizes: Mapping[bytes, int], identities: tuple[Identity, ...] | None
     ) -> Iterator[HealthWarning]:
-        what = "value" if kind is WarningKind.LARGE_VALUE else "list of children"
-        limit = f"clients fail above {self._config().frame_bytes_max:,} bytes (jute.maxbuffer)"
+        what = size_warnings.VALUE if kind is WarningKind.LARGE_VALUE else size_warnings.LIST
+        limit_bytes = self._config().frame_bytes_max
         named: list[bytes] = []
         if identities is not None:
             largest_first = sorted(sizes, key=lambda path: (-sizes[path], path))
             named += islice((path for path in largest_first if self._may_know(path, identities)), NAMED_MAX)
         for path in named:
-            text = f"the {what} of {_shown(text_of(path))} has {sizes[path]:,} bytes; {limit}"
+            text = size_warnings.of_znode(what, path, sizes[path], limit_bytes)
             yield HealthWarning(kind, text, text_of(path), sizes[path])
         if others := len(sizes) - len(named):
-            count = f"{others:,} {'other ' if named else ''}{'znode has' if others == 1 else 'znodes have'}"
-            yield HealthWarning(kind, f"{count} a large {what}; {limit}", znodes=others)
+            text = size_warnings.of_rest(what, others, limit_bytes, follows_named=bool(named))
+            yield HealthWarning(kind, text, znodes=others)
 
     def _may_know(self, path: bytes, identities: tuple[Identity, ...]) -> bool:
         if acls.has_super(identities):

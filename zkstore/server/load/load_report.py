@@ -48,6 +48,8 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
         "slow_ms": config.slow_request_ms,
         "warnings": warnings(view, rights),
     }
+    if "events" in query:
+        about_server["recent_events"] = list(view.events.recent)
     return about_server | await report_thread.run(_Report(view, rights).fields, minute_ms)
 
 

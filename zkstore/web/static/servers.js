@@ -1,12 +1,13 @@
 import { apiGet } from "./api.js";
 import { hourChart, percent } from "./charts.js";
-import { counted, duration, number, rate, size } from "./display.js";
-import { h } from "./dom.js";
+import { counted, duration, number, rate, size, time } from "./display.js";
+import { h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { faultsShown, sentence } from "./faults.js";
 import { refill, Refresher } from "./refresh.js";
 
 const milliseconds = (/** @type {number} */ value) => `${value.toFixed(1)} ms`;
+const EVENTS = 12;
 const GRAPHS = /** @type {const} */ ([
   ["Requests per second", "requests", rate],
   ["Write latency", "write_latency_ms", milliseconds],
@@ -19,7 +20,7 @@ export class ServersView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Servers" });
     const ask = () => Promise.all([apiGet("server"), apiGet("overview")]);
-    this.refresher = new Refresher(this.element, ask, ([found, { load, health }]) => this.draw(found, load, health));
+    this.refresher = new Refresher(this.element, ask, ([found, { load, health, states, events }]) => this.draw(found, load, health, states, events));
   }
 
   hear() {
@@ -30,8 +31,8 @@ export class ServersView {
     await fillOrExplain(this.element, "the servers", () => this.refresher.learn());
   }
 
-  /** @param {any} found @param {any} load @param {any} health */
-  draw(found, load, health) {
+  /** @param {any} found @param {any} load @param {any} health @param {any} states @param {any[]} events */
+  draw(found, load, health, states = {}, events = []) {
     const figures = found.figures;
     const used = figures.history_used_bytes;
     refill(
@@ -39,13 +40,11 @@ export class ServersView {
       h("div", { class: "title" }, h("h1", {}, found.members.length ? "Servers" : "Server"), h("span", { class: "tag" }, found.mode)),
       faultsShown(health) ?? (health?.summary && h("p", { class: "quiet" }, sentence(health.summary))),
       load && h("div", { class: "cards graphs" }, GRAPHS.map(([name, field, said]) => hourChart(name, load, { value: (row) => row[field], said }, h("strong", {}, said(load.total[field]))))),
-      found.members.length ? h("div", { class: "scrolled" }, members(found.members, load?.servers ?? [], health?.faults ?? [])) : null,
+      found.members.length ? h("div", { class: "scrolled" }, members(found.members, load?.servers ?? [], health?.faults ?? [], states)) : null,
       figures.digests_differing
         ? h("p", { class: "alarm", role: "alert" }, `This server's tree differed from the leader's after ${counted(figures.digests_differing, "txn")}. The server's log names the znodes; the leader's tree has replaced them.`)
         : null,
-      !figures.digests_compared && found.members.some((/** @type {any} */ member) => member.is_in_step === null)
-        ? h("p", { class: "quiet" }, `Only the leader, server ${found.leader}, knows the lag of the others. Open its page, or run `, h("code", {}, "zkstore status"), ".")
-        : null,
+      events.length > 0 && recent(events),
       found.members.length ? h("h2", {}, "This server") : null,
       h("dl", { class: "facts" }, [
         ["Znodes", number(found.znodes ?? 0)],
@@ -62,28 +61,37 @@ export class ServersView {
   }
 }
 
+/** @param {any[]} events */
+function recent(events) {
+  const rows = events.slice(-EVENTS).reverse().map((each) => [time(each.time_ms), each.server_id, String(each.epoch), each.kind, each.text]);
+  return h("section", { class: "part", "aria-label": "Recent events" }, h("h2", {}, "Recent events"), table(["Time", "Server", "Epoch", "Event", "What happened"], rows, "events"));
+}
+
 /** Describe the disk usage. Until the first checkpoint, only the log holds the tree. @param {number} dataBytes @param {number} logBytes */
 function onDisk(dataBytes, logBytes) {
   const parts = dataBytes ? `${size(logBytes)} of log, ${size(dataBytes)} of checkpoint and snapshots` : "all in the log, no checkpoint yet";
   return `${size(dataBytes + logBytes)} (${parts})`;
 }
 
-/** @param {any[]} found @param {any[]} loads @param {any[]} faults */
-function members(found, loads, faults) {
+/** @param {any[]} found @param {any[]} loads @param {any[]} faults @param {any} states */
+function members(found, loads, faults, states) {
   const row = (/** @type {any} */ member) => {
     const load = loads.find((each) => each.name === member.id);
     const isInStep = member.is_in_step ?? (load?.mode ? load.mode !== "not serving" : null);
     const fault = faults.find((each) => each.server_id === member.id);
+    const state = states[member.id]; // null if the member has not answered, and undefined if it was not asked
+    const lag = state?.lag ?? member.lag;
     const cells = [
-      member.role,
+      state === null || (!state && isInStep === false) ? "–" : state?.mode || member.role,
+      state?.epoch || "–",
       fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null ? (load?.trouble ?? "–") : isInStep ? "in step" : "away, or catching up",
-      member.lag === null ? "–" : counted(member.lag, "txn"),
+      lag === null ? "–" : counted(lag, "txn"),
       ...(load?.mode ? [number(load.connections), rate(load.requests), milliseconds(load.write_latency_ms), percent(load.cpu, 1)] : Array(4).fill("–")),
       member.client_address || "–",
       member.peer_address || "–",
     ];
-    return h("tr", { class: member.is_this ? "this" : "" }, h("th", { scope: "row" }, member.id, member.is_this ? " (this one)" : ""), cells.map((cell) => h("td", {}, cell)));
+    return h("tr", { class: fault ? "faulty" : member.is_this ? "this" : "" }, h("th", { scope: "row" }, member.id, member.is_this ? " (this one)" : ""), cells.map((cell) => h("td", {}, cell)));
   };
-  const heads = ["Server", "Role", "State", "Lag", "Clients", "Requests/s", "Write latency", "CPU", "For clients", "For peers"];
+  const heads = ["Server", "Role", "Epoch", "State", "Lag", "Clients", "Requests/s", "Write latency", "CPU", "For clients", "For peers"];
   return h("table", { class: "members" }, h("thead", {}, h("tr", {}, heads.map((name) => h("th", {}, name)))), h("tbody", {}, found.map(row)));
 }

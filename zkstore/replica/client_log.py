@@ -1,0 +1,163 @@
+"""Says why a client has failed, or has got less than it asked for. No decision depends on this.
+
+Each cause gets a few lines, each for another client. The other cases are counted, and summed up in one line later.
+
+An expiry is reported by the server that had the client last, which knows when it last answered it. The leader reports
+it too, because that server may be dead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final, Protocol, TypeAlias
+
+from zkstore import errors
+from zkstore.model import client_limits, origins
+from zkstore.model.acl import Identity
+from zkstore.model.escaping import shorten
+from zkstore.model.integers import hex_text, parse_long
+from zkstore.model.paths import text_of
+from zkstore.model.tree import Tree
+from zkstore.replica.connection import ClientConnection
+from zkstore.replica.load.sampling import operation_name
+from zkstore.replica.local_sessions import LocalSessions
+
+CAUSES: Final[dict[int, str]] = {
+    errors.NoAuthError.code: "NoAuth: the ACL of the znode or of its parent does not allow that to this client",
+    errors.InvalidAclError.code: "InvalidACL: the ACL is empty, has an unknown scheme or a bad id, or needs a login",
+    errors.QuotaExceededError.code: "QuotaExceeded: a hard quota is reached (`listquota` in the shell, enforceQuota)",
+    errors.UnimplementedError.code: "Unimplemented: it is unknown or switched off (a TTL needs extendedTypesEnabled)",
+    errors.EphemeralOnLocalSessionError.code: "EphemeralOnLocalSession: that needs localSessionsUpgradingEnabled",
+    errors.ReconfigDisabledError.code: "ReconfigDisabled: that needs reconfigEnabled",
+    errors.NotReadOnlyError.code: "NotReadOnly: this server has no leader, and serves reads (readonlymode.enabled)",
+    errors.ThrottledOpError.code: "ThrottledOp: it has waited for too long (throttled_op_wait_time)",
+}
+"""The errors that an operator can cure. Others, such as NoNode, are part of a program's normal work."""
+
+Departure: TypeAlias = tuple[tuple[str, int], int, int, int]
+"""A client's host and port, its timeout, when it was last answered, and when its connection ended."""
+
+_LINES_MAX: Final = 5
+_EXPIRY_WINDOW_MS: Final = 10_000
+_WINDOW_MS: Final = 60_000
+_PATHS_MAX: Final = 3
+_SLACK: Final = 1_000
+_EXPIRED: Final = "sessions expired; `zkstore inspect DIR sessions --ended` lists them"
+
+
+class _Host(Protocol):
+    now_ms: int
+    tree: Tree
+    by_session: dict[int, ClientConnection]
+    local_sessions: LocalSessions
+
+
+@dataclass(slots=True)
+class _Window:
+    """The cases of one cause since its last summary."""
+
+    end_ms: int
+    named: set[object] = field(default_factory=set)
+    unnamed: int = 0
+
+
+class ClientLog:
+    """The lines that wait for the server's log.
+
+    Attributes:
+        departed: the clients that have left this server without closing their sessions, by session.
+        expiring: on the leader, the sessions whose expiry is proposed, with their identities and port if it knows them.
+    """
+
+    def __init__(self, replica: _Host) -> None:
+        self.departed: dict[int, Departure] = {}
+        self.expiring: dict[int, tuple[tuple[Identity, ...], int]] = {}
+        self._replica = replica
+        self._windows: dict[str, _Window] = {}
+        self._lines: list[str] = []
+
+    def admits(self, cause: str, client: object, window_ms: int = _WINDOW_MS) -> bool:
+        """Return whether a case gets a line of its own. Otherwise it counts for the line "N more `cause`"."""
+        if (window := self._windows.get(cause)) is None:
+            window = self._windows[cause] = _Window(self._replica.now_ms + window_ms)
+        if client in window.named or len(window.named) >= _LINES_MAX:
+            window.unnamed += 1
+            return False
+        window.named.add(client)
+        return True
+
+    def take_lines(self) -> list[str]:
+        """Return the lines that are due."""
+        replica, lines, self._lines = self._replica, self._lines, []
+        for cause, window in list(self._windows.items()):
+            if replica.now_ms >= window.end_ms:
+                del self._windows[cause]
+                lines += [f"{window.unnamed} more {cause}"] if window.unnamed else []
+        sessions, local = replica.tree.sessions, replica.local_sessions
+        if len(self.departed) + len(self.expiring) > 2 * (len(sessions) + len(local)) + _SLACK:
+            self.departed = {key: each for key, each in self.departed.items() if key in sessions or key in local}
+            self.expiring = {key: each for key, each in self.expiring.items() if key in sessions}
+        return lines
+
+    def on_failed(self, connection: ClientConnection, opcode: int, code: int, path: str | None = None) -> None:
+        """Note a request that has failed for one of the `CAUSES`."""
+        if self.admits(f"requests got {CAUSES[code]}", (connection.peer[0], opcode, path)):
+            what = f"{operation_name(opcode)} {shorten(path or '')}".rstrip()
+            self._lines.append(f"{what} from {_client(connection)} gets {CAUSES[code]}")
+
+    def on_timeout_changed(self, connection: ClientConnection, asked_ms: int, granted_ms: int) -> None:
+        """Note a client that gets another session timeout than it has asked for."""
+        setting = "maxSessionTimeout" if granted_ms < asked_ms else "minSessionTimeout"
+        gets = f"{granted_ms} ms ({setting})"
+        if self.admits(f"clients asked for another session timeout, and got {gets}", (connection.peer[0], asked_ms)):
+            self._lines.append(f"{_client(connection)} asks for a session timeout of {asked_ms} ms, and gets {gets}")
+
+    def on_not_resumed(self, connection: ClientConnection, session_id: int) -> None:
+        """Note a client that is told that its session has expired."""
+        if self.admits("clients could not resume their sessions", session_id):
+            is_alive = session_id in self._replica.tree.sessions or session_id in self._replica.local_sessions
+            why = "the password is wrong, or it is ending" if is_alive else "it has expired, or is unknown here"
+            self._lines.append(f"{_client(connection)} cannot resume session {hex_text(session_id)}: {why}")
+
+    def on_expired(self, session_id: int, ephemerals: Collection[bytes]) -> None:
+        """Note a session that its client has not closed. Call this before its connection is ended."""
+        now_ms, connection = self._replica.now_ms, self._replica.by_session.get(session_id)
+        departure, origin = self.departed.pop(session_id, None), self.expiring.pop(session_id, None)
+        if connection is not None:
+            departure = connection.peer, connection.timeout_ms, connection.last_response_ms, now_ms
+        if origin is None and departure is None:
+            return
+        if not self.admits(_EXPIRED, session_id, _EXPIRY_WINDOW_MS) or self._is_ended_by_operator(session_id):
+            return
+        session = self._replica.tree.sessions.get(session_id)
+        timeout_ms, sign = session.timeout_ms if session else 0, "no server has heard from it for that long"
+        address = origins.make(*origin).address if origin else ""
+        if departure is not None:
+            (host, port), timeout_ms, answered_ms, left_ms = departure
+            state = "was still open" if connection else f"ended {now_ms - left_ms} ms ago"
+            address = f"{host}:{port}"
+            sign = f"its last sign of life here was {now_ms - answered_ms} ms ago, and its connection {state}"
+        paths = [shorten(text_of(path)) for path in islice(ephemerals, _PATHS_MAX)]
+        named = f" ({', '.join(paths)}{', ...' * (len(ephemerals) > len(paths))})" if paths else ""
+        self._lines.append(
+            f"session {hex_text(session_id)} of {address or 'a client of another server, or of an earlier start'}"
+            f" expired: its timeout is {timeout_ms} ms; {sign}; ephemerals deleted: {len(ephemerals)}{named}"
+        )
+
+    def _is_ended_by_operator(self, session_id: int) -> bool:
+        """In the log, `zkstore end` looks like an expiry. Its order is still in the tree."""
+        tree = self._replica.tree
+        for path in client_limits.stored_paths(tree):
+            with suppress(ValueError):
+                limit = client_limits.decode(path, tree.records[path])
+                if limit.action is client_limits.Action.END and parse_long(limit.target.text) == session_id:
+                    return True
+        return False
+
+
+def _client(connection: ClientConnection) -> str:
+    host, port = connection.peer
+    return f"{host}:{port}" + (f" (session {hex_text(connection.session_id)})" if connection.session_id else "")

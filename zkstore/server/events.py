@@ -1,0 +1,82 @@
+"""Logs each recovery, election and catch-up in one line, and keeps the last ones for `status` and the web UI."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from zkstore.common.clock import monotonic_ms, wall_ms
+from zkstore.common.sizes import size_text
+from zkstore.consensus.learning.catch_up import Received
+from zkstore.model.sessions import without_tombstones
+from zkstore.storage.recovery import Recovered
+from zkstore.storage.store import Store
+
+_KEPT: Final = 12
+
+
+class Events:
+    """One server's events. Each is logged by its caller's logger, because released configurations name those."""
+
+    def __init__(self) -> None:
+        self.recent: deque[dict[str, Any]] = deque(maxlen=_KEPT)
+        self._served_epoch: int | None = None
+        self._lost: tuple[int, str] | None = None  # when this server has stopped serving, and why
+
+    def on_recovered(self, logger: logging.Logger, store: Store, recovered: Recovered, took_ms: float) -> None:
+        """Note what the start has found on disk."""
+        tree, report = recovered.tree, recovered.report
+        if report.source == "nothing":
+            logger.info("a new data directory: the tree is empty")
+            return
+        stop = "a clean stop" if store.was_stopped_cleanly else "a crash"
+        base = "an empty tree" if report.source == "log" else f"the {report.source} at {report.image_zxid:#x}"
+        sessions = _counted(len(without_tombstones(tree.sessions)), "session")
+        text = (
+            f"recovered {len(tree.records)} znodes and {sessions} up to zxid {tree.zxid:#x} after"
+            f" {stop}: from {base} and {_counted(report.txns, 'txn')} of the"
+            f" log, in {took_ms:.0f} ms"
+        )
+        self._add(logger, "recovery", store.log.epochs.current, text)
+
+    def on_looking(self, reason: str) -> None:
+        """Note why this server has no leader. The first reason is the cause, and later ones are failed attempts."""
+        if self._served_epoch is not None and self._lost is None:
+            self._lost = monotonic_ms(), reason
+
+    def on_caught_up(self, logger: logging.Logger, epoch: int, leader: str, received: Received | None) -> None:
+        """Note what this server has got from its leader, unless it had everything."""
+        if received is None or not (received.segments or received.snapshot_bytes):
+            return
+        txns, segments = _counted(received.txns, "txn"), _counted(received.segments, "segment")
+        how = f"the log: {txns} in {segments}, {size_text(received.log_bytes)}"
+        if received.snapshot_bytes:
+            how = f"a snapshot of {size_text(received.snapshot_bytes)} and {how}"
+        took_ms = monotonic_ms() - received.began_ms
+        text = f"caught up with {leader} from zxid {received.from_zxid:#x} by {how}, in {took_ms} ms"
+        self._add(logger, "catch-up", epoch, text)
+
+    def on_serving(self, logger: logging.Logger, epoch: int, role: str, *, leads: bool = False) -> None:
+        """Note that this server has the `role` now. To join a leader that has led before is no election."""
+        text, is_election = f"{role}; clients are served", leads or self._served_epoch not in (None, epoch)
+        if self._lost is not None:
+            lost_ms, reason = self._lost
+            text += f" again after {monotonic_ms() - lost_ms} ms. Cause: {reason}"
+        self._add(logger, "election" if is_election else "join", epoch, text)
+        self._served_epoch, self._lost = epoch, None
+
+    def _add(self, logger: logging.Logger, kind: str, epoch: int, text: str) -> None:
+        logger.info("%s", text, extra={"event": kind})
+        self.recent.append({"time_ms": wall_ms(), "kind": kind, "epoch": epoch, "text": text})
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'s' * (count != 1)}"
+
+
+def merged(reports: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Return the events in the members' reports, oldest first. Older releases report none."""
+    found = [event | {"server_id": each["server_id"]} for each in reports for event in each.get("recent_events", ())]
+    return sorted(found, key=lambda event: event["time_ms"])
