@@ -55,7 +55,23 @@ def test_what_a_page_shows_works_as_it_stands(topic: str, tmp_path: Path) -> Non
 @pytest.mark.thorough
 @pytest.mark.interop
 def test_what_the_readme_shows_to_programmers_works_as_it_stands(tmp_path: Path) -> None:
-    documented.run(README.read_text().partition("## If you run ZooKeeper")[0], tmp_path)
+    documented.run(
+        re.sub("(?s)## (Kill the leader|If you run ZooKeeper).*?(?=\n## )", "", README.read_text()), tmp_path
+    )
+
+
+@pytest.mark.heavy
+@pytest.mark.interop
+def test_the_readmes_killed_leader_logs_its_recovery_and_its_catch_up(tmp_path: Path) -> None:
+    (section,) = [part for part in README.read_text().split("\n## ") if part.startswith("Kill the leader")]
+    # A reader waits for a few seconds. A test waits until the new leader has committed a write.
+    written = "until zkstore shell --server $servers create -s /mark-; do sleep 0.1; done"
+    documented.run(section.replace("$pid; sleep 3", f"$pid; {written}"), tmp_path)
+    logs = "".join(path.read_text() for path in tmp_path.glob("*.err"))
+    assert re.search(r"clients are served again after \d+ ms. Cause: ", logs)
+    assert re.search(r"recovered .* after a crash", logs)
+    assert re.search(r"caught up with server \d from zxid 0x\w+ by the log: [1-9]\d* txn", logs)
+    assert "recent events:" in (tmp_path / "0.shown").read_text()
 
 
 @pytest.mark.heavy
@@ -67,7 +83,7 @@ def test_all_commands_of_the_readme_work_one_after_the_other(tmp_path: Path) -> 
 
 def test_the_readme_is_short_and_leads_to_the_index() -> None:
     text = README.read_text()
-    assert len(text.splitlines()) <= 100
+    assert len(text.splitlines()) <= 120
     assert "](zkstore/manual/README.md)" in text
 
 
