@@ -34,6 +34,7 @@ from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.renewal import Leases
+from zkstore.replica.member import Member
 from zkstore.server.config.settings import SETTINGS
 
 README = Path(__file__).parents[1] / "README.md"
@@ -223,7 +224,7 @@ def test_every_message_of_the_page_on_troubleshooting_is_one_that_the_program_sa
 def test_the_page_on_consensus_has_every_message_and_names_only_what_exists() -> None:
     page = manual.source("consensus")
     assert [kind for kind in get_args(Message) if f"`{kind.__name__}`" not in page] == []
-    owners = Peer, Leader, Learner, Discovery, Synchronisation, LeaderRole, LearnerRole, Leases, Expiry
+    owners = Peer, Leader, Learner, Discovery, Synchronisation, LeaderRole, LearnerRole, Leases, Expiry, Member
     classes = {each.__name__: each for each in owners}
     assert all(hasattr(classes[owner], name) for owner, name in re.findall(r"`([A-Z]\w+)\.(\w+)` \|", page))
     assert set(re.findall(r"\b[FIRS]\d+\b", page)) <= INVARIANTS.keys()

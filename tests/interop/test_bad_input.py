@@ -191,7 +191,8 @@ def test_a_client_that_never_reads_costs_little_and_is_cut_off(server: ServerPro
         name = client.name
         wait_until(lambda: client.session_id not in session_ids(server))
         wait_until(lambda: name.encode() not in server.ask(b"cons"))
-        assert len([line for line in server.logged(name) if not line.startswith("slow request")]) == 1
+        wait_until(lambda: server.logged(f"of {name} expired", "its connection was still open"))
+        assert len([line for line in server.logged(name) if not line.startswith("slow request")]) == 2
         assert server.logged(f"connection from {name} ", "bytes of replies")
 
 
