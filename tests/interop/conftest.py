@@ -46,9 +46,9 @@ def server(start_server: StartServer) -> ServerProcess:
     return start_server(*USUAL_FLAGS)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def lasting_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    """A server shared by all tests that change only their own znodes."""
+    """A server for a file's tests that change only their own znodes. Another file could use up its log's rate."""
     directory = tmp_path_factory.mktemp("lasting-server")
     server = ServerProcess(directory / "data", *USUAL_FLAGS, "--connections-per-address-max", "0")
     server.start()
