@@ -103,7 +103,7 @@ def _check_own_writes(
     """Check that no request overtakes a write from before a reconnect, whether or not that write got a reply."""
     written_zxid = 0
     for channel in session.connections:
-        for item in channel.received:
+        for item in () if channel.is_read_only else channel.received:  # A server in that mode cannot sync.
             if isinstance(item, Call) and item.opcode not in (Opcode.PING, Opcode.AUTH) and item.zxid != -1:
                 verdict.counts["own writes"] += 1
                 if item.zxid < written_zxid:
