@@ -1,11 +1,10 @@
-"""The image as people use it: built on a small Debian, run, stopped and restarted."""
+"""The image as people use it: built on Debian 13, run, stopped and restarted."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import subprocess
-import tarfile
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,21 +12,12 @@ from typing import Final
 
 import pytest
 
+from tests import debian
 from tests.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 USUAL_BASE = (ROOT / "tools/image/Containerfile").read_text().partition("ARG BASE=")[2].split()[0]
 LIMITS = ("--ulimit", "nofile=1024:4096", "--ulimit", "nproc=1000:1000")
-OF_THE_BASE: Final = (
-    *("bash", "coreutils", "curl", "dash", "findutils", "grep", "netcat-openbsd", "openssl", "procps"),
-    *("python3", "python3-pip", "util-linux", "wget"),
-)
-"""The installed packages that make up the base image, together with their dependencies."""
-
-IN_NO_PACKAGE: Final = (
-    *("/bin", "/sbin", "/lib", "/lib64", "/tmp", "/usr/local", "/usr/local/bin"),
-    *("/usr/bin/nc", "/etc/alternatives/nc"),
-)
 
 COMPILED_AT_START: Final = (
     "/opt/zkstore/bin/python -v -c 'import zkstore.server.process' 2>&1 | grep -c 'code object from /' || true"
@@ -84,27 +74,6 @@ def output(*command: str) -> str:
     return done.stdout
 
 
-def pack_base(target: Path) -> None:
-    """Pack a small Debian with Python from this machine's packages, as a base image that needs no registry."""
-    depends = ("apt-cache", "depends", "--important", "--recurse", "--installed")
-    packages = {line for line in output(*depends, *OF_THE_BASE).splitlines() if line[0].isalnum()}
-    # It complains of alternatives that are not installed, and lists the files of all others.
-    listed = subprocess.run(["dpkg-query", "--listfiles", *packages], capture_output=True, text=True, check=False)
-    places = [Path(line) for line in listed.stdout.splitlines() if line.startswith("/")]
-    found = {place.parent.resolve() / place.name for place in places} | set(map(Path, IN_NO_PACKAGE))
-    with tarfile.open(target, "w") as base:
-        for path in sorted(found - {Path("/")}):
-            if os.path.lexists(path) and not path.is_relative_to("/usr/share/doc"):
-                base.add(path, recursive=False)
-
-
-def has_packages_of_the_base() -> bool:
-    if shutil.which("dpkg-query") is None:
-        return False
-    needed = (*OF_THE_BASE, "gcc", "libpython3-dev")
-    return subprocess.run(["dpkg-query", "--listfiles", *needed], capture_output=True, check=False).returncode == 0
-
-
 def need(podman: Podman, base: str) -> None:
     """Skip the test if podman cannot run any container."""
     try:
@@ -113,34 +82,17 @@ def need(podman: Podman, base: str) -> None:
         pytest.skip(f"podman cannot run a container here: {error}")
 
 
-def lent_compiler(programs: Path) -> list[str]:
-    """Return mounts that give a build this machine's gcc. They are directories, because a file would leave a stub."""
-    programs.mkdir()
-    for name in ("gcc", "as", "ld"):
-        shutil.copy(f"/usr/bin/{name}", programs)
-    libraries = f"/usr/lib/{output('gcc', '-dumpmachine').strip()}"
-    # gcc finds its parts relative to itself.
-    mounts = {programs: "/usr/local/sbin", "/usr/lib/gcc": "/usr/local/lib/gcc"}
-    mounts |= {path: path for path in ("/usr/include", libraries)}
-    return [f"--volume={source}:{target}:ro" for source, target in mounts.items()]
-
-
 def build(podman: Podman, folder: Path) -> None:
-    """Build on this machine's packages if it has them, so that no registry is needed, or else on the usual base."""
+    """Build on a new Debian 13 if one can be made, so that no registry is needed, or else on the usual base."""
+    base = USUAL_BASE
+    if debian.can_bootstrap():
+        base = "localhost/base"
+        debian.bootstrap(folder / "base", "python3-pip")
+        output("tar", "-cf", str(folder / "base.tar"), "-C", str(folder / "base"), ".")
+        podman("import", str(folder / "base.tar"), base)
+    need(podman, base)
     command = ("build", "--layers=false", "--format", "docker", *LIMITS, "-f", "tools/image/Containerfile")
-    if not has_packages_of_the_base():
-        need(podman, USUAL_BASE)
-        podman(*command, "-t", "zkstore", ".")
-        return
-    pack_base(folder / "base.tar")
-    podman("import", str(folder / "base.tar"), "base")
-    need(podman, "localhost/base")
-    wheels, settings = folder / "wheels", folder / "pip.conf"
-    needed = [f"--requirement={file}" for file in (ROOT / "tools/image").glob("requirements*.txt")]
-    output("/usr/bin/python3", "-m", "pip", "wheel", "--quiet", "--wheel-dir", str(wheels), *needed)
-    settings.write_text("[global]\nno-index = true\nfind-links = /wheels\nbreak-system-packages = true\n")
-    mounts = (f"--volume={wheels}:/wheels:ro", f"--volume={settings}:/etc/pip.conf:ro", *lent_compiler(folder / "gcc"))
-    podman(*command, "--network", "none", "--build-arg", "BASE=localhost/base", *mounts, "-t", "zkstore", ".")
+    podman(*command, "--network", "host", "--build-arg", f"BASE={base}", "-t", "zkstore", ".")
 
 
 @pytest.mark.long

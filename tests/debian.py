@@ -1,0 +1,29 @@
+"""Makes the root file system of a new Debian 13, whose compiler, Python and libraries are newer than CI's."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Final
+
+_NETWORK_FILES: Final = ("etc/hosts", "etc/pip.conf", "etc/ssl/certs/ca-certificates.crt")
+"""With these, the new system reaches packages in the same way as this one."""
+
+
+def can_bootstrap() -> bool:
+    """Return whether this process is root's, and finds debootstrap."""
+    return os.geteuid() == 0 and shutil.which("debootstrap") is not None
+
+
+def bootstrap(root: Path, *packages: str) -> None:
+    """Install the smallest system, and these packages."""
+    install = ["apt-get", "install", "-qy", "--no-install-recommends", "ca-certificates", *packages]
+    variables = {"PATH": "/usr/sbin:/usr/bin", "DEBIAN_FRONTEND": "noninteractive"}
+    # In a namespace of its own, an interrupted debootstrap leaves nothing mounted.
+    subprocess.run(["unshare", "--mount", "debootstrap", "--variant=minbase", "trixie", root], check=True)
+    subprocess.run(["chroot", root, *install], env=variables, check=True)
+    for name in _NETWORK_FILES:
+        if Path("/", name).exists():
+            shutil.copyfile(Path("/", name), root / name)

@@ -1,0 +1,51 @@
+"""The README's two commands, run by an ordinary user on a new Debian 13. `tools/image/` tests the image there."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests import debian
+from tests.waiting import DEADLINE_S
+
+ROOT: Final = Path(__file__).parents[1]
+
+ENTER: Final = """
+mount --bind "$0" "$0" && cd "$0" && mount -t proc proc proc && mount --rbind /dev dev && mount --rbind /sys sys &&
+exec chroot --userspec=you:you . env -i -C /home/you/zkstore HOME=/home/you PATH=/usr/bin LANG=C.UTF-8 bash -ec "$1"
+"""
+TRY_SERVER: Final = f"""
+timeout {DEADLINE_S} sh -c 'until .venv/bin/zkstore status 127.0.0.1:2181; do sleep 1; done'
+.venv/bin/zkstore shell create /threads 8
+.venv/bin/zkstore status | grep 'runs with the C extension'
+kill $! && wait $!
+"""
+
+
+def run_in(root: Path, script: str, *, is_online: bool) -> None:
+    """Run a script in the clone. Its mounts and processes end with it. Offline, it has all ports to itself."""
+    unshare = ["unshare", "--mount", "--pid", "--fork", "--kill-child"]
+    shell = ["sh", "-c", ENTER] if is_online else ["--net", "sh", "-c", f"ip link set lo up && {ENTER}"]
+    # `exit` keeps bash as the first process, which reaps orphans.
+    subprocess.run([*unshare, *shell, root, f"{script}\nexit"], check=True)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not debian.can_bootstrap(), reason="needs root and debootstrap")
+def test_the_readmes_commands_serve_and_pass_the_tests_in_a_clone_of_the_last_commit(disk_path: Path) -> None:
+    root = disk_path / "debian"
+    clone = root / "home/you/zkstore"
+    debian.bootstrap(root, "python3-pip", "python3-dev", "gcc", "libc6-dev", "git")
+    subprocess.run(["git", "clone", "--quiet", "--no-hardlinks", ROOT, clone], check=True)
+    subprocess.run(["chroot", root, "sh", "-c", "useradd you && chown -R you: /home/you"], check=True)
+    commands = re.findall(r"(?m)^(python3 -m venv .*) && (.*)$", (clone / "README.md").read_text())
+    (install, serve), (install_for_tests, run_tests) = commands
+
+    run_in(root, install, is_online=True)
+    run_in(root, f"{serve} & {TRY_SERVER}", is_online=False)
+    run_in(root, install_for_tests, is_online=True)
+    run_in(root, run_tests, is_online=False)
