@@ -59,6 +59,7 @@ GROUPS: Final = {
     },
     "Prepare a release": {
         "list-public-names": Command("release.surface", "list the public commands, names and fields"),
+        "build-release": Command("release.distributions", "build and check the sdist and the Linux wheels"),
         "record-release": Command("release.samples", "record a release for the compatibility tests"),
         "record-overflow": Command("release.overflow_samples", "regenerate the sequence overflow samples"),
         "update-manual": Command("release.manual_tables", "refresh the manual's generated tables"),

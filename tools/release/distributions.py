@@ -1,0 +1,125 @@
+"""Builds a release's sdist, and from it a portable Linux wheel for each Python. It checks them, and publishes nothing.
+
+There is no pure wheel, because pip would prefer that to compiling the sdist on a Python that has no wheel of its own.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import platform
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from collections.abc import Sequence
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
+
+from tools.harness.old_releases import ROOT
+
+_PLATFORM: Final = f"manylinux_2_28_{platform.machine()}"  # RHEL 8. auditwheel adds older tags if they fit too.
+_USUAL_PYTHONS: Final = (sys.executable, *(f"python3.{minor}" for minor in range(11, 30)))
+_LOCAL_VARIABLES: Final = ("CFLAGS", "LDFLAGS", "PYTHONPATH", "ZKSTORE_")  # auditwheel would not see a -march=native.
+_PRINT_VERSION: Final = """
+import sys
+from zkstore.common.system import can_have_extension
+print("%d.%d" % sys.version_info[:2]) if can_have_extension() else sys.exit("it cannot have the C extension")
+"""
+_REQUIRE_EXTENSION: Final = """
+import sys
+from zkstore import native
+state, extension, error = native.load()
+sys.exit(None if extension else "the wheel runs " + native.describe(state, error))
+"""
+
+
+class ReleaseError(Exception):
+    """A step has failed, or cannot begin."""
+
+
+def main(arguments: Sequence[str] = ()) -> int:
+    parser = argparse.ArgumentParser(description="Builds and checks the sdist and the wheels of the last commit.")
+    parser.add_argument(
+        "pythons", nargs="*", metavar="PYTHON", help="default: this one, and each python3.N on the PATH"
+    )
+    parser.add_argument("--output", type=Path, default=Path("dist"), help="a new or empty folder (default: dist)")
+    options = parser.parse_args(arguments)
+    try:
+        if options.output.exists() and any(options.output.iterdir()):
+            raise ReleaseError(f"{options.output} is not empty; move it away, or choose another --output")
+        pythons = find_pythons(options.pythons)
+        if not all(map(find_spec, ("auditwheel", "build", "pip", "twine"))):
+            raise ReleaseError(f"first run: python3 -m pip --python {sys.executable} install -e '.[release]'")
+        if _run("git", "status", "--porcelain", "--untracked-files=no"):
+            raise ReleaseError("the checkout has changes, which the release would lack; commit them first")
+        options.output.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory() as scratch:
+            sdist = _build_sdist(Path(scratch))
+            wheels = [_build_wheel(sdist, python, Path(scratch, version)) for version, python in pythons.items()]
+            _run_module("twine", "check", "--strict", sdist, *wheels)
+            for path in (sdist, *wheels):
+                print(shutil.copy(path, options.output))
+    except (ReleaseError, OSError) as error:
+        print(f"no release was built: {error}", file=sys.stderr)
+        return 1
+    print(f"The sdist and the wheels for Python {', '.join(pythons)} have passed all checks. Nothing was published.")
+    return 0
+
+
+def find_pythons(named: Sequence[str]) -> dict[str, str]:
+    """Return one program for each version. A named one must work; the PATH may have pyenv's stubs, which do not."""
+    found: dict[str, str] = {}
+    for name in named or filter(shutil.which, _USUAL_PYTHONS):
+        if (path := shutil.which(name)) is None:
+            raise ReleaseError(f"there is no program {name}")
+        python = str(Path(path).absolute())
+        try:
+            found.setdefault(_run(python, "-Bc", _PRINT_VERSION).strip(), python)
+        except ReleaseError:
+            if named or name == sys.executable:
+                raise
+            print(f"ignoring {python}, which does not run or cannot have the C extension")
+    return found
+
+
+def _build_sdist(scratch: Path) -> Path:
+    print("building the sdist", flush=True)
+    _run("git", "checkout-index", "--all", f"--prefix={scratch}/source/")  # This leaves out the files that git lacks.
+    _run_module("build", "--sdist", "--outdir", scratch, scratch / "source")
+    [sdist] = scratch.glob("*.tar.gz")
+    return sdist
+
+
+def _build_wheel(sdist: Path, python: str, folder: Path) -> Path:
+    """Build a wheel, give it its portable tag, install it in a new environment, and run the crash test there."""
+    print(f"building and testing the wheel for {python}", flush=True)
+    _run(python, "-m", "venv", "--without-pip", folder / "venv")
+    programs = folder / "venv/bin"
+    pip = ("pip", "--python", programs / "python")
+    _run_module(*pip, "wheel", "--no-deps", "--no-cache-dir", "--wheel-dir", folder, sdist)
+    [wheel] = folder.glob("*.whl")
+    if not wheel.name.endswith("-any.whl"):  # A pure one fails below, with the build's error.
+        _run_module("auditwheel", "repair", "--plat", _PLATFORM, "--wheel-dir", folder / "portable", wheel)
+        [wheel] = folder.glob("portable/*.whl")
+    _run_module(*pip, "install", "--no-compile", wheel)
+    _run(programs / "python", "-c", _REQUIRE_EXTENSION, cwd=folder)
+    _run(programs / "zkstore", "crash-test", ".", "--duration", "2s", cwd=folder)
+    return wheel
+
+
+def _run_module(*words: str | Path) -> None:
+    _run(sys.executable, "-P", "-m", *words)
+
+
+def _run(*command: str | Path, cwd: Path = ROOT) -> str:
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(_LOCAL_VARIABLES)}
+    variables["PATH"] = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])  # for patchelf
+    done = subprocess.run(command, cwd=cwd, env=variables, capture_output=True, errors="replace", check=False)
+    if done.returncode:
+        shown = shlex.join("..." if "\n" in word else word for word in map(str, command))
+        raise ReleaseError(f"{shown} failed:\n{(done.stdout + done.stderr).strip()}")
+    return done.stdout
