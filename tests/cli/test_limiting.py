@@ -48,12 +48,12 @@ def url_of(server: Server) -> str:
 
 def test_a_limit_delays_is_replaced_outlives_a_restart_and_is_audited(server: Server, capsys: Capture) -> None:
     run(capsys, server, "limit", "/hot", "1")
-    run(capsys, server, "limit", "/hot/", "50")
+    run(capsys, server, "limit", "/hot/", "2")  # `wait_until` slows down to ten polls a second.
     server.restart()
     with connect_blocking(server.address) as client:
         wait_until(lambda: client.exists("/hot") or server.run(lambda service: service.replica.stats.requests_delayed))
     [limit] = run(capsys, server, "limits")["limits"]
-    assert (limit["rate"], limit["who"], limit["until_ms"], limit["count"]) == (50, "owner at 127.0.0.1", None, 1)
+    assert (limit["rate"], limit["who"], limit["until_ms"], limit["count"]) == (2, "owner at 127.0.0.1", None, 1)
     login = ("--server", url_of(server), "--auth")
     assert main(["lift", "/hot", *login, "digest:super:wrong"]) == 1
     assert main(["lift", "/hot", *login, "digest:super:secret"]) == 0
@@ -61,7 +61,7 @@ def test_a_limit_delays_is_replaced_outlives_a_restart_and_is_audited(server: Se
     assert "has no limit" in capsys.readouterr().err
     server.stop()
     audit = (server.data_dir / "audit.log").read_text().replace("\t", " ")
-    assert "user=owner ip=127.0.0.1 operation=limitRate target=subtree /hot to 50 requests a second result=s" in audit
+    assert "user=owner ip=127.0.0.1 operation=limitRate target=subtree /hot to 2 requests a second result=s" in audit
     assert "user=digest:super ip=127.0.0.1 operation=liftLimit result=failure" in audit
     assert "user=digest:super ip=127.0.0.1 operation=liftLimit target=subtree /hot result=success" in audit
 

@@ -235,7 +235,14 @@ def test_a_reply_that_does_not_fit_is_sent_as_the_client_reads(world: World) -> 
     assert sock.connection.out_bytes == 0
 
 
-def test_a_client_that_reads_too_slowly_for_the_poller_keeps_its_session_until_it_stops(world: World) -> None:
+def stop_acknowledging(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel's delayed ACKs come in real time, so at any point of the test's clock, and would count as reading."""
+    monkeypatch.setattr(tcp_state, "unacknowledged_bytes", lambda _: 1)
+
+
+def test_a_client_that_reads_too_slowly_for_the_poller_keeps_its_session_until_it_stops(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     world.make(b"/large", bytes(400_000))
     caller = world.join(receive_buffer=8192)
     caller.say(get_data(1, b"/large") * 30)
@@ -245,6 +252,7 @@ def test_a_client_that_reads_too_slowly_for_the_poller_keeps_its_session_until_i
         unread = tcp_state.unacknowledged_bytes(client.socket)
         wait_until(lambda before=unread: caller.read() and tcp_state.unacknowledged_bytes(client.socket) < before)
     assert caller.session_id in world.replica.tree.sessions
+    stop_acknowledging(monkeypatch)
     world.pass_time(45_000)
     assert caller.session_id not in world.replica.tree.sessions
 
@@ -351,12 +359,13 @@ def test_a_client_that_does_not_read_its_watch_events_is_cut_off(
 
 
 def test_an_ended_connection_whose_last_replies_are_not_read_is_dropped(
-    world: World, caplog: pytest.LogCaptureFixture
+    world: World, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level(logging.INFO)
     world.make(b"/large", bytes(500_000))
     caller = world.join(receive_buffer=8192)
     caller.say(b"".join(get_data(number, b"/large") for number in range(100)))
+    stop_acknowledging(monkeypatch)
     world.pass_time(25_000)  # its session expires
     assert world.replica.tree.sessions == {} or caller.session_id not in world.replica.tree.sessions
     world.pass_time(3_000)
