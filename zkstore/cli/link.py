@@ -19,7 +19,8 @@ Run this command as the server's user, or as root.
 
 examples:
   zkstore link
-  curl -H "Authorization: Bearer $(zkstore link --token)" http://127.0.0.1:8080/commands/connections
+  echo "Authorization: Bearer $(zkstore link --token)" |
+    curl -H @- http://127.0.0.1:8080/commands/connections
 """
 
 

@@ -23,8 +23,8 @@ import trio
 from zkstore.net import local_sockets
 
 HOW_TO_PROVE: Final = (
-    "on the server's machine, open the link that `zkstore link` prints, or add the header"
-    ' "Authorization: Bearer $(zkstore link --token)"'
+    "on the server's machine, open the link that `zkstore link` prints, or use"
+    ' `echo "Authorization: Bearer $(zkstore link --token)" | curl -H @- URL`'
 )
 
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")

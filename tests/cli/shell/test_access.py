@@ -79,3 +79,10 @@ def test_a_refused_create_is_explained_by_the_parents_acl(server: Server, capsys
     assert capsys.readouterr().out.endswith("/a/new does not exist\ncreate on /a (create of /a/new itself): no\n")
     assert program.main([*run, "access", "/b/new"]) == 1
     assert capsys.readouterr().err == "Node does not exist: /b\n"
+
+
+def test_a_create_warns_if_it_inherits_the_closed_roots_acl(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    with Server(tmp_path, close_root=True, inherit_acl=True, super_digest=digest_id(b"super:secret")) as server:
+        for words, warns in (["/kafka"], True), (["/meant", "", "world:anyone:r"], False):
+            assert program.main(["--server", server.address, "--auth", "digest:super:secret", "create", *words]) == 0
+            assert ("has inherited world:anyone:r" in capfd.readouterr().err) is warns

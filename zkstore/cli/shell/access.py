@@ -38,6 +38,7 @@ async def _set_acl(shell: Shell, line: CommandLine) -> CommandResult:
 
 async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:
     await shell.client.add_auth(line.word(0), data_of(line.words[1]) if len(line.words) > 1 else None)
+    shell.has_added_login = True
     return CommandResult()
 
 

@@ -16,7 +16,7 @@ from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
-from zkstore.model.acl import OPEN_ACL
+from zkstore.model.acl import OPEN_ACL, READ, Acl
 
 DELETES_PER_TRANSACTION: Final = 1000
 LISTS_AT_ONCE: Final = 100
@@ -48,7 +48,20 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
         container=container,
         ttl_ms=ttl_ms,
     )
+    has_login = shell.settings.auth or shell.settings.tls or shell.has_added_login
+    if has_login and len(line.words) < 3 and created.count("/") == 1:
+        await _warn_of_inherited_acl(shell, created)
     return CommandResult(notice=f"Created {created}", value=created)
+
+
+async def _warn_of_inherited_acl(shell: Shell, path: str) -> None:
+    """With zkstore.inheritAcl, a child of a closed root is neither open nor private, which nobody expects."""
+    with suppress(ClientError, RequestError):  # The create has succeeded.
+        if Acl(READ, "world", "anyone") in (await shell.client.get_acl(path))[0]:
+            shell.print_error(
+                f"warning: {on_a_line(path)} has inherited world:anyone:r, so other clients can read it and what you"
+                " create below it, but cannot write there. Name its users with setAcl"
+            )
 
 
 async def _get(shell: Shell, line: CommandLine) -> CommandResult:
