@@ -24,7 +24,7 @@ from zkstore.cli.init import main
 from zkstore.client import profile
 from zkstore.errors import DiskFullError
 from zkstore.model.acl import digest_id
-from zkstore.provisioning import certificates, changes, server_files, wheels
+from zkstore.provisioning import certificates, change_log, changes, server_files, wheels
 from zkstore.provisioning.inventory import Inventory
 from zkstore.server.config import loading
 
@@ -38,7 +38,7 @@ def files() -> dict[str, bytes]:
 
 def changed_since(before: dict[str, bytes]) -> set[str]:
     now = files()
-    return {Path(name).name for name in before if now[name] != before[name]}
+    return {Path(name).name for name in before if now[name] != before[name]} - {change_log.NAME}
 
 
 def release(version: str, backup_script: str = "#!/bin/sh\n", requires: str = "") -> dict[str, bytes]:
@@ -320,6 +320,15 @@ def test_all_folders_get_a_new_secret_or_password_or_none_does(
     for own in ENSEMBLE.glob("server-*"):
         assert (own / "secret").read_bytes() == files()["private/secret"]
         assert re.findall("superDigest=(.*)", (own / "zoo.cfg").read_text()) == [digest]
+
+
+@pytest.mark.parametrize("form", ['"{}"', "'{}'", "{}  # ours"])
+def test_settings_are_read_as_a_server_reads_them(init: Init, form: str) -> None:
+    init("zk1 zk2 zk3")
+    file = ENSEMBLE / "server-zk1/zoo.cfg"
+    file.write_text(re.sub(r"((?:superDigest|CrlFile|server\.3)=)(.*)", r"\1" + form.format(r"\2"), file.read_text()))
+    assert "warning" not in init("--replace zk3 zk4")
+    assert f"server.3={form.format('zk4:2888:3888')}\n" in file.read_text()
 
 
 def test_a_revocation_that_a_server_would_not_read_is_no_success(init: Init) -> None:

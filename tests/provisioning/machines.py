@@ -109,7 +109,7 @@ class Machine:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=DEADLINE_S,
+            timeout=3 * DEADLINE_S,  # A rollout waits for three hosts in turn.
             check=False,
         )
         return done.returncode, done.stdout

@@ -24,6 +24,27 @@ NEXT_RELEASE = f"{VERSION}.1"
 BUILD_NEXT_RELEASE = f"""
 sed 's/"{VERSION}"/"{NEXT_RELEASE}"/' /srv/zkstore/version.py > version.py
 sudo mount --bind version.py /srv/zkstore/version.py"""
+USE_BUSYBOX = """
+for each in sh awk cat chmod chown cmp cp cut date find grep head install ln ls mkdir mv paste rm sed sleep sync tail tr
+do
+    ln -s "$(command -v busybox)" /usr/local/bin/$each
+done"""
+HOLD_RESTART = r"""
+printf '%s\n' '#!/bin/sh' '[ $1 != restart ] || { echo restarting; read -r _; }' 'exec /usr/bin/systemctl "$@"' > held
+install held /usr/local/bin/systemctl"""
+PRESS_CTRL_C = """
+import contextlib, os, pty, signal
+child, terminal = pty.fork()
+if not child:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    os.execlp("sh", "sh", "ensemble/deploy.sh", "zk1", "zk2", "zk3")
+with contextlib.suppress(OSError):
+    for line in open(terminal):
+        print(line, end="")
+        if "restarting" in line:
+            os.write(terminal, b"\\x03\\n")
+exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+"""
 LOAD = """
 import contextlib, itertools, select, sys
 from zkstore.client import connect_blocking, read_profile
@@ -171,9 +192,10 @@ def test_six_commands_lead_from_a_clone_to_three_servers() -> None:
 def test_an_ensemble_lives_by_the_manual_and_loses_no_write_and_no_session(
     machines: dict[str, Machine], operator: Operator
 ) -> None:
-    require("/usr/share/zookeeper/bin/zkCli.sh", "openssl", "curl")
+    require("/usr/share/zookeeper/bin/zkCli.sh", "openssl", "curl", "busybox")
     zk1 = machines["zk1"]
     machines["zk2"].run("mkdir /var/lib/zkstore; mount -t tmpfs -o size=256M disk /var/lib/zkstore", "root")
+    machines["zk2"].run(USE_BUSYBOX, "root")
     started, status = operator.follow("Start the ensemble")
     assert outcomes(started) == "1: started, 2: started, 3: started"
     assert len(re.findall(r"^zk\d\S* +(?:leader|follower)", status, re.MULTILINE)) == 3
@@ -194,21 +216,25 @@ def test_an_ensemble_lives_by_the_manual_and_loses_no_write_and_no_session(
     assert ".zkb" in operator.follow("Check the backups")[0]
 
     with load(operator):
+        check_that_ctrl_c_stops_after_the_present_host(operator, zk1)
         (upgraded,) = operator.follow("Upgrade a service", "upgrade")
         assert (
-            outcomes(upgraded) == "1: restarted, 2: restarted, 3: restarted" and f"release: {NEXT_RELEASE}" in upgraded
+            outcomes(upgraded) == "2: restarted, 3: restarted, 1: restarted" and f"release: {NEXT_RELEASE}" in upgraded
         )
         check_that_a_bad_setting_leaves_the_server_up(operator, machines["zk2"])
         check_that_a_full_disk_is_seen(operator, machines["zk2"])
         operator.run("zkstore lead zk1:2281")  # The first server to restart must then hand over.
         machines["zk3"].power_off()
         check_that_a_renewal_goes_past_a_dead_host(operator)
-        assert outcomes(operator.follow("Replace a host")[0]).startswith("3: started, 1: restarted, 2: restarted")
+        operator.run("cp -r ensemble former; zkstore init --rotate secret password")
+        replaced = outcomes(operator.follow("Replace a host")[0])
+        assert replaced == "3: started, 1: restarted, 2: restarted, 3: restarted, 1: restarted, 2: restarted"
         await_voters(operator, "zk1", "zk2", "zk4")
         check_that_a_revoked_client_is_thrown_out(operator)
         check_that_the_old_secret_and_password_are_void(operator, zk1)
 
-    operator.run("zkstore shell set /shop ruined")
+    zk1.run("systemctl stop zkstore-backup.timer zkstore-backup", "root")  # The newest backup must lack the damage.
+    operator.run("zkstore shell set /shop ruined; rm before.zkb")
     operator.follow("Restore a service from a backup", "recovery", hosts="zk1 zk2 zk4")
     assert operator.run("zkstore shell get /shop") == "hello\n"
 
@@ -299,13 +325,22 @@ def check_that_a_revoked_client_is_thrown_out(operator: Operator) -> None:
 
 
 def check_that_the_old_secret_and_password_are_void(operator: Operator, zk1: Machine) -> None:
-    secret = operator.run("cp -r ensemble former; cat ensemble/private/secret")
-    assert outcomes(operator.follow("Change the secret and super's password")[0]).count("restarted") == 6
+    secret = operator.run("cat former/private/secret")
     assert zk1.run("cat /etc/zkstore/secret", "root") == operator.run("cat ensemble/private/secret") != secret
     operator.run("zkstore shell create /by-super")
     assert "Insufficient permission" in operator.attempt("zkstore shell --profile former/client-super create /other")[1]
     code, output = operator.attempt("sh former/deploy.sh")
-    assert code == 1 and "would let old keys in again" in output, output
+    assert code == 1 and "so no host was changed" in output, output
+    code, output = zk1.attempt("sudo sh server-zk1/install.sh --force")
+    assert code == 1 and "has a change that this folder lacks" in output, output
+
+
+def check_that_ctrl_c_stops_after_the_present_host(operator: Operator, zk1: Machine) -> None:
+    zk1.run(HOLD_RESTART, "root")
+    edit = "echo '# edited' | tee -a ensemble/server-*/zoo.cfg"
+    code, output = operator.attempt(f"{edit}; {PYTHON} -c {quote(PRESS_CTRL_C)}")
+    assert (code, outcomes(output)) == (1, "1: restarted") and "interrupted at zk1" in output, output
+    zk1.run("rm /usr/local/bin/systemctl", "root")
 
 
 @pytest.mark.long
@@ -344,6 +379,7 @@ def test_an_ensemble_goes_back_a_release_and_outlives_its_folder_and_two_hosts(
         assert machines["zk3"].run("zkstore --version") == f"zkstore {VERSION}\n"
         operator.follow("Change a setting")
         assert "bob" in operator.run("zkstore shell --profile ensemble/client-shop --auth sasl:bob:builder whoami")
+        assert outcomes(operator.follow("Change the secret and super's password")[0]).count("restarted") == 6
         operator.run("mv ensemble lost")
         for _, script in blocks_of("A lost ensemble folder", "recovery")[:2]:
             operator.run(script)

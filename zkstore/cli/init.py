@@ -129,7 +129,7 @@ def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
         yield f"Revoked the certificates of {', '.join(folder.revoked)}. That counts once the servers have the list."
     if is_new or options.recover:
         yield f"{folder.path} has the authority's key and super's password. Keep it to yourself, and keep a copy."
-    elif "private" in changed:
+    elif changed:
         yield f"Renew your copy of {folder.path}: an older one lacks this change."
     if is_new and inventory.has_plain_port:
         yield f"Port {PORT} has no TLS. Anybody who reaches it can list /, and use each znode whose ACL is open."

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import ConfigError, DirectoryUnusableError
-from zkstore.provisioning import certificates, client_files, keys, recovery, server_files, wheels
+from zkstore.provisioning import certificates, change_log, client_files, keys, recovery, server_files, wheels
 from zkstore.provisioning.changes import RESTORE, Changes, check_owner
 from zkstore.provisioning.inventory import PROGRAM, SUPER, Inventory, parse_host
 from zkstore.provisioning.server_files import CHECKSUMS_OF_0_5, INSTALLER
@@ -80,6 +80,7 @@ class Folder:
             self.inventory, self.former = (Inventory.from_json(files.text(_INVENTORY)) for _ in range(2))
         except ConfigError as error:
             raise DirectoryUnusableError(f"damaged: {error}", where=path / _INVENTORY, advice=RESTORE) from None
+        change_log.record_edits(files, list(map(server_folder, self.former.servers)))
         holders = [*map(server_folder, self.former.servers), *map(client_folder, self.former.clients)]
         self._keys = keys.Keys(files, lifetime, () if new is not None or recovers else holders)
         self.inventory.templates = self.inventory.templates or dict(CHECKSUMS_OF_0_5)
@@ -232,11 +233,14 @@ class Folder:
             names = inventory.certificate_names(list(inventory.servers))
             files.put(BROWSER, self._keys.authority.for_browsers(names, files.read(BROWSER)))
         self._keys.save()
+        if not inventory.namespace:
+            change_log.record_run(files, list(map(server_folder, inventory.servers)))
         files.pending.pop(_INVENTORY, None)  # It goes last, so that a run that is killed can be repeated.
         files.put(_INVENTORY, inventory.to_json())
         files.write()
         shown = (name for name in files.pending if "/" in name or name == BROWSER)
-        return list(dict.fromkeys(name.partition("/")[0] for name in shown if f"/{INSTALLER}" not in name))
+        unseen = (f"/{INSTALLER}", f"/{INSTALLER}~", f"/{change_log.NAME}")  # These alone are worth no rollout.
+        return list(dict.fromkeys(name.partition("/")[0] for name in shown if not name.endswith(unseen)))
 
     # --- clients ----------------------------------------------------------------------------------
 

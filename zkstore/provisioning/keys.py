@@ -48,12 +48,13 @@ class Keys:
 
     Attributes:
         renews: whether every certificate is issued again.
+        has_revoked: whether this run has revoked a certificate.
     """
 
     def __init__(self, files: Changes, lifetime: timedelta, holders: Collection[str]) -> None:
         self._files = files
         self.renews = False
-        self._has_revoked = False
+        self.has_revoked = False
         with files.parsing(AUTHORITY):
             self.authority = certificates.Authority(files.text(AUTHORITY).encode(), lifetime)
         self._issued = {folder: [_UNKNOWN] for folder in holders}
@@ -67,13 +68,6 @@ class Keys:
         for file in sorted([*files.path.glob("server-*/server.pem"), *files.path.glob("client-*/client.pem")]):
             with suppress(ValueError):  # `certify` reports it, if the file is still in use.
                 self._record(file.parent.name, file.read_bytes())
-
-    @property
-    def are_taken_back(self) -> bool:
-        """Whether this run makes a certificate, an authority, a secret or a password invalid."""
-        pending = self._files.pending
-        is_replaced = any(name in pending for name in (SECRET, LOGIN, FORMER_AUTHORITY))
-        return self._has_revoked or (is_replaced and (AUTHORITY not in pending or FORMER_AUTHORITY in pending))
 
     @property
     def credential(self) -> str:
@@ -150,7 +144,7 @@ class Keys:
     def _revoke(self, serials: set[int]) -> None:
         if not serials <= self.revoked:
             self.revoked |= serials
-            self._has_revoked = True
+            self.has_revoked = True
             self.revocation_list = self.authority.revocation_list(self.revoked)
 
     def _record(self, folder: str, pem: bytes) -> None:

@@ -13,6 +13,7 @@ from zkstore.client.connect_string import PORT, Address
 from zkstore.client.profile import FILE_NAME, TLS_PORT
 from zkstore.provisioning.inventory import Inventory
 from zkstore.server.config import properties
+from zkstore.server.config.value_cleanup import clean_value
 
 PEER_PORT: Final = 2888
 INSTALLER: Final = "install.sh"
@@ -29,7 +30,7 @@ CHECKSUMS_OF_0_5: Final = {
 }
 """That release did not record them."""
 _UNITS: Final = ("zkstore-backup", "zkstore.service", "zkstore-backup.service", "zkstore-backup.timer")
-_SERVER_LINE: Final = r"(?mi)^(?P<key>[ \t]*server\.(?P<id>\d+)[ \t=:]+)(?P<host>\[.*?\]|[^:\s]+)"
+_SERVER_LINE: Final = r"(?mi)^(?P<key>[ \t]*server\.(?P<id>\d+)[ \t=:]+[\"']?)(?P<host>\[.*?\]|[^:\s]+)"
 
 _ZOO_CFG: Final = """\
 # Add your own settings. `zkstore init` changes only the server lines, the founders and super's digest.
@@ -127,9 +128,9 @@ def _bin(inventory: Inventory) -> str:
 
 
 def value_in(zoo_cfg: str, name: str, key: str) -> str | None:
-    """Return a setting's value in the file of this `name`, or None. Raises ConfigError."""
+    """Return a setting's value as a server reads it from the file of this `name`, or None. Raises ConfigError."""
     found = [each.value for each in properties.parse(zoo_cfg, name) if each.key.lower().endswith(key.lower())]
-    return found[-1] if found else None
+    return clean_value(found[-1], may_have_comment=True).value if found else None
 
 
 def hosts_in(zoo_cfg: str, name: str) -> dict[int, str]:

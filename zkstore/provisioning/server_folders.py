@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
-from importlib import resources
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +20,9 @@ from zkstore.server.config import value_parsers
 KUBERNETES: Final = "kubernetes"
 KUBERNETES_SECRET: Final = f"{KUBERNETES}/secret.yaml"
 KUBERNETES_BOTH_SECRETS: Final = f"{KUBERNETES}/secret-first.yaml"
-_KEY_CHANGES: Final = "key-changes"
+_FORMER_SECRETS: Final = ".former-secrets"
+_FORMER_LIST: Final = ".former-crl.pem"
+"""The keys that running servers may still have, for hosts that must join them. deploy.sh deletes both files."""
 _FOUNDERS: Final = "zkstore.founders"
 _DIGEST: Final = "DigestAuthenticationProvider.superDigest"
 
@@ -77,9 +78,10 @@ class ServerFolders:
         shared = [
             name for name in files.names_in(first) if name.partition("/")[0] not in (WHEELS, "myid", "server.pem")
         ]
+        shared += [name for name in (_FORMER_SECRETS, _FORMER_LIST) if files.read(f"{first}/{name}")]
         edited = {name: files.read(f"{first}/{name}") for name in shared}
         units, installer = self.new_units or server_files.units(inventory), server_files.installer(inventory)
-        now = datetime.now(UTC)
+        unpacker = wheels.unpacker() if program else {}
         for host, number in inventory.servers.items():
             folder = server_folder(host)
             if host not in self._former.servers:
@@ -92,17 +94,25 @@ class ServerFolders:
                 files.put_if_missing(f"{folder}/{name}", text)
             for name, text in {**self.new_units, INSTALLER: installer}.items():
                 self._refresh(folder, name, text)
+            self._keep_former_keys(folder)
             self._put_server(folder, [host])
-            if self._keys.are_taken_back:  # install.sh refuses an older copy of the folder by this record.
-                files.put(f"{folder}/{_KEY_CHANGES}", files.text(f"{folder}/{_KEY_CHANGES}", "") + f"{now}\n")
             if program:
                 wheels.put(files, f"{folder}/{WHEELS}", program)
-                files.put(
-                    f"{folder}/{WHEELS}/unpack.py", resources.files(__package__).joinpath("unpack.py").read_bytes()
-                )
+                for name, content in unpacker.items():
+                    files.put(f"{folder}/{WHEELS}/{name}", content)
         for name, text in {**self.new_units, INSTALLER: installer}.items():
             inventory.templates[name] = server_files.checksum(text, inventory)
         self._put_deployer()
+
+    def _keep_former_keys(self, folder: str) -> None:
+        files = self._files
+        if self._keys.has_revoked and (lists := files.read(f"{folder}/{LISTS[1]}")):
+            files.put_if_missing(f"{folder}/{_FORMER_LIST}", lists)
+        if keys.SECRET in files.pending and keys.AUTHORITY not in files.pending:
+            name = f"{folder}/{_FORMER_SECRETS}"
+            with suppress(DirectoryUnusableError):  # A new secret is also the cure for a damaged one.
+                oldest, *later = *files.text(name, "").split(), *self._keys.secrets_in(f"{folder}/secret")
+                files.put(name, "\n".join([oldest, *later[-2:], ""]))  # A handshake has room for four secrets.
 
     def _refresh(self, folder: str, name: str, text: str) -> None:
         """Replace a unit or a script that was not edited. deploy.sh needs this release's installer in any case."""

@@ -3,12 +3,14 @@
     python3 unpack.py RELEASES
 
 Each set of wheels becomes a virtual environment of its own below RELEASES, so a running server keeps its files. This
-prints that directory. It exits with 3 if the wheels are for another Python or machine. It imports no part of zkstore.
+prints that directory. It exits with 3 if the wheels are for another Python or machine. It imports no part of zkstore,
+and finds the library `packaging` in a zip file beside it.
 """
 
 from __future__ import annotations
 
 import compileall
+import email
 import hashlib
 import platform
 import re
@@ -16,11 +18,20 @@ import shutil
 import subprocess
 import sys
 import sysconfig
-import venv
 import zipfile
-from collections.abc import Iterable
+import zlib
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
+
+if __name__ == "__main__":
+    sys.path.insert(0, str(Path(__file__).with_name("packaging.zip")))
+
+from packaging.specifiers import SpecifierSet
+from packaging.tags import Tag, sys_tags
+from packaging.utils import BuildTag, parse_wheel_filename
+from packaging.version import Version
 
 _DOES_NOT_FIT: Final = 3
 _MAIN: Final = "from zkstore.cli.main import main\n\nraise SystemExit(main())\n"
@@ -32,74 +43,89 @@ class Wheel(NamedTuple):
 
     file_name: str
     package: str
-    version: str
-    pythons: list[str]
-    abi: str
-    platforms: list[str]
+    version: Version
+    build: BuildTag
+    tags: frozenset[Tag]
 
     @classmethod
     def named(cls, file_name: str) -> Wheel:
         """Parse a file name. Raises ValueError."""
-        package, version, *_, pythons, abi, platforms = file_name.removesuffix(".whl").split("-")
-        return cls(file_name, package.lower(), version, pythons.split("."), abi, platforms.split("."))
-
-    def fits(self) -> bool:
-        """Return whether this Python can use the wheel."""
-        minor = sys.version_info.minor
-        if self.abi == "abi3":
-            is_for_python = not sys.abiflags and any(f"cp3{each}" in self.pythons for each in range(minor + 1))
-        elif self.abi == "none":
-            is_for_python = not {"py3", f"py3{minor}", f"cp3{minor}"}.isdisjoint(self.pythons)
-        else:
-            is_for_python = self.abi == f"cp3{minor}{sys.abiflags}"
-        return is_for_python and any(map(_is_this_platform, self.platforms))
+        return cls(file_name, *parse_wheel_filename(file_name))
 
 
-def _is_this_platform(tag: str) -> bool:
-    found = re.fullmatch(rf"(many|musl|)linux(?:_(\d+_\d+)|\d*)_{platform.machine()}", tag)
-    if found is None:
-        return tag == "any"
-    library, version = platform.libc_ver()
-    if found[1] == "many":
-        return library == "glibc" and _numbers(found[2] or "") <= _numbers(version)
-    return found[1] != "musl" or library != "glibc"
-
-
-def _numbers(version: str) -> list[int]:
-    return [int(each) for each in re.findall(r"\d+", version)]
-
-
-def choose(wheels: Iterable[Wheel]) -> tuple[list[Wheel], list[Wheel]]:
+def choose(folder: Path, supported: Iterable[Tag]) -> tuple[list[Wheel], list[Wheel]]:
     """Return the best wheel of each package that has one for this Python, and a wheel of each other package."""
-    ranked = sorted(wheels, key=lambda each: (each.fits(), _numbers(each.version), each.abi != "none", each.file_name))
+    by_tag = {tag: rank for rank, tag in enumerate(reversed(list(supported)), 1)}
+    ranks = {
+        wheel: max(by_tag.get(tag, 0) for tag in wheel.tags) if _takes_this_python(folder / wheel.file_name) else 0
+        for wheel in (Wheel.named(file.name) for file in sorted(folder.glob("[!.]*.whl")))
+    }
+    ranked = sorted(ranks, key=lambda each: (ranks[each] > 0, each.version, ranks[each], each.build))
     best = sorted({each.package: each for each in ranked}.values())
-    return [each for each in best if each.fits()], [each for each in best if not each.fits()]
+    return [each for each in best if ranks[each]], [each for each in best if not ranks[each]]
+
+
+@contextmanager
+def _opened(file: Path) -> Iterator[zipfile.ZipFile]:
+    try:
+        with zipfile.ZipFile(file) as archive:
+            yield archive
+    except (zipfile.BadZipFile, EOFError, zlib.error) as error:
+        raise SystemExit(f"{file.name} is damaged ({error}); copy the folder again") from None
+
+
+def _takes_this_python(file: Path) -> bool:
+    with _opened(file) as archive:
+        names = [name for name in archive.namelist() if re.fullmatch(r"[^/]+-info/METADATA", name)]
+        wanted = email.message_from_bytes(b"".join(map(archive.read, names))).get("Requires-Python", "")
+    with suppress(ValueError):  # pip also ignores a malformed requirement.
+        return ".".join(map(str, sys.version_info[:3])) in SpecifierSet(wanted)
+    return True
+
+
+def _link_python(home: Path) -> None:
+    """Make `home` a virtual environment of this very Python. An upgrade of the system points python3 at another."""
+    python, link, draft = Path(sys.executable).resolve(), home / "bin/python", home / "bin/python.part"
+    if not link.is_symlink() or link.readlink() != python:
+        link.parent.mkdir(parents=True, exist_ok=True)
+        (home / "pyvenv.cfg").write_text(f"home = {python.parent}\ninclude-system-site-packages = false\n")
+        draft.unlink(missing_ok=True)
+        draft.symlink_to(python)
+        draft.replace(link)
+
+
+def _why_not_running(home: Path) -> str:
+    trial = subprocess.run([home / "bin/python", "-I", "-c", _TRY], capture_output=True, text=True, check=False)
+    return (trial.stderr.strip().rpartition("\n")[2] or "it crashes") if trial.returncode else ""
 
 
 def _install(files: list[Path], home: Path) -> None:
-    venv.create(home, clear=True, symlinks=True)
-    libraries = Path(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
-    for file in files:
-        try:
-            with zipfile.ZipFile(file) as archive:
+    """A server may be running from `home`, so only a release that works replaces it."""
+    draft = home.with_name(f"{home.name}.part")
+    shutil.rmtree(draft, ignore_errors=True)
+    try:
+        _link_python(draft)
+        libraries = Path(sysconfig.get_path("purelib", "venv", {"base": str(draft)}))
+        for file in files:
+            with _opened(file) as archive:
                 archive.extractall(libraries)
-        except (zipfile.BadZipFile, EOFError) as error:
-            raise SystemExit(f"{file.name} is damaged ({error}); copy the folder again") from None
-    # The service cannot write bytecode. The trial run writes that of the libraries which it needs.
-    compileall.compile_dir(libraries / "zkstore", quiet=2)
-    python = home / "bin/python"
-    trial = subprocess.run([python, "-I", "-c", _TRY], capture_output=True, text=True, check=False)
-    if trial.returncode:
-        raise SystemExit(f"the program does not run: {trial.stderr.strip().rpartition(chr(10))[2] or 'it crashes'}")
-    subprocess.run(["sync", "--file-system", home], check=True)
-    command = home / "bin/zkstore"  # It comes last, and so marks a complete release.
-    command.write_text(f"#!{python}\n{_MAIN}")
-    command.chmod(0o755)
+        # The service cannot write bytecode. The trial run writes that of the libraries which it needs.
+        compileall.compile_dir(libraries / "zkstore", quiet=2)
+        if why := _why_not_running(draft):
+            raise SystemExit(f"the program does not run: {why}")
+        (draft / "bin/zkstore").write_text(f"#!{home}/bin/python\n{_MAIN}")
+        (draft / "bin/zkstore").chmod(0o755)
+        subprocess.run(["sync", "-f", draft], check=True)
+        shutil.rmtree(home, ignore_errors=True)
+        draft.rename(home)
+        subprocess.run(["sync", home.parent], check=True)
+    finally:
+        shutil.rmtree(draft, ignore_errors=True)
 
 
 def _main(releases: Path) -> int:
     folder = Path(__file__).parent
-    chosen, unfit = choose(Wheel.named(file.name) for file in folder.glob("[!.]*.whl"))
+    chosen, unfit = choose(folder, sys_tags())
     if unfit:
         machine = f"Python {platform.python_version()} on {platform.machine()} with {' '.join(platform.libc_ver())}"
         sys.stderr.write(f"{machine} cannot use {', '.join(each.file_name for each in unfit)}\n")
@@ -108,15 +134,13 @@ def _main(releases: Path) -> int:
     digest = hashlib.sha256(str(sys.version_info[:2]).encode())
     for file in files:
         digest.update(file.read_bytes())
-    version = "".join(each.version for each in chosen if each.package == "zkstore")
+    version = "".join(str(each.version) for each in chosen if each.package == "zkstore")
     home = releases / f"{version}-{digest.hexdigest()[:12]}"
     command = home / "bin/zkstore"
-    if not (command.exists() and command.stat().st_size and command.with_name("python").exists()):
-        try:
-            _install(files, home)
-        except BaseException:
-            shutil.rmtree(home, ignore_errors=True)
-            raise
+    if is_complete := command.exists() and command.stat().st_size:
+        _link_python(home)
+    if not is_complete or _why_not_running(home):
+        _install(files, home)
     sys.stdout.write(f"{home}\n")
     return 0
 
@@ -124,5 +148,5 @@ def _main(releases: Path) -> int:
 if __name__ == "__main__":
     try:
         sys.exit(_main(Path(sys.argv[1])))
-    except OSError as failure:
+    except (OSError, ValueError) as failure:
         sys.exit(f"{sys.argv[1]}: {failure}")

@@ -16,6 +16,8 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final, TypeAlias
 
+import packaging
+
 from zkstore import native
 from zkstore.errors import ConfigError
 from zkstore.provisioning.changes import Changes
@@ -62,7 +64,7 @@ def read(folder: Path) -> Wheels:
         except (ValueError, EOFError, zipfile.BadZipFile, zlib.error):
             raise ConfigError(f"{folder / name} is damaged, or no wheel. {HOW_TO_BUILD}") from None
         needed.update(map(_normal, re.findall(r"^Requires-Dist: *([\w.-]+)[^;\n]*$", text, re.MULTILINE)))
-    versions = sorted({each.version for each in _own(wheels)})
+    versions = sorted({str(each.version) for each in _own(wheels)})
     if len(versions) != 1:
         found = f"zkstore {' and '.join(versions)}; keep one release" if versions else "no wheel of zkstore"
         raise ConfigError(f"{folder} has {found}. {HOW_TO_BUILD}")
@@ -84,16 +86,25 @@ def put(files: Changes, folder: str, wheels: Wheels) -> None:
         files.put(f"{folder}/{name}", wheels.get(name))
 
 
+def unpacker() -> dict[str, bytes]:
+    """Return the files that install wheels on a host. The wheels of an older release lack the library for that."""
+    library, packed = Path(packaging.__file__).parent, io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as archive:
+        for file in sorted(library.rglob("*.py")):
+            archive.writestr(zipfile.ZipInfo(f"packaging/{file.relative_to(library)}"), file.read_bytes())
+    return {"unpack.py": Path(__file__).with_name("unpack.py").read_bytes(), "packaging.zip": packed.getvalue()}
+
+
 def describe(wheels: Wheels) -> str:
     """Return the release, the hosts that it fits, and whether it is the fast build."""
-    parsed = [Wheel.named(name) for name in wheels]
-    pythons = sorted({f"3.{each.abi[3:]}" for each in parsed if each.abi.startswith("cp3")})
-    tags = " ".join(tag for each in parsed for tag in each.platforms)
-    machines = sorted(set(re.findall(r"linux\d*(?:_\d+)*_(\w+)", tags)))
+    tags = {tag for name in wheels for tag in Wheel.named(name).tags}
+    pythons = sorted({f"3.{each.abi[3:]}" for each in tags if each.abi.startswith("cp3")})
+    platforms = " ".join(each.platform for each in tags)
+    machines = sorted(set(re.findall(r"linux\d*(?:_\d+)*_(\w+)", platforms)))
     own = _own(wheels)
     fits = f" for Python {' or '.join(pythons)} on {' or '.join(machines)}" if pythons and machines else ""
     slow = "in Python alone, which is slower: it was built without the C extension (`zkstore manual configuration`)"
-    speed = slow if any(each.abi == "none" for each in own) else "with the C extension"
+    speed = slow if any(tag.abi == "none" for each in own for tag in each.tags) else "with the C extension"
     return f"zkstore {own[0].version}{fits}, {speed}"
 
 
@@ -132,7 +143,7 @@ def _libraries(own: metadata.Distribution) -> Iterator[metadata.Distribution]:
 
 
 def _pack_library(library: metadata.Distribution) -> tuple[str, bytes]:
-    tags = re.findall(r"^Tag: *(\w+)-(\w+)-([\w.]+)", library.read_text("WHEEL") or "", re.MULTILINE)
+    tags = re.findall(r"^Tag: *([\w.]+)-([\w.]+)-([\w.]+)", library.read_text("WHEEL") or "", re.MULTILINE)
     listed = [row[0] for row in csv.reader((library.read_text("RECORD") or "").splitlines()) if row]
     if not tags or not listed or library.read_text("INSTALLER") in ("conda", "conda\n", "rpm\n"):
         raise LookupError(f"{library.name} was not installed from a wheel")  # It may need other packages' C libraries.

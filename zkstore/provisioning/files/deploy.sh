@@ -1,10 +1,11 @@
 #!/bin/sh
 # Installs each server's folder on its host, one host at a time, by ssh and sudo. `zkstore init` replaces this script.
 #
-#   deploy.sh [--force] [HOST...]
+#   deploy.sh [--force] [--accept-older] [HOST...]
 #
-# It goes on past a host that it cannot reach, and stops at one that fails. Either way it exits with 1, and you can run it
-# again. --force goes to install.sh. Set users, keys and ports in ~/.ssh/config.
+# It goes on past a host that it cannot reach, and stops at one that fails. After Ctrl-C, it finishes a restart that has
+# begun, and stops. In all three cases it exits with 1, and you can run it again. The options go to install.sh. Set users,
+# keys and ports in ~/.ssh/config.
 set -u
 cd "$(dirname "$0")" || exit 1
 all='@HOSTS@'
@@ -13,8 +14,49 @@ patience='-o ConnectTimeout=10 -o ServerAliveInterval=10'
 copy=.zkstore-deploy
 
 fail() {
-    echo "deploy.sh: $*" >&2
+    echo "deploy.sh: $*${left:+. Delete ~/$copy on$left}" >&2
     exit 1
+}
+
+stop() { fail "interrupted${host:+ at $host}; run this again to go on, or undo the change first"; }
+
+count() { echo $#; }
+
+is_in() { case " $2 " in *" $1 "*) ;; *) return 1 ;; esac }
+
+# Gives edits their number. `zkstore init` numbers its own changes, and computes the same checksum.
+record_edits() {
+    folders=$(printf 'server-%s ' $all) logs=$(printf 'server-%s/key-changes ' $all)
+    for log in $logs; do [ -s $log ] || fail "$PWD/$log is missing or empty; copy that of another server"; done
+    command -v sha256sum > /dev/null && sha256=sha256sum || sha256='shasum -a 256'
+    sum=$(find -H $folders ! -path '*/.*' ! -name '*~' | LC_ALL=C sort | while IFS= read -r file; do
+        [ ! -f "$file" ] || [ "${file#*/}" = key-changes ] || { printf '%s\n' "$file" && cat "$file"; }
+    done | $sha256 | cut -c 1-16)
+    [ -n "$sum" ] || fail "this machine needs sha256sum or shasum"
+    for log in $logs; do tail -n 1 $log; done | grep -v " $sum " > /dev/null || return 0
+    number=$(awk 'FNR > most { most = FNR } END { print most + 1 }' $logs)
+    for log in $logs; do echo "$number $sum edits" >> $log || fail "your edits cannot be recorded in $PWD/$log"; done
+    echo "Your edits are change $number. Renew your copy of this folder."
+}
+
+# Asks all hosts for their last change before any gets its folder: a new host, or one that was down, would take an older one.
+# Such hosts go first, because the others may not be able to restart without them.
+survey() {
+    ranks=
+    for each in $all; do
+        said=$(ssh -n $patience "$each" "sh -c 'test -e /etc/zkstore && echo has-zkstore \`cat /etc/zkstore-change 2> /dev/null\`'")
+        [ $? != 255 ] || { down="$down $each" said=; }
+        last=$(printf '%s\n' "$said" | sed -n 's/.*has-zkstore \([0-9][0-9]* [0-9A-Za-z :.+-]*\)$/\1/p')
+        [ -z "$last" ] || is_in --accept-older "$options" || grep -qF -e "$last" "server-$each/key-changes" ||
+            fail "$each has change ${last%% *} (${last#* * }), which this folder lacks, so no host was changed. Repeat your" \
+                "change in the newest copy of that ensemble's folder. If that copy is lost, see \`zkstore manual service\`"
+        case $said in
+        *has-zkstore*) rank=${last%% *} ;;
+        *) empty="$empty $each" && is_in "$each" "$late" && rank=999999999 || rank=-1 ;;
+        esac
+        ranks="$ranks ${rank:-0},$(count $ranks),$each"
+    done
+    hosts=${hosts:-$(printf '%s\n' $ranks | LC_ALL=C sort -t, -k1,1n -k2,2n | cut -d, -f3)}
 }
 
 # The copy has the server's key and the ensemble's secret.
@@ -28,16 +70,20 @@ install_on() {
     *:*) target="[$host]" ;;
     *) target=$host ;;
     esac
-    ssh -n $patience "$host" "rm -rf $copy" || return
+    ! is_in "$host" "$down" || return 255
     # While an old server is missing, new ones must not become a majority: up to 0.6.0, they begin with an empty tree.
-    case "${missed:+ $late }" in
-    *" $host "*) ssh -n $patience "$host" test -e /etc/zkstore || return 255 ;;
-    esac
+    if [ -n "$missed" ] && is_in "$host" "$late" && is_in "$host" "$empty"; then return 255; fi
+    # scp 9 cannot create its target on RHEL 8, and a minimal RHEL has no tar.
+    ssh -n $patience "$host" "rm -rf $copy && mkdir -m 700 $copy $copy/server-$host" || return
     if ! scp -qrp $patience "./server-$host" "$target:$copy"; then
         remove_copy
         return 1
     fi
-    ssh $terminal $patience "$host" "sh -c 'trap \"rm -rf $copy\" EXIT; trap \"exit 1\" HUP INT TERM; sudo sh $copy/install.sh $*'"
+    (
+        [ -n "$terminal" ] || trap '' INT # Only with a terminal does ssh pass Ctrl-C on. Otherwise it would hang up.
+        exec ssh $terminal $patience "$host" \
+            "exec sh -c 'trap \"rm -rf $copy\" EXIT; trap \"exit 130\" HUP INT TERM; sudo sh $copy/server-$host/install.sh $*'"
+    )
     code=$?
     [ $code = 255 ] || return $code
     remove_copy
@@ -46,35 +92,36 @@ install_on() {
 
 round() {
     for host in $hosts; do
-        install_on "$1" $force
+        install_on "$1" $options
         case $? in
         0) reached="$reached $host" ;;
         3) reached="$reached $host" unfinished="$unfinished $host" ;;
+        130) stop ;;
         255) missed="$missed $host" ;;
-        *) fail "stopped at $host; correct that, and run this again${left:+. Delete ~/$copy on$left}" ;;
+        *) fail "stopped at $host; correct that, and run this again" ;;
         esac
     done
 }
 
-count() { echo $#; }
-
-force= hosts= reached= missed= unfinished= left= host= terminal=
+options= hosts= down= empty= reached= missed= unfinished= left= host= terminal=
 [ ! -t 0 ] || terminal=-t # sudo may ask for a password.
 for word; do
     case "$word, $all " in
-    --force,*) force=--force ;;
-    "$word,"*" $word "*) hosts="$hosts $word" ;;
-    *) fail "$word is none of the hosts $all; the only option is --force" ;;
+    --force,* | --accept-older,*) options="$options $word" ;;
+    "$word,"*" $word "*) is_in "$word" "$hosts" || hosts="$hosts $word" ;;
+    *) fail "$word is none of the hosts $all; the options are --force and --accept-older" ;;
     esac
 done
-hosts=${hosts:-$all}
-trap '[ -z "$host" ] || remove_copy; fail "interrupted; run this again${left:+. Delete ~/$copy on$left}"' HUP INT TERM
+trap '[ -z "$host" ] || remove_copy; stop' HUP INT TERM
 
+record_edits
+survey
 round --first
-if [ -n "$unfinished" ]; then
-    [ "$(count $hosts)" = "$(count $all)" ] && [ $((2 * $(count $reached))) -gt "$(count $all)" ] ||
-        fail "the former keys are still valid, because only$reached got the new ones; run this again for all hosts"
+if [ "$(count $hosts)" = "$(count $all)" ] && [ $((2 * $(count $reached))) -gt "$(count $all)" ]; then
+    rm -f server-*/.former-secrets server-*/.former-crl.pem # A majority has the new keys.
     hosts=$unfinished
     round --second
+elif [ -n "$unfinished" ]; then
+    fail "the former keys are still valid, because only$reached got the new ones; run this again for all hosts"
 fi
 [ -z "$missed" ] || fail "skipped:$missed. Run this again when all can be reached, or use \`zkstore init --replace OLD NEW\`"

@@ -6,9 +6,12 @@
 # A running server must not shut out the others before they have their new folders. So it goes on accepting the former
 # secret and revoked servers until a second round.
 #
-#   --first    exit with 3 if a second round is needed
-#   --second   the second round, once every host has had its folder
-#   --force    go on even if the settings fail their check, the ensemble would pause, or the keys are older than the host's
+#   --first          exit with 3 if a second round is needed
+#   --second         the second round, once every host has had its folder
+#   --force          go on even if the settings fail their check, or the ensemble would pause
+#   --accept-older   go on even if this folder lacks a change that the host has, and so undo that change
+#
+# After Ctrl-C it finishes a restart that has begun, and exits with 130. It uses only what GNU, uutils and busybox share.
 set -eu
 umask 077
 users_path=$PATH
@@ -18,6 +21,7 @@ program=@BIN@/zkstore
 releases=/opt/zkstore/releases
 conf=/etc/zkstore
 data=/var/lib/zkstore
+last_change=/etc/zkstore-change # deploy.sh reads it without sudo.
 originals=$conf/.installed
 new=$conf/.new
 former=$conf/.former
@@ -49,13 +53,36 @@ is_new() { [ ! -e "$(place_of "$1")" ] || ! cmp -s "$new/$1" "$originals/$1"; }
 
 is_serving() { systemctl is-active -q zkstore && systemctl show -p StatusText zkstore | grep -q =serving; }
 
-as_server() { (cd / && runuser -u zkstore -- env -i "$@"); }
+has() { command -v "$1" > /dev/null; }
+
+runs() { env -i "$1" --version > /dev/null 2>&1; }
+
+as_server() (
+    cd /
+    ! has runuser || exec runuser -u zkstore -- env -i "$@"
+    exec su -s /bin/sh -c 'exec env -i "$@"' -- zkstore sh "$@"
+)
+
+add_user() {
+    if has useradd; then
+        useradd --system --user-group --home-dir $data --shell /usr/sbin/nologin zkstore
+    else
+        echo "u zkstore - - $data" | systemd-sysusers -
+    fi
+}
 
 server_lines() { tr -d ' \t\r' < "$1" | grep '^server\.[0-9]' || true; }
 
 ids() { sed 's/^server\.\([0-9]*\).*/\1/'; }
 
-secrets_in() { sed 's/[,[:space:]]/\n/g' "$@" | awk 'NF && !seen[$0]++'; }
+secrets_in() { awk '{ gsub(/[,\r]/, " "); for (n = 1; n <= NF; n++) if (!seen[$n]++) print $n }' "$@"; }
+
+# put MODE OWNER FILE writes its input there. `install -D` is not portable: its parents' modes differ.
+put() {
+    (umask 022 && mkdir -p "$(dirname "$3")") && rm -f "$3" && cat > "$3" && chown "$2" "$3" && chmod "$1" "$3"
+}
+
+make_directory() { mkdir -p "$3" && chown "$2" "$3" && chmod "$1" "$3"; }
 
 # Replaces a file at once, and durably.
 move_in() {
@@ -63,15 +90,18 @@ move_in() {
 }
 
 check_host() {
-    for file in zoo.cfg secret ca.pem server.pem myid zkstore.service zkstore-backup.service zkstore-backup.timer; do
+    for file in zoo.cfg secret ca.pem server.pem myid key-changes zkstore.service zkstore-backup.service zkstore-backup.timer; do
         [ -s "$file" ] || refuse "$PWD/$file is missing or empty; copy the whole folder"
     done
-    [ ! -e $conf/ca.pem ] || grep -qF -e "$(sed -n '2s/\r*$//p' $conf/ca.pem)" ca.pem ||
+    [ ! -e $conf/ca.pem ] || grep -qF -e "$(sed -n 2p $conf/ca.pem | tr -d '\r')" ca.pem ||
         refuse "$conf belongs to another ensemble, whose ca.pem differs; use that ensemble's folder. If it is lost," \
             "see \`zkstore manual recovery\`"
-    [ ! -s $conf/key-changes ] || [ -n "$force" ] || grep -qsF -e "$(tail -n 1 $conf/key-changes | tr -d '\r')" key-changes ||
-        refuse "this folder lacks the change of keys of $(tail -n 1 $conf/key-changes), so it would let old keys in again." \
-            "Deploy from the newest copy of the ensemble's folder, or add --force"
+    if [ -s $conf/key-changes ] && [ -z "$accepts_older" ]; then
+        last=$(tail -n 1 $conf/key-changes | tr -d '\r')
+        grep -qF -e "$last" key-changes ||
+            refuse "this host has a change that this folder lacks, and would undo ($last). Repeat your change in the newest" \
+                "copy of the ensemble's folder. If that copy is lost, see \`zkstore manual service\`"
+    fi
     if [ -e $data/myid ]; then
         [ "$(cat $data/myid)" = "$id" ] ||
             refuse "$data holds server $(cat $data/myid), but this is the folder of server $id; copy this host's own"
@@ -79,9 +109,10 @@ check_host() {
         refuse "$data holds another server's data; stop that server, and move its data away"
     fi
     if [ -e $data/format ]; then
-        foreign=$(find $data/ \( -name lost+found -o -name 'former-*' \) -prune -o -printf '%p belongs to %u\n' |
-            grep -v ' zkstore$' | head -n 1)
-        [ -z "$foreign" ] || refuse "$foreign, but the server runs as zkstore; if this is its data, give all of it to that user"
+        user=$(id -u zkstore 2> /dev/null) && foreign=$(find $data/ \( -name lost+found -o -name 'former-*' \) -prune \
+            -o ! -user "$user" -print | head -n 1) || foreign=$data/
+        [ -z "$foreign" ] || refuse "$foreign belongs to $(ls -ld "$foreign" | awk '{ print $3 }'), but the server runs as" \
+            "zkstore; if this is its data, give all of it to that user"
     fi
 }
 
@@ -89,7 +120,8 @@ check_host() {
 unpack_program() {
     new_program=$program
     if [ ! -d wheels ]; then
-        [ -x $program ] || refuse "$program is missing; install zkstore there, or let \`zkstore init --upgrade\` add it to this folder"
+        runs $program ||
+            refuse "$program is missing or does not run; install zkstore there, or let \`zkstore init --upgrade\` add it to this folder"
         return
     fi
     code=3
@@ -106,6 +138,7 @@ unpack_program() {
         "\`zkstore init --wheels\`"
     [ $code = 0 ] || refuse "the wheels cannot be installed: $(tail -n 1 $new/.complaint)"
     new_program=$release/bin/zkstore
+    make_directory 755 root "$(dirname $program)"
     cp "$new_program" $new/.program
     files=.program$nl$files
 }
@@ -113,7 +146,7 @@ unpack_program() {
 # Makes $new what $conf will be.
 stage_files() {
     for file in $files; do
-        [ "$file" = .program ] || install -D -m 640 -g zkstore "./$file" "$new/$file"
+        [ "$file" = .program ] || put 640 root:zkstore "$new/$file" < "./$file"
     done
     [ "$round" != --second ] && [ -e $conf/zoo.cfg ] && [ "$(server_lines $conf/zoo.cfg | wc -l)" -gt 1 ] || return 0
     if [ -e $conf/secret ] && is_new secret && [ "$(secrets_in secret $conf/secret)" != "$(secrets_in secret)" ]; then
@@ -125,6 +158,20 @@ stage_files() {
     [ -e $conf/quorum-crl.pem ] && list=$conf/quorum-crl.pem || list=.empty-crl.pem
     if [ -e quorum-crl.pem ] && [ -e $list ] && is_new quorum-crl.pem && ! cmp -s quorum-crl.pem $list; then
         cat $list > $new/quorum-crl.pem
+        is_unfinished=yes
+    fi
+}
+
+# A new host, or one that was down, must join servers that still have the former keys, or they could not restart.
+stage_former_keys() {
+    [ "$round" = --first ] && [ -z "$was_serving" ] && [ "$(server_lines zoo.cfg | wc -l)" -gt 1 ] || return 0
+    if [ -e .former-secrets ]; then
+        secrets_in $new/secret .former-secrets | head -n 4 | put 640 root:zkstore $new/.secret
+        mv $new/.secret $new/secret
+        is_unfinished=yes
+    fi
+    if [ -e .former-crl.pem ] && [ -e quorum-crl.pem ] && [ ! -e $conf/zoo.cfg ]; then
+        cat .former-crl.pem > $new/quorum-crl.pem
         is_unfinished=yes
     fi
 }
@@ -148,11 +195,11 @@ check_files() {
 # The new program reads the new files, as the server's user, while the server still runs.
 check_settings() {
     [ -n "$action" ] && [ -z "$force" ] || return 0
-    for file in $(cd $conf && find . -mindepth 1 -name '.*' -prune -o ! -type d -printf '%P\n'); do
+    for file in $(cd $conf && find . -name '.?*' -prune -o ! -type d -print | cut -c 3-); do
         [ -e "$new/$file" ] || { mkdir -p "$(dirname "$new/$file")" && ln -s "$conf/$file" "$new/$file"; }
     done
-    sed "s,$conf/,$new/,g" zoo.cfg | install -m 640 -g zkstore /dev/stdin $new/.zoo.cfg
-    find $new -type d -exec chmod 750 {} + -exec chgrp zkstore {} +
+    sed "s,$conf/,$new/,g" zoo.cfg | put 640 root:zkstore $new/.zoo.cfg
+    for each in $(find $new -type d); do make_directory 750 root:zkstore "$each"; done
     code=0
     said=$(as_server "$new_program" serve $new/.zoo.cfg --my-id "$id" --check 2>&1 > /dev/null) || code=$?
     said=$(printf %s "$said" | sed "s,$new/\.zoo,zoo,g; s,$new/,$conf/,g")
@@ -176,7 +223,7 @@ has_no_leader() {
 
 check_majority() {
     [ "$action" = restart ] && [ -n "$was_serving" ] || return 0
-    [ -x $program ] && ask=$program || ask=$new_program
+    runs $program && ask=$program || ask=$new_program
     lines=$(server_lines zoo.cfg)
     # Fewer than three servers cannot restart without a pause.
     if [ -n "$force" ] || [ "$(server_lines $conf/zoo.cfg | wc -l)" -lt 3 ] || [ "$(echo "$lines" | wc -l)" -lt 3 ]; then
@@ -190,20 +237,25 @@ check_majority() {
     if [ -n "$moved" ] && ! env -i "$ask" status --ok-to-stop "$id" > /dev/null 2>&1; then
         env -i "$ask" lead "$(echo "$staying" | grep -vx "$id" | head -n 1)" || true
     fi
-    ! env -i "$ask" status --ok-to-stop "$id" --wait 1m || return 0
+    if said=$(env -i "$ask" status --ok-to-stop "$id" --wait 1m); then
+        printf '%s\n' "${said##*"$nl"}" # The lines before the verdict describe the half-done rollout as faults.
+        return 0
+    fi
+    printf '%s\n' "$said"
     ! has_no_leader || return 0
     # If only servers that leave are missing, no wait would help.
     if [ -n "$leaving" ] && env -i "$ask" status --ok-to-stop "$leaving" > /dev/null 2>&1; then
         say "server $leaving cannot stand in, so writes pause during this restart"
         return 0
     fi
-    refuse "a restart of this server could stop the ensemble. Run this again when the others are in sync. If one is" \
-        "gone for good, use \`zkstore init --replace OLD NEW\`. To accept the pause, add --force"
+    refuse "a restart of this server could stop the ensemble. Run this again when the others are in sync. If this" \
+        "folder mends one, deploy to that host first. If one is gone for good, use \`zkstore init --replace OLD NEW\`." \
+        "To accept the pause, add --force"
 }
 
 copy_files() {
-    install -d -m 700 -o zkstore -g zkstore $data
-    [ -e $data/myid ] || install -m 600 -o zkstore -g zkstore myid $data/myid
+    make_directory 700 zkstore:zkstore $data
+    [ -e $data/myid ] || put 600 zkstore:zkstore $data/myid < myid
     for file in $changed; do
         place=$(place_of "$file")
         mkdir -p "$(dirname "$former/files/$file")" "$(dirname "$originals/$file")"
@@ -219,7 +271,7 @@ copy_files() {
         *.service | *.timer) mode=644 group=root ;;
         *) mode=640 group=zkstore ;;
         esac
-        install -D -m $mode -g $group "$new/$file" "$place.part"
+        put $mode root:$group "$place.part" < "$new/$file"
         move_in "$place"
     done
 }
@@ -239,11 +291,12 @@ restore_files() {
 # The next host may restart only once this one is back, or the ensemble could lose its majority.
 comes_up() {
     systemctl daemon-reload
+    [ -z "$action" ] || systemctl reset-failed zkstore 2> /dev/null || true # It may have hit its limit of starts.
     [ -z "$action" ] || systemctl "$action" zkstore || return 1
     deadline=$(($(date +%s) + 300))
     until [ -z "$was_serving" ] || is_serving; do
         systemctl is-active -q zkstore && [ "$(date +%s)" -lt $deadline ] || return 1
-        sleep 0.2
+        sleep 0.2 2> /dev/null || sleep 1
     done
 }
 
@@ -254,18 +307,20 @@ go_back() {
         fail "the server does not start; correct that, and run this again"
     fi
     restore_files || fail "the server does not come up, and the former files cannot be copied back from $former/files"
-    systemctl reset-failed zkstore || true
     comes_up || fail "the server does not come up, neither with the former files, which are back; see \`journalctl -u zkstore\`"
     fail "the server did not come up with this folder, so it runs with its former program and files again"
 }
 
 keep_files() {
     for file in $changed; do cp "$new/$file" "$originals/$file"; done
+    tail -n 1 $new/key-changes | tr -d '\r' | put 644 root:root $last_change.part
+    move_in $last_change
     rm -r $former
 }
 
 # Keeps the release in use, and the one before it.
 tidy_programs() {
+    (umask 022 && mkdir -p /usr/local/bin)
     [ -e /usr/local/bin/zkstore ] || ln -sf $program /usr/local/bin/zkstore
     case :$users_path: in
     *:/usr/local/bin:*) ;;
@@ -277,56 +332,71 @@ tidy_programs() {
     done
 }
 
-round= force= was_active= was_serving= is_unfinished= action= changed= remark=
+round= force= accepts_older= was_active= was_serving= is_unfinished= action= changed= remark=
 for option; do
     case $option in
     --first | --second) round=$option ;;
     --force) force=yes ;;
+    --accept-older) accepts_older=yes ;;
     *) refuse "there is no option $option; the first lines of this script list them" ;;
     esac
 done
 [ "$(id -u)" = 0 ] || refuse "run this as root, with sudo"
 [ -d /run/systemd/system ] || refuse "systemd does not run on this machine"
+for each in awk cmp find flock; do has $each || refuse "this host lacks the command $each; install it"; done
 exec 9> /run/zkstore-install.lock
 flock -n 9 || refuse "another install.sh is running on this host; wait for it"
 IFS=$nl
 id=$(cat myid 2> /dev/null || true)
-files=$(find -L . -mindepth 1 \( -name '.*' -o -name '*~' -o -path ./wheels -o -path ./install.sh -o -path ./myid \) -prune \
-    -o -type f -printf '%P\n')
+files=$(find -L . \( -name '.?*' -o -name '*~' -o -path ./wheels -o -path ./install.sh -o -path ./myid \) -prune \
+    -o -type f -print | cut -c 3-)
 check_host
-id zkstore > /dev/null 2>&1 || useradd --system --user-group --home-dir $data --shell /usr/sbin/nologin zkstore
-install -d -m 750 -g zkstore $conf
+id zkstore > /dev/null 2>&1 || add_user
+make_directory 750 root:zkstore $conf
 if [ -e $former/list ]; then # An earlier run was cut off, so the server may run with either set of files.
     restore_files
     action=restart
 fi
 rm -rf $new $former
 trap 'rm -rf $new' EXIT
-trap 'exit 1' HUP INT TERM
-install -d -m 700 $originals $new
+trap 'exit 1' HUP TERM
+trap 'say "interrupted. No file was installed"; exit 130' INT
+mkdir -p $originals $new
 if systemctl is-active -q zkstore; then was_active=yes; fi
 if is_serving; then was_serving=yes; fi
 unpack_program
 stage_files
+stage_former_keys
 check_files
 [ -n "$was_active" ] || action=start
 check_settings
 check_majority
 
-trap '' HUP INT PIPE # From here on, only a server that runs is a good end.
-mkdir $former
-trap 'rm -rf $new; [ ! -e $former/list ] || restore_files; say "the files cannot be copied; the server keeps its own"' EXIT
-copy_files
-trap 'rm -rf $new' EXIT
-comes_up || go_back
-tidy_programs
-keep_files
-systemctl enable -q zkstore.service zkstore-backup.timer
-systemctl start zkstore-backup.timer
+# From here on, only a server that runs is a good end. So the work ignores Ctrl-C, and this shell notes it.
+is_interrupted=
+trap '' HUP PIPE
+trap 'is_interrupted=yes' INT
+(
+    trap '' INT
+    trap 'exit 1' TERM
+    mkdir $former
+    trap '[ ! -e $former/list ] || restore_files; say "the files cannot be copied; the server keeps its own"' EXIT
+    copy_files
+    trap - EXIT
+    comes_up || go_back
+    tidy_programs
+    keep_files
+    systemctl enable -q zkstore.service zkstore-backup.timer
+    systemctl start zkstore-backup.timer
+    rm -rf $new
+)
+trap - EXIT
 
-outcome=${action:+${action}ed}
+outcome=${action:+${action}ed} code=0
 case $is_unfinished$round in
-yes--first) echo "server $id: ${outcome:-unchanged}$remark; a second round follows" && exit 3 ;;
+yes--first) remark="$remark; a second round follows" code=3 ;;
 yes) remark="$remark; it accepts the former secret and revoked servers until you run install.sh --second on all hosts" ;;
 esac
 echo "server $id: ${outcome:-unchanged}$remark"
+[ -z "$is_interrupted" ] || code=130
+exit $code

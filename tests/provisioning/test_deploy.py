@@ -1,0 +1,95 @@
+"""deploy.sh numbers edits as `zkstore init` does, and changes no host from an older folder. Hosts are directories."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.waiting import DEADLINE_S
+from zkstore.cli.init import main
+from zkstore.provisioning.inventory import PROGRAM
+
+STAND_INS = {
+    "ssh": """shift $(($# - 2)); cd "$HOSTS/$1" || exit 255; exec sh -c "$(printf %s "$2" | sed s,/etc/,,g)" """,
+    "scp": 'shift $(($# - 2)); cp -r "$1" "$HOSTS/${2%:*}/${2#*:}"',
+    "sudo": 'touch zkstore; tail -n 1 "${2%/*}/key-changes" > zkstore-change; echo "installed ${PWD##*/}"',
+}
+
+
+@pytest.fixture(autouse=True)
+def ensemble(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name, script in STAND_INS.items():
+        Path(name).write_text(f"#!/bin/sh\n{script}\n")
+        Path(name).chmod(0o755)
+    for number in "1234":
+        Path(f"zk{number}").mkdir()
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("HOSTS", str(tmp_path))
+    change(f"--program {PROGRAM} zk1 zk2 zk3")
+
+
+def change(what: str, folder: str = "ensemble") -> None:
+    """Run `zkstore init` with these options, or else write this file of a server's."""
+    if what.startswith("--"):
+        assert main([*what.split(), "--dir", folder]) == 0
+    else:
+        Path(folder, what).write_text("mine\n")
+
+
+def deploy(folder: str = "ensemble", *options: str, says: str = "") -> tuple[int, str]:
+    """Return the exit code, and the hosts that were visited."""
+    command = ["sh", f"{folder}/deploy.sh", *options]
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    assert says in done.stdout + done.stderr, done
+    return done.returncode, " ".join(re.findall(r"installed (\w+)", done.stdout))
+
+
+@pytest.mark.parametrize(
+    ("newer", "older"),
+    [("--renew", "--revoke super"), ("--client shop", "server-zk1/users"), ("server-zk3/users", "--add zk4")],
+)
+def test_a_copy_that_lacks_a_change_reaches_no_host(newer: str, older: str) -> None:
+    shutil.copytree("ensemble", "older")
+    change(newer)
+    assert deploy("ensemble", "zk3") == (0, "zk3")
+    change(older, "older")
+    assert deploy("older", "--force", says="zk3 has change 2 (") == (1, "")
+    assert deploy("older", "--accept-older")[0] == 0
+
+
+def test_a_copy_from_just_before_a_rollout_is_not_older() -> None:
+    for name in ("users", "Z ü\\n", "zoo.cfg~", ".hidden"):
+        change(f"server-zk2/{name}")
+    shutil.copytree("ensemble", "copy")
+    assert deploy(says="Your edits are change 2.")[0] == 0
+    change("--renew", "copy")
+    assert deploy("copy") == deploy("copy") == (0, "zk1 zk2 zk3")
+    assert len(Path("copy/server-zk1/key-changes").read_text().splitlines()) == 3
+
+
+def test_new_hosts_and_those_that_have_missed_a_change_go_first() -> None:
+    deploy()
+    Path("zk2").rename("down")
+    change("--renew")
+    assert deploy(says="skipped: zk2.") == (1, "zk1 zk3")
+    Path("down").rename("zk2")
+    change("--add zk4")
+    change("--revoke zk3")
+    assert deploy() == (0, "zk4 zk2 zk3 zk1")
+
+
+def test_a_new_host_gets_the_running_servers_keys_until_a_majority_has_the_new_ones() -> None:
+    secret, revoked = (Path("ensemble/server-zk1", name).read_text() for name in ("secret", "quorum-crl.pem"))
+    for what in ("--revoke zk1", *["--rotate secret"] * 5, "--replace zk3 zk4"):
+        change(what)
+    deploy("ensemble", "zk1")
+    assert secret in Path("ensemble/server-zk4/.former-secrets").read_text()
+    assert revoked == Path("ensemble/server-zk4/.former-crl.pem").read_text()
+    deploy()
+    assert not list(Path("ensemble").glob("*/.former-*"))
