@@ -26,9 +26,8 @@ def test_an_election_names_its_first_cause_and_the_whole_wait(monkeypatch: pytes
     ]
 
 
-def test_a_catch_up_adds_up_a_snapshot_and_the_log_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zkstore.server.events.monotonic_ms", lambda: 130)
-    events, received = Events(), Received(0x1F, 100)
+def test_a_catch_up_adds_up_a_snapshot_and_the_log_after_it() -> None:
+    events, received = Events(), Received(0x1F, 100, 130)
     events.on_caught_up(LOGGER, 1, "server 2", received)
     CatchUpMeter(received, is_snapshot=True).add(2048, 2048)
     for txns in (3, 4):

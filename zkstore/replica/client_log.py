@@ -139,7 +139,8 @@ class ClientLog:
             (host, port), timeout_ms, answered_ms, left_ms = departure
             state = "was still open" if connection else f"ended {now_ms - left_ms} ms ago"
             address = f"{host}:{port}"
-            sign = f"its last sign of life here was {now_ms - answered_ms} ms ago, and its connection {state}"
+            when = f"was {now_ms - answered_ms} ms ago" if answered_ms else "is unknown"  # `crst` has reset it.
+            sign = f"its last sign of life here {when}, and its connection {state}"
         paths = [shorten(text_of(path)) for path in islice(ephemerals, _PATHS_MAX)]
         named = f" ({', '.join(paths)}{', ...' * (len(ephemerals) > len(paths))})" if paths else ""
         self._lines.append(

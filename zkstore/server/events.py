@@ -54,7 +54,7 @@ class Events:
         how = f"the log: {txns} in {segments}, {size_text(received.log_bytes)}"
         if received.snapshot_bytes:
             how = f"a snapshot of {size_text(received.snapshot_bytes)} and {how}"
-        took_ms = monotonic_ms() - received.began_ms
+        took_ms = received.ended_ms - received.began_ms
         text = f"caught up with {leader} from zxid {received.from_zxid:#x} by {how}, in {took_ms} ms"
         self._add(logger, "catch-up", epoch, text)
 

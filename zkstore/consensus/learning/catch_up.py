@@ -13,6 +13,7 @@ class Received:
 
     from_zxid: int = 0
     began_ms: int = 0
+    ended_ms: int = 0
     snapshot_bytes: int = 0
     log_bytes: int = 0
     segments: int = 0

@@ -488,7 +488,7 @@ class Learner:
         """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
         core = self.core
         if self.stage == SERVING and not self.is_established and core.committed_zxid >= self._serve_from_zxid:
-            self.is_established = True
+            self.is_established, self._meter.received.ended_ms = True, core.now_ms
             assert self.link is not None
             core.effects.append(Follow(self.epoch, self.leader, self.link, core.is_voter(core.server_id)))
 
