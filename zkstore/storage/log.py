@@ -29,7 +29,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from zkstore.common import failpoints
+from zkstore.common import failpoints, system
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.limits import CLOUD_DISK_BYTES_PER_MS
@@ -141,6 +141,9 @@ class Log:
         else:
             self._journal = Journal(self.path / "journal")
             self._generation_file = GenerationFile(self.path / "generation")
+        if not self._generation.is_closed:  # A killed server may have overwritten its epochs, and not synced them.
+            with suppress(DiskFullError), storage_errors(self._file):
+                system.sync_data(self._env.descriptor)
         if not self._metadata:
             new = {b"epochs": Epochs(0, 0), b"start": SegmentEnd(0, 0), b"enrolment": FRESH}
             self._put({b"format_version": FORMAT_VERSION, **new})
@@ -584,7 +587,11 @@ class Log:
 
         is_lowered = any(map(lt, values.get(b"epochs", ()), self._marked_epochs))
         with self._going_back() if is_lowered else self._journal_lock:
-            self._env.write(put_all)
+            changed = [name for name, row in rows.items() if row != self._metadata.get(name)]
+            is_election = changed == [b"epochs"] and not is_lowered  # All clients wait for each of its steps.
+            old, new = self._metadata.get(b"epochs", b""), rows.get(b"epochs", b"")
+            if not (is_election and self._env.overwrite_metadata(b"epochs", old, new)):
+                self._env.write(put_all)
             self._metadata |= rows
             self._mark_end()
         failpoints.hit("log.facts.after_sync")
