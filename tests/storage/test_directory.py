@@ -374,3 +374,17 @@ def test_a_permission_error_is_not_blamed_on_the_disk(tmp_path: Path) -> None:
     assert str(error).endswith(
         "log.1: cannot be used: Permission denied. Run this as its owner, or give this user access to it"
     )
+
+
+@pytest.mark.parametrize("name", ["format", "lock", "log/data.mdb"])
+def test_the_files_of_another_user_call_for_chown_of_only_the_data_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    root, owner = tmp_path / "my data", os.geteuid()
+    Store.open(root).close()
+    monkeypatch.setattr(os, "geteuid", lambda: owner + 1)
+    text = str(durable_files.unusable(root, PermissionError(errno.EACCES, "Permission denied", str(root / name))))
+    assert f"{name} belongs to user {owner}, and this process runs as user {owner + 1}." in text
+    assert f"`chown -R {owner + 1} '{root}'`" in text
+    elsewhere = PermissionError(errno.EACCES, "Permission denied", str(tmp_path / "new"))
+    assert "chown" not in str(durable_files.unusable(tmp_path, elsewhere))

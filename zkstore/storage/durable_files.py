@@ -8,6 +8,7 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from shlex import quote
 from typing import Final
 
 from zkstore.common import failpoints, system
@@ -134,7 +135,7 @@ def to_storage_error(error: OSError, where: Path) -> StorageError:
         return StorageError(
             f"cannot be used: {error.strerror}",
             where=where,
-            advice="Run this as its owner, or give this user access to it",
+            advice=advice_on(error, "Run this as its owner, or give this user access to it"),
         )
     kind = MissingFileError if error.errno == errno.ENOENT else StorageError
     return kind(f"the disk refused ({error.strerror})", where=where, advice="Check the disk and the system's log")
@@ -185,5 +186,26 @@ def unusable(path: Path, error: OSError) -> StorageError:
 
 def advice_on(error: OSError, otherwise: str) -> str:
     """Return advice for an unwritable directory. On a read-only file system, changing the owner would not help."""
-    is_read_only = error.errno == errno.EROFS
-    return "Mount its disk or volume for writing, or name another directory" if is_read_only else otherwise
+    if error.errno == errno.EROFS:
+        return "Mount its disk or volume for writing, or name another directory"
+    if error.errno in DENIED_CODES and isinstance(error.filename, str | Path):
+        with suppress(OSError):
+            return _advice_on_owner(Path(error.filename).absolute()) or otherwise
+    return otherwise
+
+
+def _advice_on_owner(path: Path) -> str:
+    """Return advice if this part of a data directory belongs to another user, or else "".
+
+    Only a data directory is named for `chown -R`, because any other one may hold the files of other programs.
+    """
+    places = [each for each in (path, *path.parents) if os.path.lexists(each)]
+    root = next((each for each in places if all(map(os.path.isfile, (each / "lock", each / "format")))), None)
+    owner, user = places[0].stat().st_uid, os.geteuid()
+    if owner == user or (root is None and places[0] != path):
+        return ""
+    cure = f"run `chown -R {user} {quote(str(root))}` as root" if root else "give it the server's files with `chown -R`"
+    return (
+        f"{places[0]} belongs to user {owner}, and this process runs as user {user}. Run it as the owner. Or, if {user}"
+        f" is the server's user, {cure}"
+    )
