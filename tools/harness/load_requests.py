@@ -120,3 +120,14 @@ def plain_requests(mode: str, nodes: Nodes, size: int) -> list[bytes]:
         return read_request(1, EXISTS if mode == "exists" else GET_DATA, path)
 
     return [build(nodes.path(rng.randrange(nodes.count))) for _ in range(max(4096, min(nodes.count // 10, 1 << 16)))]
+
+
+def reply_sizes(mode: str, nodes: Nodes, size: int) -> list[int]:
+    """Return the sizes that the successful replies of a plain load have, including their length prefix."""
+    bodies = {
+        "get": [4 + size + STAT_BYTES],
+        "mix90": [4 + size + STAT_BYTES, STAT_BYTES],
+        "children": [4 + nodes.listed * len(text(b"c000000")) + STAT_BYTES],
+        "create": [len(text(CREATE_PREFIX)) + SEQUENCE_DIGITS],
+    }
+    return [REPLY_HEADER_BYTES + body for body in bodies.get(mode, [STAT_BYTES])]

@@ -91,6 +91,11 @@ def test_an_error_during_the_measurement_fails_the_load() -> None:
         run_plain([address], "get", 1, 1, 5.0, nodes=Nodes(10))
 
 
+def test_a_reply_of_another_size_fails_the_load() -> None:
+    with toy_server() as address, pytest.raises(LoadError, match="has 192 bytes instead of 191"):
+        run_plain([address], "get", 1, 1, 5.0, size=99, nodes=Nodes(10))
+
+
 def test_percentiles_are_the_smallest_value_that_enough_requests_stay_within() -> None:
     counts = {10: 50, 30: 1, 20: 49}
     assert [percentile(counts, fraction) for fraction in (0.5, 0.51, 0.99, 0.999)] == [10, 20, 20, 30]

@@ -9,8 +9,9 @@ from __future__ import annotations
 import random
 import struct
 from collections import defaultdict, deque
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Collection, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import islice
 from time import perf_counter
 
 from tools.bench.workloads.script import UNIQUE_BYTES, Kind, Script, Step
@@ -20,6 +21,7 @@ from tools.harness.load_requests import REPLY_HEADER_BYTES, SEQUENCE_DIGITS, STA
 
 _INT = struct.Struct(">i")
 _SIZE_AND_XID = struct.Struct(">ii")
+_SIZE_AND_ERROR = struct.Struct(">i12xi")
 _EVENT_XID = -1
 _EVENT_PATH = slice(REPLY_HEADER_BYTES + 12, None)
 _ERROR, _OK = slice(REPLY_HEADER_BYTES - 4, REPLY_HEADER_BYTES), bytes(4)
@@ -163,24 +165,56 @@ class ScriptSession:
 
 
 class PlainSession(ScriptSession):
-    """A session whose workers take their requests from one endless sequence, which keeps its order."""
+    """A session that takes its requests from one endless sequence. A reply must have one of the `sizes`, if any.
 
-    def __init__(self, frames: Iterator[bytes], depth: int, counts: Counts) -> None:
+    It counts whole batches, because a worker for each request would cost as much as the server's read.
+    """
+
+    def __init__(self, frames: Iterator[bytes], depth: int, counts: Counts, sizes: Collection[int] = ()) -> None:
         super().__init__(Script(), range(depth), counts)
-        self._frames = frames
+        self._frames, self._sizes = frames, sizes
+        self._batches: deque[tuple[float, int]] = deque()  # when each was sent, and how many replies it still lacks
+
+    @property
+    def is_busy(self) -> bool:
+        return bool(self._in_flight or self._batches)
+
+    def start(self) -> bytes:
+        return self._take(len(self._numbers), perf_counter())
 
     def one_more(self, due_s: float) -> bytes:
-        """Return the next request, whose latency counts from `due_s`."""
-        self._in_flight.append((worker := _call(next(self._frames), "the load"), due_s))
-        return next(worker)
+        """Return the next request, whose latency counts from `due_s`. No reply leads to another one."""
+        self.stop()
+        return self._take(1, due_s)
 
-    def _work(self, number: int) -> Worker:
-        for frame in self._frames:
-            reply = yield frame
-            if reply[_ERROR] != _OK:
-                raise _failure("the load", reply)
-            if self._is_stopping:
-                return
+    def _take(self, count: int, sent_s: float) -> bytes:
+        self._batches.append((sent_s, count))
+        return b"".join(islice(self._frames, count))
+
+    def receive(self, data: bytes, received_s: float) -> bytes:
+        if not self._batches:
+            return super().receive(data, received_s)
+        left = count = self._count_replies(self._partial + data)
+        while left > 0:
+            sent_s, lacking = self._batches.popleft()
+            self._counts.latencies_us[int((received_s - sent_s) * 1e6)] += min(left, lacking)
+            if (left := left - lacking) < 0:
+                self._batches.appendleft((sent_s, -left))
+        return self._take(count, perf_counter()) if count and not self._is_stopping else b""
+
+    def _count_replies(self, data: bytes) -> int:
+        start, count, length, sizes, unpack = 0, 0, len(data), self._sizes, _SIZE_AND_ERROR.unpack_from
+        while start + REPLY_HEADER_BYTES <= length:
+            size, error = unpack(data, start)
+            if error:
+                raise _failure("the load", data[start:])
+            if (size := size + 4) not in sizes and sizes:
+                raise LoadError(f"a reply has {size} bytes instead of {' or '.join(map(str, sizes))}")
+            if start + size > length:
+                break
+            start, count = start + size, count + 1
+        self._partial = data[start:]
+        return count
 
 
 def _call(frame: bytes, where: str) -> Worker:

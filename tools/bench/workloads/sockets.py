@@ -17,7 +17,7 @@ from tools.bench.workloads import script as scripts
 from tools.bench.workloads.session import Counts, PlainSession, ScriptSession
 from tools.harness import load
 from tools.harness.load import EVENTS_PER_POLL, REPLY_TIMEOUT_S, Address, LoadError, LoadResult
-from tools.harness.load_requests import Nodes, plain_requests
+from tools.harness.load_requests import Nodes, plain_requests, reply_sizes
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 _SEND_TIMEOUT = struct.pack("ll", int(REPLY_TIMEOUT_S), 0)
@@ -167,9 +167,9 @@ def run_plain(
     """Keep `depth` requests of one kind in flight on each connection: fill, warm up and measure."""
     load.fill(addresses[0], nodes, size)
     counts, frames = Counts(), cycle(plain_requests(mode, nodes, size))
-    with connected(addresses, [PlainSession(frames, depth, counts) for _ in range(conns)], counts) as clients:
+    sessions = [PlainSession(frames, depth, counts, reply_sizes(mode, nodes, size)) for _ in range(conns)]
+    with connected(addresses, sessions, counts) as clients:
         clients.start()
         result = load.measure(mode, conns, depth, seconds, clients.drive_until)
-    return replace(
-        result, longest_us=max(counts.latencies_us, default=0)
-    )  # A stall may have outlasted the measurement.
+    # A stall may have outlasted the measurement.
+    return replace(result, longest_us=max(counts.latencies_us, default=0))
