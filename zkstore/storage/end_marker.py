@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -20,9 +19,11 @@ from typing import Final, NamedTuple, Protocol
 
 from zkstore.common import system
 from zkstore.common.checksum import crc32
-from zkstore.errors import DamageError
-from zkstore.storage.durable_files import owner_only_opener, storage_errors, unreadable
+from zkstore.errors import DamageError, StorageError
+from zkstore.native import compiled, use_compiled
+from zkstore.storage.durable_files import owner_only_opener, replace_file, storage_errors, unreadable
 from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.marker_writer import MarkerWriter
 from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 
@@ -31,7 +32,6 @@ NAME: Final = "log-end"
 _MAGIC: Final = b"zkE1"
 _FIELDS: Final = Struct(">4s16sqqqI")
 _BLANK: Final = bytes(_FIELDS.size + 4)
-_PAUSE_S: Final = 0.005
 
 
 class LogEnd(NamedTuple):
@@ -42,6 +42,10 @@ class LogEnd(NamedTuple):
     current_epoch: int
     zxid: int
     crc: int
+
+    def is_ahead_of(self, store_id: bytes | None, zxid: int) -> bool:
+        """Return whether the log with this id had come further than `zxid`. An unknown id may be that of this log."""
+        return store_id in (None, self.store_id) and zxid < self.zxid
 
 
 class MarkedLog(Protocol):
@@ -80,7 +84,7 @@ def check(marked: LogEnd | None, log: MarkedLog, crc_at: Callable[[int], int | N
     if marked is None or marked.store_id != log.store_id:
         return None
     problem, is_rewritten = "", log.rewritten is not None and log.rewritten.contains(marked.zxid)
-    if log.end.zxid < marked.zxid:
+    if marked.is_ahead_of(log.store_id, log.end.zxid):
         problem = f"ends at {log.end.zxid:#x}, but had reached {marked.zxid:#x}, so acknowledged writes are missing"
     elif log.epochs.accepted < marked.accepted_epoch or log.epochs.current < marked.current_epoch:
         problem = f"has forgotten this member's part in the election of epoch {marked.accepted_epoch:#x}"
@@ -93,11 +97,14 @@ def check(marked: LogEnd | None, log: MarkedLog, crc_at: Callable[[int], int | N
     return DamageError(text, where=log.path, advice=ADVICE) if problem else None
 
 
+@compiled
 class EndMarker:
     """Writes the marker in `root` for the log in `log_path`, once it is opened by `reopen`.
 
     Only `clear` raises, because a marker that lags does no harm.
     """
+
+    __slots__ = ("_content", "_descriptor", "_lock", "_path", "_store_id", "_writer")
 
     def __init__(self, root: Path, log_path: Path, store_id: bytes) -> None:
         self._path = root / NAME
@@ -105,20 +112,19 @@ class EndMarker:
         self._content = _BLANK
         self._descriptor = -1
         self._lock = threading.Lock()
-        self._changed: threading.Event | None = None
-        self._is_closed = False
+        self._writer: MarkerWriter | None = None
         if root.stat().st_dev != log_path.stat().st_dev:  # A log has its own disk so that it waits for no other.
-            self._changed = threading.Event()
-            threading.Thread(target=self._run, args=(self._changed,), name="end marker", daemon=True).start()
+            self._writer = MarkerWriter(self._path, self._store_in_background, pauses_max=1)
 
+    @compiled
     def write(self, epochs: Epochs, end: SegmentEnd) -> None:
         """Record what the log durably holds."""
-        fields = _FIELDS.pack(_MAGIC, self._store_id, *epochs, *end)
+        fields = _FIELDS.pack(_MAGIC, self._store_id, epochs[0], epochs[1], end[0], end[1])
         self._content = fields + crc32(fields).to_bytes(4)
-        if self._changed is None:
+        if self._writer is None:
             self._store()
-        elif not self._changed.is_set():
-            self._changed.set()
+        else:
+            self._writer.set(self._writer.value + 1)
 
     def clear(self) -> None:
         """Blank the marker durably, before the log goes back. Raises StorageError."""
@@ -130,27 +136,25 @@ class EndMarker:
 
     def reopen(self) -> None:
         """Open the file, and create it if it is gone. A server must be able to start on a full disk without it."""
-        with self._lock, suppress(OSError):
+        with self._lock, suppress(OSError, StorageError):
+            if not os.path.lexists(self._path):  # After a power cut, a file that was never synced may hold stale bytes.
+                replace_file(self._path, _BLANK)
             descriptor = owner_only_opener(str(self._path), os.O_WRONLY | os.O_CREAT)
             self._close_file()
             self._descriptor = descriptor
 
     def close(self) -> None:
         """Write what is pending, and close the file. Closing twice is harmless."""
+        if self._writer is not None:
+            self._writer.close()
         with self._lock:
-            self._is_closed = True
-            if self._changed is not None:
-                self._store()
-                self._changed.set()
             self._close_file()
 
-    def _run(self, changed: threading.Event) -> None:
-        while not self._is_closed and changed.wait():
-            changed.clear()
-            with self._lock:
-                self._store()
-            time.sleep(_PAUSE_S)
+    def _store_in_background(self, count: int) -> None:
+        with self._lock:
+            self._store()
 
+    @compiled
     def _store(self) -> None:
         try:
             os.pwrite(self._descriptor, self._content, 0)
@@ -161,3 +165,6 @@ class EndMarker:
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
+
+
+use_compiled(__name__)

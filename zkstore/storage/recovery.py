@@ -48,6 +48,7 @@ class RecoveryReport:
         segments, txns: how many were replayed from the log.
         warnings: messages about problems that recovery worked around.
         image: the snapshot or the incoming tree that recovery used instead of the checkpoint, or None.
+        is_checkpoint_unusable: `settle` has to set the checkpoint aside, if there is one.
     """
 
     source: str
@@ -56,6 +57,7 @@ class RecoveryReport:
     txns: int = 0
     warnings: list[str] = field(default_factory=list)
     image: Path | None = None
+    is_checkpoint_unusable: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +131,7 @@ def settle(report: RecoveryReport, checkpoint: Checkpoint, directory: DataDirect
     replacement = report.image
     if replacement is not None and report.source == "snapshot":
         replacement = _copy_beside(checkpoint, replacement)
-    if report.warnings and checkpoint.path.exists():
+    if report.is_checkpoint_unusable and checkpoint.path.exists():
         if directory.damaged.exists():
             quarantine.set_aside(directory, directory.damaged, "tree")
         checkpoint.move_to(directory.damaged)
@@ -168,20 +170,18 @@ def _recover_without_checkpoint(
             break
         try:
             tree, mark = snapshots_.load(snapshot)
-            recovered = _replayed(
-                tree, SegmentEnd(mark.zxid, mark.crc), log, RecoveryReport("snapshot", mark.zxid), up_to_zxid
-            )
+            report = RecoveryReport("snapshot", mark.zxid, image=snapshot.path, is_checkpoint_unusable=True)
+            recovered = _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, report, up_to_zxid)
         except DamageError as error:
             warnings.append(f"Nor can the snapshot of {snapshot.zxid:#x} ({error})")
             continue
         warnings.append(f"Recovered from the snapshot of {snapshot.zxid:#x} and the log since; nothing is lost")
-        recovered.report.warnings, recovered.report.image = warnings, snapshot.path
+        report.warnings = warnings
         return recovered
     if log.start.zxid == 0 and log.end.zxid > 0:
-        recovered = _replayed(Tree.new(), SegmentEnd(0, 0), log, RecoveryReport("log"), up_to_zxid)
         warnings.append("Recovered from the log alone, which reaches back to the beginning; nothing is lost")
-        recovered.report.warnings = warnings
-        return recovered
+        report = RecoveryReport("log", warnings=warnings, is_checkpoint_unusable=True)
+        return _replayed(Tree.new(), SegmentEnd(0, 0), log, report, up_to_zxid)
     message = ". ".join([*warnings, "No intact snapshot has an unbroken log after it"])
     failure = DamageError(message, advice=ADVICE)
     failure.zxid = reason.zxid

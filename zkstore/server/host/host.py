@@ -74,9 +74,9 @@ class HostPeers(Protocol):
 
 
 class Marker(Protocol):
-    """Keeps the commit point on disk, some time after each call. See `CommitMarker`."""
+    """Keeps the commit point on disk, some time after each call. See `RealMachine.open_marker`."""
 
-    def set(self, zxid: int) -> None: ...
+    def set(self, zxid: int, /) -> None: ...
     def close(self) -> None: ...
 
 

@@ -12,11 +12,11 @@ import trio
 from zkstore.common import clock, failpoints, system
 from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import wake_and_wait
-from zkstore.server.host.commit_marker import CommitMarker
 from zkstore.server.host.disk import Disk
 from zkstore.server.host.interfaces import Lock
 from zkstore.server.runtime import memory
-from zkstore.storage import history_archive, missing_files, repair
+from zkstore.storage import backup_markers, history_archive, missing_files, repair
+from zkstore.storage.marker_writer import MarkerWriter
 from zkstore.storage.paced_io import Pacer
 from zkstore.storage.store import Store
 
@@ -30,7 +30,6 @@ class RealMachine:
         self.monotonic_ms, self.precise_ns = clock.monotonic_ms, time.perf_counter_ns
         self.loop_time_s, self.sleep, self.in_thread = trio.current_time, trio.sleep, trio.to_thread.run_sync
         self.release_free_memory = memory.release_free_memory
-        self.open_marker = partial(CommitMarker, self.data_dir)
         self.batch_bytes_max = lambda: store.checkpoint.batch_bytes_max
         self.begin_checkpoint_afresh = store.checkpoint.begin_afresh
         self.lacks_files = partial(missing_files.any_missing, store)
@@ -39,6 +38,15 @@ class RealMachine:
         self.remove_damaged_snapshots = partial(repair.remove_damaged_snapshots, store)
         self.rebuild_log = lambda: repair.rebuild_log(store, Pacer(self.urgency))
         self.set_data_aside = partial(history_archive.copy_all, store.directory)
+
+    def open_marker(self) -> MarkerWriter:
+        """Keep the file `committed` up to date, so that a member still knows its commit point after a crash.
+
+        The log records a commit only in a later segment. Consensus needs no more, but a forked majority could have the
+        last txns truncated. While commits follow each other closely, their segments do the job, so the file may lag.
+        """
+        write = partial(backup_markers.write_committed, self.data_dir)
+        return MarkerWriter(self.data_dir / backup_markers.COMMITTED, write, pauses_max=10)
 
     def take_snapshot(self, checks_source: bool) -> float:
         """Take a snapshot, and return the CPU time of this thread, most of which goes into the checks."""
