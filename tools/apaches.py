@@ -1,11 +1,6 @@
 """Runs a three-server Apache ZooKeeper ensemble."""
 
-import sys
 from pathlib import Path
+from runpy import run_path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from tools.harness.servers.apache_ensemble import main
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "start-apache"}, __name__)

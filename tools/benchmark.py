@@ -1,11 +1,6 @@
 """Benchmarks zkstore against Apache ZooKeeper or an earlier release."""
 
-import sys
 from pathlib import Path
+from runpy import run_path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from tools.bench.benchmark import main
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "benchmark"}, __name__)

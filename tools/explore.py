@@ -1,11 +1,6 @@
 """Model-checks consensus and takeovers."""
 
-import sys
 from pathlib import Path
+from runpy import run_path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from tools.sim.explore import main
-
-if __name__ == "__main__":
-    sys.exit(main())
+run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "explore-consensus"}, __name__)

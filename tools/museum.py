@@ -1,13 +1,6 @@
 """Checks that the simulator finds known bugs."""
 
-import os
-import sys
 from pathlib import Path
+from runpy import run_path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-os.environ["ZKSTORE_COMPILED"] = "false"  # Compiled code cannot be patched.
-
-from tools.sim.known_bugs.cli import main
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "find-known-bugs"}, __name__)

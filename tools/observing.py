@@ -1,11 +1,6 @@
 """Tests `zkstore observe` on an Apache ensemble under faults."""
 
-import sys
 from pathlib import Path
+from runpy import run_path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from tools.apache.observer.cli import main
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "test-observer"}, __name__)

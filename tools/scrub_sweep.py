@@ -1,11 +1,6 @@
 """Tests that a scrub cures a flipped bit in any file of an open store."""
 
-import sys
 from pathlib import Path
+from runpy import run_path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from tools.crash.corruption.scrub_sweep import main
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "test-scrub"}, __name__)

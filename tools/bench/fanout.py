@@ -21,7 +21,6 @@ from time import perf_counter
 
 from tools.harness.load import (
     EVENTS_PER_POLL,
-    NODE_EXISTS,
     REPLY_TIMEOUT_S,
     LoadError,
     UnmeasuredSession,
@@ -32,15 +31,7 @@ from tools.harness.load import (
     sessions,
     setup_session,
 )
-from tools.harness.load_requests import (
-    GET_DATA,
-    REPLY_HEADER_BYTES,
-    STAT_BYTES,
-    Nodes,
-    create_request,
-    read_request,
-    set_request,
-)
+from tools.harness.load_requests import GET_DATA, REPLY_HEADER_BYTES, STAT_BYTES, Nodes, read_request, set_request
 
 PATH = b"/bench-fanout"
 WARM_UP_ROUNDS = 3
@@ -121,9 +112,7 @@ def run(address: tuple[str, int], conns: int, rounds: int) -> FanoutResult:
     """Connect, warm up and measure."""
     raise_open_files_limit(conns)
     with setup_session(address) as writer, sessions([address], conns) as socks, select.epoll() as epoll:
-        error, _ = writer.call(create_request(1, PATH, _DATA))
-        if error not in (0, NODE_EXISTS):
-            raise LoadError(f"the create failed with error {error}")
+        writer.create_all(iter([PATH]), _DATA)
         for sock in socks:
             epoll.register(sock.fileno(), select.EPOLLIN)
         gc.disable()  # a collection would count as the server's time

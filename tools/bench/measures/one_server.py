@@ -7,7 +7,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
 from pathlib import Path
 
 from tools.bench import fanout
@@ -82,10 +81,7 @@ def measure_chosen_loads(plan: MeasurePlan, work: Path) -> list[LoadRow]:
     chosen = chosen_loads(plan)
     if not chosen:
         return []
-    with ExitStack() as stack:
-        servers = [stack.enter_context(RunningServer(c, work / f"loads-{c.name}")) for c in plan.programs()]
-        for server in servers:
-            server.wait_until_serving()
+    with workloads.started(plan.programs(), work, 1) as servers:
         return measure_loads(plan, servers, chosen)
 
 
@@ -94,10 +90,8 @@ def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
     if "fanout" not in plan.only:
         return []
     rows = []
-    with ExitStack() as stack:
-        servers = [stack.enter_context(RunningServer(c, work / f"fanout-{c.name}")) for c in plan.programs()]
+    with workloads.started(plan.programs(), work, 1) as servers:
         for server in servers:
-            server.wait_until_serving()
             warm_up(plan, server, "state")  # It sets watches, and fires them.
         for conns in FANOUTS:
             row = ValueRow(f"last of {conns:,} watchers is told", "ms", FANOUT)

@@ -6,7 +6,6 @@ import itertools
 import signal
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 
 from tools.bench.measures import failover, workloads
@@ -63,10 +62,7 @@ def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
 def measure_all_loads(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """Run all loads, and measure the servers' memory afterwards."""
     memory = ValueRow("memory of the three after these loads", "MiB", MEMORY)
-    with ExitStack() as stack:
-        ensembles = [stack.enter_context(EnsembleUnderTest(c, work / f"loads-{c.name}")) for c in plan.programs()]
-        for ensemble in ensembles:
-            ensemble.wait_until_serving()
+    with workloads.started(plan.programs(), work, SERVERS) as ensembles:
         rows = measure_loads(plan, ensembles, LOADS)
         for index, ensemble in enumerate(ensembles):
             values_of(memory, index).append(ensemble.memory().resident_mib)

@@ -41,23 +41,23 @@ class SmallFileSystem:
         self.path = path
         self.is_full = False
         path.mkdir(parents=True, exist_ok=True)
-        _run("mount", "-t", "tmpfs", "-o", f"size={_MEGABYTES}m", "zkstore-nemesis", str(path))
+        run_command("mount", "-t", "tmpfs", "-o", f"size={_MEGABYTES}m", "zkstore-nemesis", str(path))
 
     def fill(self) -> None:
         """Shrink it so that only a few pages are free."""
         found = os.statvfs(self.path)
         used_bytes = (found.f_blocks - found.f_bfree) * found.f_frsize
-        _run("mount", "-o", f"remount,size={(used_bytes + _SPARE_BYTES) // 1024}k", str(self.path))
+        run_command("mount", "-o", f"remount,size={(used_bytes + _SPARE_BYTES) // 1024}k", str(self.path))
         self.is_full = True
 
     def free(self) -> None:
         """Restore its full size."""
-        _run("mount", "-o", f"remount,size={_MEGABYTES}m", str(self.path))
+        run_command("mount", "-o", f"remount,size={_MEGABYTES}m", str(self.path))
         self.is_full = False
 
     def close(self) -> None:
         """Unmount it, discarding its content."""
-        _run("umount", "--lazy", str(self.path))
+        run_command("umount", "--lazy", str(self.path))
 
 
 class PoweredDisk:
@@ -73,16 +73,16 @@ class PoweredDisk:
         image = path.with_name(f"{path.name}.image")
         with image.open("wb") as file:
             file.truncate(_IMAGE_BYTES)
-        _run("mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=1,lazy_journal_init=1", str(image))
-        self._device = _run("losetup", "--find", "--show", str(image))
+        run_command("mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=1,lazy_journal_init=1", str(image))
+        self._device = run_command("losetup", "--find", "--show", str(image))
         try:
             self._mount()
         except OSError:
-            _run("losetup", "--detach", self._device)
+            run_command("losetup", "--detach", self._device)
             raise
 
     def _mount(self) -> None:
-        _run("mount", "-o", "noatime", self._device, str(self.path))
+        run_command("mount", "-o", "noatime", self._device, str(self.path))
 
     def cut(self) -> None:
         """Cut the power and remount. No process may have a file open on it."""
@@ -91,15 +91,15 @@ class PoweredDisk:
             fcntl.ioctl(here, _SHUTDOWN, _WITHOUT_FLUSH)
         finally:
             os.close(here)
-        _run("umount", str(self.path))
+        run_command("umount", str(self.path))
         self._mount()
 
     def close(self) -> None:
         """Unmount it and detach its loop device."""
         with suppress(OSError):
-            _run("umount", "--lazy", str(self.path))
+            run_command("umount", "--lazy", str(self.path))
         with suppress(OSError):
-            _run("losetup", "--detach", self._device)
+            run_command("losetup", "--detach", self._device)
 
 
 class SlowSyncs:
@@ -162,7 +162,8 @@ def require_tracing() -> None:
         raise OSError(said.decode(errors="replace").strip() or "strace may not look at processes here")
 
 
-def _run(*command: str) -> str:
+def run_command(*command: str) -> str:
+    """Run a command, and return its output. Raise OSError with its error output if it fails."""
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False)
     except FileNotFoundError:

@@ -9,12 +9,12 @@ interface, and there are no network faults.
 from __future__ import annotations
 
 import os
-import subprocess
 from collections import Counter
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final
 
+from tools.crash.nemesis.disk import run_command
 from tools.harness.real_runs.faults import BOTH, IN, OUT
 from tools.harness.servers.ensemble import ServerNetwork, ServerPorts
 
@@ -45,17 +45,17 @@ class Namespaces(ServerNetwork):
 
     def _make(self) -> None:
         bridge = f"{self._tag}b"
-        _run("ip", "link", "add", bridge, "type", "bridge")
-        _run("ip", "addr", "add", f"{self.address(CLIENTS)}/24", "dev", bridge)
-        _run("ip", "link", "set", bridge, "up")
+        run_command("ip", "link", "add", bridge, "type", "bridge")
+        run_command("ip", "addr", "add", f"{self.address(CLIENTS)}/24", "dev", bridge)
+        run_command("ip", "link", "set", bridge, "up")
         for server_id in self._servers:
             name, end = self._name(server_id), f"{self._tag}v{server_id}"
-            _run("ip", "netns", "add", name)
-            _run("ip", "link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", name)
-            _run("ip", "link", "set", end, "master", bridge, "up")
-            _run("ip", "-n", name, "addr", "add", f"{self.address(server_id)}/24", "dev", "eth0")
-            _run("ip", "-n", name, "link", "set", "lo", "up")
-            _run("ip", "-n", name, "link", "set", "eth0", "up")
+            run_command("ip", "netns", "add", name)
+            run_command("ip", "link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", name)
+            run_command("ip", "link", "set", end, "master", bridge, "up")
+            run_command("ip", "-n", name, "addr", "add", f"{self.address(server_id)}/24", "dev", "eth0")
+            run_command("ip", "-n", name, "link", "set", "lo", "up")
+            run_command("ip", "-n", name, "link", "set", "eth0", "up")
 
     def _name(self, server_id: int) -> str:
         return f"{self._tag}-{server_id}"
@@ -73,7 +73,7 @@ class Namespaces(ServerNetwork):
         self._blocks[sender, receiver] += 1
         if self._blocks[sender, receiver] == 1:
             where = (*self._neighbour(sender, "replace", receiver), "lladdr", _NOBODY, "nud", "permanent")
-            _run(*where, "dev", self._device(sender))
+            run_command(*where, "dev", self._device(sender))
 
     def cut(self, server_id: int, others: Collection[int], way: str = BOTH) -> list[tuple[int, int]]:
         """Block a server's packets from the others (IN), to them (OUT), or BOTH. Return the blocks."""
@@ -87,7 +87,7 @@ class Namespaces(ServerNetwork):
         """Remove one block. After the last one, the sender resolves the real address again."""
         self._blocks[sender, receiver] -= 1
         if self._blocks[sender, receiver] == 0:
-            _run(*self._neighbour(sender, "del", receiver), "dev", self._device(sender))
+            run_command(*self._neighbour(sender, "del", receiver), "dev", self._device(sender))
 
     def _neighbour(self, sender: int, action: str, receiver: int) -> tuple[str, ...]:
         at = () if sender == CLIENTS else ("-n", self._name(sender))
@@ -103,11 +103,11 @@ class Namespaces(ServerNetwork):
         discipline = ("dev", "eth0", "root")
         if kbit_s:
             rate = ("tbf", "rate", f"{kbit_s}kbit", "burst", "16kbit", "latency", "500ms")
-            _run(*self.prefix(server_id), "tc", "qdisc", "replace", *discipline, *rate)
+            run_command(*self.prefix(server_id), "tc", "qdisc", "replace", *discipline, *rate)
             self._slowed.add(server_id)
         elif server_id in self._slowed:
             self._slowed.discard(server_id)
-            _run(*self.prefix(server_id), "tc", "qdisc", "del", *discipline)
+            run_command(*self.prefix(server_id), "tc", "qdisc", "del", *discipline)
 
     def heal(self) -> None:
         """Lift all blocks and limits."""
@@ -122,13 +122,6 @@ class Namespaces(ServerNetwork):
         """Remove the namespaces and the bridge, also after a setup that failed halfway."""
         for server_id in self._servers:
             with suppress(OSError):
-                _run("ip", "netns", "del", self._name(server_id))
+                run_command("ip", "netns", "del", self._name(server_id))
         with suppress(OSError):
-            _run("ip", "link", "del", f"{self._tag}b")
-
-
-def _run(*command: str) -> None:
-    """Run a command. Raise OSError with its error output if it fails."""
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise OSError(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
+            run_command("ip", "link", "del", f"{self._tag}b")

@@ -27,6 +27,7 @@ from typing import Any, Final
 from tools.crash.powercut import run
 from tools.crash.powercut.campaign import CutStats
 from tools.crash.powercut.run import BatchOutcome
+from tools.harness.real_runs.faults import kinds_in
 
 _MEMORY: Final = Path("/dev/shm")
 _BATCH_IMAGES: Final = 1_000
@@ -60,7 +61,7 @@ def _parser() -> argparse.ArgumentParser:
         "--images", type=_positive, default=10_000, metavar="N", help="minimum number of disk images (default 10000)"
     )
     parser.add_argument("--seed", type=int, default=0, metavar="S", help="the first seed (default 0)")
-    parser.add_argument("--loads", type=_names, default=run.NAMES, metavar="L,...", help=f"{', '.join(run.NAMES)}")
+    parser.add_argument("--loads", type=kinds_in, default=run.NAMES, metavar="L,...", help=f"{', '.join(run.NAMES)}")
     parser.add_argument("--jobs", type=_jobs, default=1, metavar="N", help="processes at a time (default 1)")
     parser.add_argument("--servers", type=int, default=2, metavar="N", help="real servers per recording (default 2)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write a JSON report to this file")
@@ -79,10 +80,6 @@ def _jobs(text: str) -> int:
     if not text.isdecimal() or not 1 <= int(text) <= _JOBS_MAX:
         raise argparse.ArgumentTypeError(f"give a number of processes from 1 to {_JOBS_MAX}, not '{text}'")
     return int(text)
-
-
-def _names(text: str) -> tuple[str, ...]:
-    return tuple(name.strip() for name in text.split(",") if name.strip())
 
 
 def _run(options: argparse.Namespace, scratch: Path) -> int:

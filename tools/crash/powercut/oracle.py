@@ -58,10 +58,6 @@ class Chain:
         assert count > self.base, "a cut before the tree that was begun with"
         return replace(self, ends=self.ends[:count], segments=self.segments[: count - 1 - self.base])
 
-    def holder(self, zxid: int) -> int:
-        """Return the index of the first end at or after `zxid`."""
-        return sum(end[0] < zxid for end in self.ends)
-
 
 class Expectation(NamedTuple):
     """The states that recovery may find.
