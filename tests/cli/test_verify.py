@@ -33,6 +33,17 @@ def test_an_intact_directory_is_reported_as_intact(directory: Path, capsys: pyte
     assert capsys.readouterr().out.startswith("all is well: 1 segment with 2 txns")
 
 
+@pytest.mark.parametrize("content", [None, b"", bytes(52)])
+def test_without_a_marker_the_end_of_the_log_is_called_unproved(
+    directory: Path, capsys: pytest.CaptureFixture[str], content: bytes | None
+) -> None:
+    (directory / "log-end").unlink() if content is None else (directory / "log-end").write_bytes(content)
+    assert verify.main([str(directory)]) == 0
+    assert capsys.readouterr().out.startswith("no damage was found, but the log's end is unproved")
+    assert verify.main([str(directory), "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["is_end_unproved"]
+
+
 def test_damage_is_listed_and_sets_the_exit_code(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     log = directory / "log" / "data.mdb"
     content = bytearray(log.read_bytes())

@@ -16,7 +16,7 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, VERIFY_STEPS, progress_to_stderr
 from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.verdict import Result, conclude
-from zkstore.cli.inspect.verification import ONLY_FILES
+from zkstore.cli.inspect.verification import claim_of
 from zkstore.common import sizes
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model.paths import text_of
@@ -33,7 +33,7 @@ SOURCE is a data directory that no server is using, a folder below its snapshots
 It may also be Apache ZooKeeper's data directory, snapshot or txn log, or a tar or zip archive of any of these.
 For Apache's directory, it names the obstacles to Apache's start that the files show, and what cures them.
 To compare the members of an ensemble, use `zkstore diff --members`.
-Exit code 0: all is well; 1: damage was found, or SOURCE is in use or cannot be read.
+Exit code 0: no damage was found; 1: damage was found, or SOURCE is in use or cannot be read.
 
 --repair-to makes a new data directory with the newest tree that is provably correct: an intact checkpoint or snapshot,
 plus the intact part of the log. If a damaged one is newer than that, every readable znode of it is saved instead. The
@@ -80,8 +80,8 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
         advice = _advice(options, f"to save the intact data into a new directory: {command}")
     value = {name: getattr(checked, name) for name in ("segments", "txns", "images", "awaiting")} | apache
     value["last_write_ms"] = checked.last_write and checked.last_write.time_ms
-    claim = f"all is well: {walked}" + (f"; {checked.last_write}" if checked.last_write else "")
-    claim += f"; {ONLY_FILES}"
+    value["is_end_unproved"] = checked.is_end_unproved
+    claim = claim_of(checked, walked)
     if apache:
         claim += "; Apache's settings and machine were not checked"
     return Result(advice, value if options.json else None, claim, done=f"checked {walked}", lists_findings=True)

@@ -10,9 +10,11 @@ from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result
 from zkstore.offline.any_source import check
+from zkstore.offline.inspection.checking import CheckResult
 from zkstore.offline.inspection.source import Source
 
-ONLY_FILES: Final = "`zkstore inspect PATH` warns of znodes that are too large for clients"
+_UNPROVED_END: Final = "no damage was found, but the log's end is unproved, because log-end does not record it"
+_ONLY_FILES: Final = "`zkstore inspect PATH` warns of znodes that are too large for clients"
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
@@ -37,6 +39,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     )
     if checked.files:
         walked += f", {counted(checked.files, 'LMDB file')}"
-    claim = f"all is well: {walked}" + (f"; {checked.last_write}" if checked.last_write else "")
-    claim += f"; {ONLY_FILES}"
-    return Result(startup_text(source), claim=claim, done=f"checked {walked}", lists_findings=True)
+    return Result(startup_text(source), claim=claim_of(checked, walked), done=f"checked {walked}", lists_findings=True)
+
+
+def claim_of(checked: CheckResult, walked: str) -> str:
+    """Return the last line of a check that has found nothing."""
+    verdict = _UNPROVED_END if checked.is_end_unproved else "all is well"
+    return f"{verdict}: {walked}" + (f"; {checked.last_write}" if checked.last_write else "") + f"; {_ONLY_FILES}"

@@ -58,6 +58,7 @@ class CheckResult(NamedTuple):
     awaiting: int
     report: Report
     last_write: LastWrite | None = None
+    is_end_unproved: bool = False
 
     @property
     def findings(self) -> list[Finding]:
@@ -144,7 +145,7 @@ class _Check:
             written = None if self._report.findings else last_write(self._source, info.end.zxid)
         except StorageError as error:
             self._add(error, info.path)
-        return CheckResult(*counts, info.awaiting, self._report, written)
+        return CheckResult(*counts, info.awaiting, self._report, written, info.is_end_unproved)
 
     # --- internals --------------------------------------------------------------------------------
 

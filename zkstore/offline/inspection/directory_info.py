@@ -100,8 +100,7 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         text = f"no checkpoint or snapshot has the writes up to {info.start.zxid:#x}, where the log begins"
         report.add(Kind.DAMAGED, text, layout.tree)
     _measure(layout, log, images, info)
-    is_behind = marked is not None and info.store_id in ("", marked.store_id.hex()) and marked.zxid > info.end.zxid
-    _judge_end(info, losses, is_behind_marker=is_behind)
+    _judge_end(info, losses, marked)
     # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
         info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
@@ -141,18 +140,21 @@ def _check_entries(layout: DataDirectory, report: Report) -> None:
             if not SNAPSHOT_NAME.fullmatch(file.parent.name):
                 report.warn(f"{file.parent} is not named by a zxid, so no server uses it, and it was not read")
     for path in (*folders, *files):
-        with suppress(OSError):  # It is missing or unreadable, which its reader judges.
-            mode = path.lstat().st_mode
-            if stat.S_ISLNK(mode) and not path.exists():
-                report.add(Kind.REDUNDANT, f"this is a link to {path.readlink()}, and nothing is there", path)
-            elif stat.S_ISDIR(path.stat().st_mode) != (path in folders):
-                report.add(Kind.REDUNDANT, f"this should be a {'directory' if path in folders else 'file'}", path)
+        try:
+            with suppress(OSError):  # It is missing or unreadable, which its reader judges.
+                durable_files.reject_dangling_link(path)
+                if stat.S_ISDIR(path.stat().st_mode) != (path in folders):
+                    report.add(Kind.REDUNDANT, f"this should be a {'directory' if path in folders else 'file'}", path)
+        except StorageError as error:
+            report.add(Kind.REDUNDANT, error)
 
 
-def _judge_end(info: SourceInfo, losses: list[StorageError], *, is_behind_marker: bool) -> None:
+def _judge_end(info: SourceInfo, losses: list[StorageError], marked: end_marker.LogEnd | None) -> None:
     """Report the doubts about the end of the log. After a clean shutdown, the marker says where that is."""
-    clean = info.clean
+    clean, store_id = info.clean, bytes.fromhex(info.store_id) or None
+    is_behind_marker = marked is not None and marked.is_ahead_of(store_id, info.end.zxid)
     is_proved = clean is not None and clean.zxid == info.end.zxid and not (info.stranded or is_behind_marker)
+    info.is_end_unproved = not is_proved and (marked is None or marked.store_id != store_id)
     for loss in losses:
         info.report.add(Kind.REDUNDANT if is_proved else Kind.MISSING, loss)
     if clean is not None and clean.zxid > info.end.zxid:

@@ -102,6 +102,7 @@ class SourceInfo:
     stranded: list[Segment] = field(default_factory=list)
     snapshot_files: list[tuple[int, str, int]] = field(default_factory=list)
     has_whole_tree: bool = True
+    is_end_unproved: bool = False  # No marker would show it if the log were an older one.
     is_member: bool = False  # of an Apache ensemble, which has no id
 
     def __post_init__(self) -> None:
