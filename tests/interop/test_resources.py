@@ -117,7 +117,7 @@ def test_without_descriptors_it_says_so_once_and_goes_on(start_server: StartServ
 def test_where_space_is_short_for_a_while_writes_go_on_by_themselves(
     start_server: StartServer, connect: Connect, place: str
 ) -> None:
-    times = {"log": "@6-12", "file": "@4-5"}.get(place.partition(".")[0], "@2-3")
+    times = {"log": "@6-12", "file": "@5-6"}.get(place.partition(".")[0], "@2-3")
     full = {VARIABLE: f"{place}=fail(ENOSPC){times}"}
     server = start_server("--tick-ms", "500", "--checkpoint-txns", "5", environment=full)
     client = connect(server)
