@@ -35,3 +35,12 @@ def test_a_catch_up_adds_up_a_snapshot_and_the_log_after_it() -> None:
     events.on_caught_up(LOGGER, 1, "server 2", received)
     (event,) = events.recent
     assert event["text"].endswith("0x1f by a snapshot of 2.0 KiB and the log: 7 txns in 2 segments, 100 B, in 30 ms")
+
+
+def test_the_clients_wait_includes_the_silence_of_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkstore.server.events.monotonic_ms", iter([5_000, 5_080]).__next__)
+    events = Events()
+    events.on_serving(LOGGER, 1, "it follows")
+    events.on_looking("silence", 2_000)
+    events.on_serving(LOGGER, 2, "it follows")
+    assert "again after 2080 ms" in events.recent[-1]["text"]

@@ -41,10 +41,13 @@ class Events:
         )
         self._add(logger, "recovery", store.log.epochs.current, text)
 
-    def on_looking(self, reason: str) -> None:
-        """Note why this server has no leader. The first reason is the cause, and later ones are failed attempts."""
+    def on_looking(self, reason: str, silent_ms: int = 0) -> None:
+        """Note why this server has no leader. The first reason is the cause, and later ones are failed attempts.
+
+        Writes have already waited for the `silent_ms` that it took to give a silent leader up.
+        """
         if self._served_epoch is not None and self._lost is None:
-            self._lost = monotonic_ms(), reason
+            self._lost = monotonic_ms() - silent_ms, reason
 
     def on_caught_up(self, logger: logging.Logger, epoch: int, leader: str, received: Received | None) -> None:
         """Note what this server has got from its leader, unless it had everything."""

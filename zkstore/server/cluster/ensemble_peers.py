@@ -265,7 +265,8 @@ class EnsemblePeers:
             self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS
         self._last_failure = "" if self._has_served else effect.reason
         self._has_served = False
-        self._events.on_looking(effect.reason)
+        silent_ms = self._peer.leaderless_ms
+        self._events.on_looking(effect.reason, silent_ms if silent_ms >= self._peer.settings.suspicion_ms else 0)
         self.role_metrics.on_looking(self._replica.now_ms)
 
     @property
