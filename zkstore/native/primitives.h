@@ -6,7 +6,15 @@
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <unistd.h>
+
+/* glibc's fstat would tie a wheel to glibc 2.33 or later. On these processors, the kernel has the same struct stat. */
+#if defined(__GLIBC__) && (defined(__x86_64__) || defined(__aarch64__))
+#define FSTAT(descriptor, status) syscall(SYS_fstat, (long)(descriptor), status)
+#else
+#define FSTAT fstat
+#endif
 
 typedef long i64;
 _Static_assert(sizeof(i64) == 8, "the extension needs a 64-bit platform");
@@ -309,7 +317,7 @@ SHARED i64 write_and_sync(i64 descriptor, PyObject *content, i64 at, i64 linked,
     int code = 0;
     if (PyObject_GetBuffer(content, &view, PyBUF_SIMPLE)) return -1;
     Py_BEGIN_ALLOW_THREADS
-    if (linked >= 0) code = RETRIED(fstat(linked, &status)) ? errno : status.st_nlink ? 0 : ENOENT;
+    if (linked >= 0) code = RETRIED(FSTAT(linked, &status)) ? errno : status.st_nlink ? 0 : ENOENT;
     for (i64 written = 0, count; !code && written < view.len; written += count) {
         count = RETRIED(pwrite(descriptor, (char *)view.buf + written, view.len - written, at + written));
         if (count < 0) code = errno;
