@@ -191,7 +191,7 @@ class Core:
     def is_disk_hung(self) -> bool:
         """Whether the disk has finished nothing for `sync_ms`.
 
-        An epoch takes two syncs where a txn takes one, so it gets twice as long. A snapshot has no limit.
+        An epoch may take two syncs where a txn takes one, so it gets twice as long. A snapshot has no limit.
         """
         syncs = 2 if self._disk and type(self._disk[0][0]) is not Append else 1
         return self.disk_wait_ms >= syncs * self.settings.sync_ms and not self.is_replacing_log

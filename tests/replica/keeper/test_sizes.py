@@ -79,7 +79,8 @@ def test_a_client_that_was_told_a_larger_size_keeps_its_connection_after_a_large
     replies = exchange(client, change, set_data(b"/", bytes(size)), change)
     assert [reply.code for reply in replies] == [0, BadArgumentsError.code, 0]
     assert (replies[2].stat.version, client.world.replica.stats.large_requests) == (2, 1)
-    assert "jute.maxbuffer" in client.world.replica.notices[-1]
+    exchange(client, set_data(b"/", bytes(size)))
+    assert sum("jute.maxbuffer" in line for line in client.world.replica.notices) == 1
 
 
 def test_other_large_requests_close_the_connection_as_in_zookeeper() -> None:

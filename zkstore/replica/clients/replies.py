@@ -108,7 +108,8 @@ def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, 
 def _reply_with_error(
     replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, zxid: int, error: Exception
 ) -> None:
-    if isinstance(error, AnswerTooLargeError):
+    client = connection.peer, opcode
+    if isinstance(error, AnswerTooLargeError) and replica.client_log.admits("replies were too large", client):
         replica.notice(f"{connection.peer[0]}:{connection.peer[1]}, {Opcode(opcode).name}: {error}")
     code = error.code if isinstance(error, RequestError) else MarshallingError.code
     connection.reply(xid, zxid, code, b"")

@@ -44,7 +44,8 @@ def refuses(replica: ReplicaState, connection: ClientConnection, opcode: int, le
         return False
     replica.stats.large_requests += 1
     host, port = connection.peer
-    replica.notice(f"{host}:{port} gets BadArguments: {frame_length_error(length, replica.frame_bytes_max)}")
+    if replica.client_log.admits("requests were longer than jute.maxbuffer allows", connection.peer):
+        replica.notice(f"{host}:{port} gets BadArguments: {frame_length_error(length, replica.frame_bytes_max)}")
     return True
 
 
