@@ -17,7 +17,7 @@ from typing import Final
 
 import lmdb
 
-from zkstore.common import failpoints, system
+from zkstore.common import system
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.tree import DIGEST_MASK
@@ -69,7 +69,6 @@ class LogEnvironment(Environment):
                 at = tables(file, file.newest())[b"meta"].offset_of(name, old)
             if at is None or not self.is_in_place:
                 return False
-            failpoints.hit("log.facts.before_write")
             os.pwrite(self.descriptor, new, at)
             try:
                 system.sync_data(self.descriptor)

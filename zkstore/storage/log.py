@@ -42,7 +42,7 @@ from zkstore.storage.durable_files import make_directory, replace_file, storage_
 from zkstore.storage.end_marker import EndMarker
 from zkstore.storage.journal import Journal
 from zkstore.storage.journal_generation import Generation, GenerationFile
-from zkstore.storage.lmdb_env import MAP_BYTES, lmdb_error
+from zkstore.storage.lmdb_env import MAP_BYTES
 from zkstore.storage.lmdb_file import last_commit
 from zkstore.storage.lmdb_rewrite import LOG_DATABASES, REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
 from zkstore.storage.log_metadata import Epochs, ErasureRecord, LastForgetRequest
@@ -581,12 +581,13 @@ class Log:
         rows = _packed(values)
 
         def put_all(batch: Any) -> None:
-            failpoints.hit("log.facts.before_write", lmdb_error)
             for name, value in rows.items():
                 batch.put(name, value, db=self._meta)
 
         is_lowered = any(map(lt, values.get(b"epochs", ()), self._marked_epochs))
         with self._going_back() if is_lowered else self._journal_lock:
+            with storage_errors(self.path):
+                failpoints.hit("log.facts.before_write")
             changed = [name for name, row in rows.items() if row != self._metadata.get(name)]
             is_election = changed == [b"epochs"] and not is_lowered  # All clients wait for each of its steps.
             old, new = self._metadata.get(b"epochs", b""), rows.get(b"epochs", b"")
