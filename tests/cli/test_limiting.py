@@ -12,7 +12,7 @@ import pytest
 
 from tests.waiting import wait_until
 from zkstore.cli.main import main
-from zkstore.client import connect_blocking
+from zkstore.client import SessionState, connect_blocking
 from zkstore.control import admin_ports, local_servers
 from zkstore.errors import ClientError
 from zkstore.model.acl import digest_id
@@ -159,7 +159,7 @@ def test_bad_input_is_wrong_usage(server: Server, capsys: Capture, words: list[s
 
 
 @pytest.mark.heavy
-def test_any_server_acts_for_the_whole_ensemble(capsys: Capture, caplog: pytest.LogCaptureFixture) -> None:
+def test_any_server_acts_for_the_whole_ensemble(capsys: Capture) -> None:
     with Ensemble(admin_port=0, local_sessions=True, local_sessions_upgrading=True) as ensemble:
         asked, other = ensemble.followers()
         for ephemerals in (0, 1):  # The first session is local.
@@ -170,7 +170,7 @@ def test_any_server_acts_for_the_whole_ensemble(capsys: Capture, caplog: pytest.
                 session = hex(client.session_id)
                 assert run(capsys, asked, "end", session) == {"session": session, "ephemerals": ephemerals}
                 assert not asked.run(lambda service: b"/lock" in service.replica.tree.records)
-                wait_until(lambda: f"session {session} has expired" in caplog.text)  # noqa: B023
+                wait_until(lambda: client.state is SessionState.EXPIRED or hex(client.session_id) != session)  # noqa: B023
         run(capsys, asked, "refuse", "127.0.0.0/8")
         wait_until(lambda: all(targets(capsys, server) for server in ensemble.servers.values()))
         ensemble.leader().stop()

@@ -226,7 +226,11 @@ class Run(RecordedRun):
         self._inject_faults(began_us)
         self._injector.heal()
         self._tell(f"{self._sockets.now_us / 1e6:8.3f} s  all faults healed")
-        self._run_for(self._case.calm_ms * 1000)
+        half_us = self._case.calm_ms * 500
+        self._run_for(half_us)
+        if connected := [actor for actor in self._workload.actors[1:] if actor.client.is_connected]:
+            connected[-1].die(quietly=False)  # A slow run may have had no expiry to check.
+        self._run_for(half_us)
         self._run_until(_SERVED_US_MAX, self._workload.are_all_connected)
         reconfig_client = self._reconfig_client
         if reconfig_client is not None:

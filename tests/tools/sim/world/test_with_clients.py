@@ -18,6 +18,7 @@ from tools.harness.plans.typical import typical
 from tools.sim.world.with_clients import ServingWorld
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.learning import LearnerRole
+from zkstore.replica.leases.keep_alive import NoLeases
 
 pytestmark = pytest.mark.request_path
 
@@ -84,7 +85,7 @@ def _a_sync_that_asks_nobody(patch: Patch) -> None:
 
 
 def _a_learner_that_does_not_tell_who_was_here(patch: Patch) -> None:
-    patch.setattr(LearnerRole, "take_touched", lambda self: ())
+    patch.setattr(NoLeases, "take_for_pong", lambda self: ())
 
 
 def _a_new_leader_that_gives_sessions_less_time(patch: Patch) -> None:
