@@ -81,4 +81,9 @@ def test_notices_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
         client.create(b"/%060d" % number)
     for _ in range(100):
         client.get_children(b"/")
+    assert len(world.replica.notices) == 1
+    world.replica.now_ms += 60_000
+    assert "99 more replies were too large" in world.replica.client_log.take_lines()
+    for _ in range(100):
+        world.replica.notice("anything else")
     assert len(world.replica.notices) == 20
