@@ -1,8 +1,7 @@
 """The admin HTTP port. It listens from the start, but loads its request handlers lazily.
 
-The handlers are as much code as the rest of the server, and importing them would noticeably delay every start. So a
-thread imports them once the server serves clients, or once a caller is waiting during a long recovery. Until then,
-connections wait in the listen backlog.
+Importing the handlers would noticeably delay every start. So a thread imports them once the server serves clients, or
+once a caller is waiting during a long recovery. Until then, connections wait in the listen backlog.
 """
 
 from __future__ import annotations
@@ -24,6 +23,7 @@ from zkstore.net.local_sockets import is_loopback
 from zkstore.server import addresses_file
 from zkstore.server.access import owner_token
 from zkstore.server.config.config import Config
+from zkstore.server.runtime import late_imports
 from zkstore.server.service import Service
 
 logger = logging.getLogger(__name__)
@@ -116,7 +116,7 @@ class _LazyPort:
                 nursery.start_soon(_cancel_after, self._wait_until_serving, nursery.cancel_scope)
                 for listener in self._listeners:
                     nursery.start_soon(_cancel_after, partial(_wait_for_caller, listener), nursery.cancel_scope)
-            http_routes = await trio.to_thread.run_sync(import_module, _ROUTES_MODULE, abandon_on_cancel=True)
+            http_routes = await late_imports.load(_ROUTES_MODULE)
             async with http_routes.opened(self._config, self._listeners) as attach:
                 await self._attached.wait()
                 attach(self._service)

@@ -18,17 +18,16 @@ import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cache
 from html import escape
-from importlib import resources
 from typing import Any, Final
 
 from zkstore.net.http import guard
 from zkstore.net.http.messages import HTML, Request, Response
 from zkstore.net.http.routes import Route
+from zkstore.server.runtime import late_imports
 
 PreloadedResponses = Callable[[Request], Awaitable[Mapping[str, bytes]]]
 """Returns the JSON responses that the browser needs first, keyed by URL."""
 
-_STATIC: Final = resources.files(__package__).joinpath("static")
 _STYLES: Final = ("layout.css", "components.css")
 _IMPORT: Final = re.compile(r'^import \{ (.+) \} from "\./(\w+)\.js";\n', re.MULTILINE)
 _EXPORT: Final = re.compile(r"^export (?=(?:async )?(?:const|class|function\*?) (\w+))", re.MULTILINE)
@@ -71,7 +70,7 @@ def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]
 
     async def icon(_: Request) -> Response:
         return Response(
-            content=_STATIC.joinpath("icon.svg").read_bytes(),
+            content=late_imports.static_file("icon.svg"),
             content_type="image/svg+xml",
             headers={"Cache-Control": "max-age=3600"},
         )
@@ -158,7 +157,7 @@ def _collect(name: str, found: dict[str, str]) -> None:
 
 @cache
 def _read(name: str) -> str:
-    return _STATIC.joinpath(name).read_text("utf-8")
+    return late_imports.static_file(name).decode().replace("\r\n", "\n")
 
 
 def _digest(text: str) -> str:

@@ -29,7 +29,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.health.warnings import expiry_warnings
 from zkstore.server.host import lone_start
 from zkstore.server.process import serve, stop_on_stdin_eof
-from zkstore.server.runtime import logs, output
+from zkstore.server.runtime import late_imports, logs, output
 
 logger = logging.getLogger(__name__)
 
@@ -120,6 +120,7 @@ def _run_after_new_import(config: Config) -> int:
 
 def run(config: Config) -> int:
     """Run the server and return the exit code. Each expected fatal error is logged as one line."""
+    late_imports.pin_release()
     code = 0
     beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:
