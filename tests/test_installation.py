@@ -31,7 +31,7 @@ from zkstore.cli import status
 from zkstore.cli.main import main
 from zkstore.common import system
 from zkstore.native import build, translation
-from zkstore.server import service
+from zkstore.server import assembly
 from zkstore.testing import environment
 
 ROOT = Path(__file__).parents[1]
@@ -166,7 +166,7 @@ def test_a_server_at_a_terminal_warns_if_it_could_have_the_extension(
         patch.setattr(native, "load", lambda: native.Loaded(native.ExtensionState(state)))
         patch.setattr(os, "isatty", lambda _: is_terminal)
         patch.setattr(system, "can_have_extension", lambda: is_possible)
-        service._log_extension()
+        assembly._log_extension()
     [record] = caplog.records
     assert (record.levelname, "apt install gcc" in record.message) == (level, state == "not_built")
 

@@ -18,10 +18,10 @@ from tests.waiting import DEADLINE_S
 from zkstore.admin import http_port
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import listen
+from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
 from zkstore.server.config.value_parsers import host_names
 from zkstore.server.host import boot
-from zkstore.server.service import open_service
 from zkstore.testing.ports import free_ports
 
 pytestmark = [pytest.mark.trio, pytest.mark.localhost]

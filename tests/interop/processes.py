@@ -23,6 +23,7 @@ ENVIRONMENT: Final = environment.for_servers()
 
 _LOADED_LATER: Final = (
     "zkstore.admin.http_routes",
+    "zkstore.web.factory",
     "zkstore.net.tls.certificates",
     "zkstore.server.history.service",
     "zkstore.server.cluster.ensemble_peers",

@@ -21,9 +21,10 @@ from zkstore.offline.inspection.source import open_source
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import DeleteRequest
 from zkstore.server import service
+from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
 from zkstore.server.runtime import memory
-from zkstore.server.service import Service, open_service
+from zkstore.server.service import Service
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store

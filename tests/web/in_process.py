@@ -13,12 +13,13 @@ from typing import Any
 import trio
 
 from zkstore.admin.four_letter_words import word_handlers
+from zkstore.admin.http_routes import REPORTERS
 from zkstore.client import Client, connect
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Routes
 from zkstore.net.locality import Locality
+from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
-from zkstore.server.service import open_service
 from zkstore.server.view import ServerView
 from zkstore.web import factory
 
@@ -102,6 +103,7 @@ async def live_web_ui(directory: Path, **settings: Any) -> AsyncIterator[LiveWeb
     config = Config(data_dir=directory, client_port=0, **settings)
     async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)
+        service.view.reporters |= REPORTERS
         opened = factory.for_server(service)
         assert opened.sessions is not None
         await nursery.start(opened.sessions.run)

@@ -23,9 +23,9 @@ from zkstore.model.origins import Origin
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.locality import HOW_TO_PROVE, Locality
 from zkstore.replica.clients.authentication import verify_login
+from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
 from zkstore.server.http_rights import HttpRights
-from zkstore.server.service import open_service
 from zkstore.server.view import ServerView
 from zkstore.web import factory, history, read_api, values
 

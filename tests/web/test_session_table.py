@@ -8,20 +8,20 @@ from typing import Any
 import pytest
 
 from tests.web.in_process import live_web_ui
-from zkstore.server.reports.ensemble_reports import EnsembleReports
+from zkstore.server.reports import ensemble_reports
 
 pytestmark = pytest.mark.trio
 
 
 async def test_one_page_of_ten_thousand_sessions_is_sent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    gather = EnsembleReports.gather
+    gather = ensemble_reports.gather
     rows = [[n, f"10.0.{n // 100}.{n % 100}", 1, [f"sasl:u{n}"], 0, 0, False, [n, -n, 0, 0, 0]] for n in range(10_000)]
 
     async def with_others(*arguments: Any) -> dict[str, Any]:
         other = {"rows": rows, "selected": {"watches": ["/w"], "watches_count": 1}}
         return await gather(*arguments) | {"2": other, "3": {"trouble": "cannot be reached"}}
 
-    monkeypatch.setattr(EnsembleReports, "gather", with_others)
+    monkeypatch.setattr(ensemble_reports, "gather", with_others)
     async with live_web_ui(tmp_path / "data") as live:
         browser = live.browser()
 

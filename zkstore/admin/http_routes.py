@@ -6,9 +6,10 @@ Each of `SOURCES` builds its routes from a view of the server. During recovery, 
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Final, cast
 
 import trio
@@ -25,20 +26,37 @@ from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Listener
 from zkstore.net.tls.certificates import Certificates
 from zkstore.server.access import authentication
+from zkstore.server.commands import limiting, moves
 from zkstore.server.config.config import Config
-from zkstore.server.http_rights import open_root_warning
-from zkstore.server.runtime import descriptors
+from zkstore.server.http_rights import HttpRights, open_root_warning
+from zkstore.server.load import load_report
+from zkstore.server.reports.ensemble_reports import SESSIONS_REPORT, Fields, Reporter
+from zkstore.server.runtime import descriptors, late_imports
 from zkstore.server.service import Service
 from zkstore.server.stats import TRACE_MASK
 from zkstore.server.view import ServerView
 from zkstore.web import assets
-from zkstore.web import factory as web_factory
 
 logger = logging.getLogger(__name__)
 
 Source = Callable[[ServerView], Iterable[Route]]
 
 SOURCES: Final[tuple[Source, ...]] = (probes.routes, commands, scraping.routes, lambda _: assets.routes())
+
+
+async def _report_sessions(view: ServerView, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
+    from zkstore.web import session_table  # The web UI that asks may be another server's.
+
+    return await session_table.report(view, rights, parameters)
+
+
+REPORTERS: Final[Mapping[str, Reporter]] = {
+    load_report.REPORT: load_report.report,
+    limiting.REPORT: limiting.report,
+    SESSIONS_REPORT: _report_sessions,
+    **moves.ORDERS,
+}
+"""The reports that come with the HTTP port."""
 
 
 async def _still_recovering(_: Request) -> Response:
@@ -96,11 +114,11 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 
         def attach(service: Service) -> None:
             """Switch to the routes of the recovered server."""
-            web_ui = web_factory.for_server(service)
-            server.routes, server.token = _routes(service.view, web_ui.routes), service.token
+            server.routes, server.token = _routes(service.view), service.token
+            server.before_routing = partial(_add_web_ui, server, service, nursery)
+            service.view.reporters |= REPORTERS
             server.lender = service.replica.memory
             service.view.warnings.add_port("admin", certificates)
-            nursery.start_soon(web_ui.run)
             if warning := open_root_warning(service.view):
                 logger.warning("%s", warning)
 
@@ -109,6 +127,17 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
             nursery.start_soon(certificates.watch)
         yield attach
         nursery.cancel_scope.cancel()
+
+
+async def _add_web_ui(server: HttpServer, service: Service, nursery: trio.Nursery, request: Request) -> None:
+    """Add the web UI if this is its first request. It brings history and the client, which probes do not need."""
+    if request.path == "/" or request.path.startswith("/api/"):
+        factory = await late_imports.load("zkstore.web.factory")
+        if server.before_routing is not None:  # Another request may have been faster.
+            web_ui = factory.for_server(service)
+            server.routes.add(web_ui.routes)
+            server.before_routing = None
+            nursery.start_soon(web_ui.run)
 
 
 def _routes(view: ServerView, extra_routes: Iterable[Route] = ()) -> Routes:

@@ -19,16 +19,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from zkstore.errors import NoAuthError, NoNodeError
+from zkstore.history.tree_at import RecordOf, TreeAt
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.record import acl_of, czxid_of, stat_of
-
-if TYPE_CHECKING:  # Every server loads this module at its start, and few read the past.
-    from zkstore.history.tree_at import RecordOf, TreeAt
 
 
 class Visibility(Enum):

@@ -22,7 +22,6 @@ from typing import Final
 import trio
 
 from zkstore.errors import AuthFailedError, ProtocolError
-from zkstore.history.access import HistoryAccess
 from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Acl, Identity
 from zkstore.model.paths import ROOT, is_reserved, parent_of
@@ -46,7 +45,7 @@ class HttpRights:
     Attributes:
         authenticated: the identities from its login and its certificate, without its IP address.
         auth_failed: its `Authorization` header or its certificate was rejected, and is ignored.
-        access: the caller's identities, for ACL checks.
+        identities: all of the caller's identities, for ACL checks.
     """
 
     def __init__(self, view: ServerView, request: Request, logged_in: Sequence[Identity] = ()) -> None:
@@ -59,9 +58,9 @@ class HttpRights:
         identities = [address, *(logged_in or self._presented_identities())]
         if request.certificate is not None:
             identities += self._authenticate("x509")
-        self._identities = tuple(dict.fromkeys(identities))
-        self.authenticated = self._identities[1:]
-        self.access = HistoryAccess(self._identities, self._settings.skip_acl, self._settings.any_sasl_user)
+        self.identities = tuple(dict.fromkeys(identities))
+        self.authenticated = self.identities[1:]
+        self.is_super = acls.has_super(self.identities)
 
     def _presented_identities(self) -> Sequence[Identity]:
         if self._request.is_from_owner:
@@ -84,9 +83,7 @@ class HttpRights:
     @property
     def is_admitted(self) -> bool:
         """Whether the caller gets more than stats. If clients need a login or a certificate, so does the caller."""
-        return self.access.is_super or (
-            self._settings.is_authenticated(self._identities) and not self._lacks_certificate
-        )
+        return self.is_super or (self._settings.is_authenticated(self.identities) and not self._lacks_certificate)
 
     @property
     def is_local(self) -> bool:
@@ -97,13 +94,13 @@ class HttpRights:
     def is_admin(self) -> bool:
         """Whether the caller is super, or has all permissions on `/` and is named there as an administrator."""
         named = tuple(entry for entry in self._tree.acl(ROOT) if not acls.allows((entry,), acls.ALL, _ANYBODY))
-        is_named = bool(named) and acls.allows(named, acls.ADMIN, self._identities)
-        return self.access.is_super or (is_named and self.has_all_rights_on_root)
+        is_named = bool(named) and acls.allows(named, acls.ADMIN, self.identities)
+        return self.is_super or (is_named and self.has_all_rights_on_root)
 
     @property
     def has_all_rights_on_root(self) -> bool:
         """Whether the caller meets the requirement of ZooKeeper's AdminServer. Everyone does while `/` is open."""
-        return acls.allows_all(self._tree.acl(ROOT), acls.ALL, self._identities, self._settings.any_sasl_user)
+        return acls.allows_all(self._tree.acl(ROOT), acls.ALL, self.identities, self._settings.any_sasl_user)
 
     @property
     def _lacks_certificate(self) -> bool:
@@ -146,21 +143,22 @@ class HttpRights:
         """Whether the same holds for /zookeeper too, where the servers keep znodes that only super may read."""
         return self.could_read_every_znode and self._may_read_under(self._tree.reserved_acls_held)
 
+    def _may(self, permission: int, acl: tuple[Acl, ...]) -> bool:
+        return self._settings.skip_acl or acls.allows(acl, permission, self.identities, self._settings.any_sasl_user)
+
     def _may_read_under(self, held: Collection[tuple[Acl, ...]]) -> bool:
-        if self.access.is_super or (self.is_admitted and self.access.skips_acls):
+        if self.is_super or (self.is_admitted and self._settings.skip_acl):
             return True
-        return self.is_admitted and len(held) <= ACLS_HELD_MAX and self.access.has_permission(acls.READ, *held)
+        return self.is_admitted and len(held) <= ACLS_HELD_MAX and all(self._may(acls.READ, acl) for acl in held)
 
     def may_copy(self, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may read all of a znode with this ACL, including the digests in the ACL."""
         has_digests = any(entry.scheme == "digest" for entry in acl)
-        return self.access.has_permission(acls.READ, acl) and (
-            not has_digests or self.access.has_permission(acls.ADMIN, acl)
-        )
+        return self._may(acls.READ, acl) and (not has_digests or self._may(acls.ADMIN, acl))
 
     def may_replace(self, path: bytes, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may do all that a restore does to a znode. A restore skips system znodes."""
-        is_open = acls.allows_all(acl, acls.ALL, self._identities, self._settings.any_sasl_user)
+        is_open = acls.allows_all(acl, acls.ALL, self.identities, self._settings.any_sasl_user)
         return is_open or self._settings.skip_acl or is_reserved(path)
 
     async def check_host_name(self) -> None:
@@ -200,7 +198,7 @@ class HttpRights:
         """
         above, end = ROOT, 0
         while above in self._tree.records:
-            if not self.access.has_permission(acls.READ, self._tree.acl(above)):
+            if not self._may(acls.READ, self._tree.acl(above)):
                 return False
             if end == len(path):
                 break

@@ -25,10 +25,11 @@ from typing import Final
 
 import trio
 
+from zkstore.server.assembly import WordsFactory, open_service
 from zkstore.server.config.config import Config
 from zkstore.server.runtime import hosts_file, pid1
 from zkstore.server.runtime.systemd import ServiceManager
-from zkstore.server.service import Service, WordsFactory, open_service
+from zkstore.server.service import Service
 from zkstore.storage import directory, history_archive
 from zkstore.version import VERSION
 

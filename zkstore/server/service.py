@@ -1,6 +1,6 @@
-"""Assembles one server from its parts, and runs it from startup to shutdown.
+"""One server: connects its parts, and runs them from startup to shutdown.
 
-    start   lock the data directory, recover the tree, listen, then announce readiness
+    start   lock the data directory and recover the tree (`assembly`), listen, then announce readiness
     run     client port, ticker, checkpoints; a storage error stops them all
     stop    stop accepting clients, drain the disk, close connections, checkpoint, record a clean shutdown
 
@@ -10,14 +10,10 @@ the checkpoint saves the next start the replay.
 
 from __future__ import annotations
 
-import contextlib
-import gc
 import logging
-import os
 import secrets
-import sys
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -25,40 +21,34 @@ from typing import Final
 import trio
 
 from zkstore import limits, native
-from zkstore.common import failpoints, system
+from zkstore.common import failpoints
 from zkstore.common.clock import monotonic_ms, wall_ms
 from zkstore.consensus.membership import ServerLine
-from zkstore.errors import ConfigError, DiskFullError, InvariantError
-from zkstore.model.acl import has_super
+from zkstore.errors import ConfigError, StorageError
 from zkstore.net import locality
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
-from zkstore.replica.clients.authentication import verify_login
-from zkstore.replica.connection import FourLetterWordHandler
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.tick_schedule import TickSchedule
 from zkstore.server import addresses_file
-from zkstore.server.access import authentication, owner_token
+from zkstore.server.access import owner_token
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
-from zkstore.server.cluster.cluster import Cluster, after_takeover
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.events import Events
 from zkstore.server.health import access_rules
-from zkstore.server.history.workers import HistoryWorkers
 from zkstore.server.host import boot, crash_dump
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.closing_sessions import finish_closing_sessions
+from zkstore.server.host.forgetting import ForgetWorker
 from zkstore.server.host.host import Host
 from zkstore.server.host.limit_worker import LimitWorker
 from zkstore.server.host.machine import RealMachine, WriterThread
+from zkstore.server.host.peers import NoPeers, Peers
 from zkstore.server.host.scrubber import Scrubber
 from zkstore.server.host.ticker import Ticker
 from zkstore.server.load.load_monitor import LoadMonitor
-from zkstore.server.reports import health_reports
-from zkstore.server.reports.ensemble_reports import EnsembleReports
 from zkstore.server.reports.health_word import HealthWord
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
@@ -76,18 +66,6 @@ _TRIM_INTERVAL_MS: Final = 500
 _PLENTY_DIVISOR: Final = 4
 _PYTHON_SLOWDOWN: Final = 3  # Work is forecast as the compiled build would take it.
 
-# A thread that has finished a commit must not wait for the GIL for 5 ms, Python's default. That would severely limit
-# the write throughput.
-_SWITCH_INTERVAL_S: Final = 0.0005
-
-# Nearly all long-lived objects are bytes and dicts of bytes, which the garbage collector does not track. All clients
-# wait while it scans the rest, so the two young generations stay small enough for a few milliseconds. The last
-# threshold makes full collections rare.
-_GC_THRESHOLDS: Final = (10_000, 1, 3_500)
-
-WordsFactory = Callable[[ServerView], Mapping[bytes, FourLetterWordHandler]]
-"""Builds the four-letter word handlers for a server. They are injected, because `admin` is a higher layer."""
-
 
 class Service:
     """A recovered server that is listening. `run` serves until `stop` is called or something fails.
@@ -95,18 +73,16 @@ class Service:
     Attributes:
         ports: its client ports.
         token: the token that authenticates its owner.
-        cluster: its connections to the other servers.
+        peers: its connections to the other servers.
         has_given_way: set once it wants another member's data. The owner must stop it, and set its history aside.
         shutdown_marker: the clean-shutdown marker for the data directory; None until a graceful shutdown has finished.
     """
 
-    def __init__(
-        self, config: Config, auth: Authentication, store: Store, recovered: Recovered, words_of: WordsFactory
-    ) -> None:
-        config = after_takeover(config, store, recovered)
+    def __init__(self, config: Config, auth: Authentication, store: Store, recovered: Recovered) -> None:
         self.shutdown_marker: ShutdownMarker | None = None
         self.token = owner_token.new()
-        self._store = store
+        self._store, self._auth = store, auth
+        self._nursery: trio.Nursery | None = None
         self.is_closing_sessions = False  # True while a stop waits for the sessions that have begun to close.
         self._stopping, self.has_given_way = trio.Event(), trio.Event()
         self._tick_ms = max(1, round(longest_sleep_s(config) * 1000))
@@ -120,32 +96,26 @@ class Service:
             config = with_committed_addresses(config, config.ensemble.me, self.member.peer.own_line)
         self.ports = open_ports(config)
         plain, secure = self.ports.plain, self.ports.secure
-        self._bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
+        bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
         machine = self._machine = RealMachine(store)
         self.checkpoints = Checkpoints(recovered.tree, machine, checkpoint_txns=config.checkpoint_txns)
-        self.cluster = self._make_cluster(config, auth)
+        self.peers: Peers = NoPeers()
         self.host = Host(
-            self.member,
-            machine,
-            self.checkpoints,
-            self.cluster.peers,
-            WriterThread,
-            machine.open_marker,
-            self._check_memory,
+            self.member, machine, self.checkpoints, self.peers, WriterThread, machine.open_marker, self._check_memory
         )
         self.port = self._make_port(config, auth)
-        self.cluster.attach(self.host, self.port)
+        self.view: ServerView = self._make_view(bound)
+        if config.ensemble is not None:
+            try:
+                self._join(config.ensemble)
+            except (ConfigError, StorageError):
+                self._close()
+                raise
         self._load_monitor = LoadMonitor(self.replica, config)
         self._limit_worker = LimitWorker(self.replica, self._dispatch)
-        self._history = HistoryWorkers(self.replica, config, store, self.checkpoints, self.port.settle)
-        self.forget_worker = self._history.forget_worker
-        self.view: ServerView = self._make_view(auth)
+        self.forget_worker = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
         self._scrubber = Scrubber(store, self.checkpoints, self.view.warnings.scrubs, config.scrub_interval_hours)
         self.view.recovered_txns.add(recovered.report.txns)
-        self.replica.words.update(words_of(self.view))
-        reporters = {health_reports.REPORT: health_reports.report}
-        self.reports: EnsembleReports = EnsembleReports(self.view, self.cluster, reporters)
-        self.view.reports = self.reports
         self._health_word = HealthWord(self.view, self.token)
 
     def _make_replica(self, config: Config, auth: Authentication, recovered: Recovered) -> Replica:
@@ -161,30 +131,9 @@ class Service:
             last_crc=boot.last_crc(self._store, recovered),
             clock=time.perf_counter_ns,
             make_password=lambda: secrets.token_bytes(limits.PASSWORD_BYTES),
-            read_history=lambda read: self._history.read(read),
             # Failpoints rely on replies being sent after the commit.
             send_early=None if failpoints.are_armed() else lambda: self.port.send_early(),
         )
-
-    def _make_cluster(self, config: Config, auth: Authentication) -> Cluster:
-        """Raises ConfigError, after closing the client ports."""
-        try:
-            return Cluster(
-                config,
-                self.member,
-                self._machine,
-                self.checkpoints,
-                certificates=auth.peer_certificates,
-                token=self.token,
-                is_super=lambda *login: has_super(verify_login(self.replica.settings, *login)),
-                dispatch=self._dispatch,
-                on_client_move=self._move_clients,
-                on_takeover=self._on_takeover,
-            )
-        except ConfigError:
-            for listener in self.ports.listeners:
-                listener.socket.close()
-            raise
 
     def _make_port(self, config: Config, auth: Authentication) -> ClientPort:
         port = ClientPort(
@@ -203,21 +152,46 @@ class Service:
         port.add_source(self.host.disk.descriptor, self.host.acknowledge)
         return port
 
-    def _make_view(self, auth: Authentication) -> ServerView:
-        role_metrics = self.cluster.peers.role_metrics
-        view = ServerView(
-            self._bound, self.member, self._store, self.port, self.host.disk.sync_ms, self.checkpoints, role_metrics
-        )
-        view.events = self.cluster.events
-        self.cluster.bound_config = lambda: self._bound
-        view.warnings.forks = lambda: self.cluster.fork_warnings()  # A takeover replaces the function.
-        view.own_facts.add_peers = lambda facts: self.cluster.add_facts(facts)
+    def _make_view(self, config: Config) -> ServerView:
+        view = ServerView(config, self.member, self._store, self.port, self.host.disk.sync_ms, self.checkpoints)
         view.own_facts.refusal, view.own_facts.disk_failure = self.port.refusal_of_all, lambda: self.host.disk.failure
-        view.own_facts.access_rules = lambda: access_rules.fingerprints(self._bound, auth)
+        view.own_facts.access_rules = lambda: access_rules.fingerprints(view.config(), self._auth)
         view.warnings.clients = self.port.client_certificates
-        view.warnings.add_port("client", auth.certificates)
-        view.warnings.add_port("quorum", auth.peer_certificates)
+        view.warnings.add_port("client", self._auth.certificates)
+        view.warnings.add_port("quorum", self._auth.peer_certificates)
         return view
+
+    def _join(self, ensemble: EnsembleConfig) -> None:
+        """Make the host send to this ensemble, and the client port's loop read from it. Raises ConfigError."""
+        self.peers = self._make_peers(ensemble)
+        self.host.set_peers(self.peers)
+        self.view.role_metrics = self.peers.role_metrics
+        for descriptor, ready in self.peers.sources.items():
+            self.port.add_source(descriptor, ready)
+
+    def _make_peers(self, ensemble: EnsembleConfig) -> Peers:
+        # These need many modules, without which a standalone server starts faster.
+        from zkstore.server.cluster.ensemble_peers import EnsemblePeers
+        from zkstore.server.reports import ensemble_reports
+
+        view = self.view
+        peers = EnsemblePeers(
+            self.member,
+            self._machine,
+            self.checkpoints,
+            ensemble,
+            boot.open_peer_port(ensemble, self.member.peer.own_line or ensemble.me),
+            dispatch=self._dispatch,
+            on_client_move=self._move_clients,
+            record=self.host.record,
+            certificates=self._auth.peer_certificates,
+            events=view.events,
+            server_config=view.config,
+        )
+        view.warnings.forks, view.own_facts.add_peers = peers.fork_warnings, peers.add_facts
+        view.queries = peers.links.queries
+        view.queries.answer = partial(ensemble_reports.answer, view)
+        return peers
 
     @property
     def address(self) -> tuple[str, int]:
@@ -228,8 +202,8 @@ class Service:
 
     async def wait_until_serving(self) -> str:
         """Wait until clients are served, and return this server's mode: standalone, leader, follower or observer."""
-        await self.cluster.peers.serving.wait()
-        return self.cluster.peers.mode
+        await self.peers.serving.wait()
+        return self.peers.mode
 
     def stop(self) -> None:
         """Begin a graceful shutdown. `run` returns when it is complete."""
@@ -247,7 +221,8 @@ class Service:
         """Serve until `stop`. Raises InvariantError, and StorageError if the disk can no longer be trusted."""
         try:
             async with trio.open_nursery() as nursery:
-                await nursery.start(self.cluster.run)
+                self._nursery = nursery
+                await nursery.start(self._run_peers)
                 self._check_memory()
                 self._dispatch(self.member.start)  # Start it here, so that its log lines precede the announcement.
                 nursery.start_soon(self.port.run)
@@ -257,7 +232,7 @@ class Service:
                 nursery.start_soon(self.checkpoints.run, ticker.sleep)
                 nursery.start_soon(self._scrubber.run, ticker.sleep)
                 nursery.start_soon(self._limit_worker.run)
-                nursery.start_soon(self._history.run, ticker.sleep)
+                nursery.start_soon(self.forget_worker.run, ticker.sleep)
                 nursery.start_soon(self.view.warnings.run, ticker.sleep)
                 nursery.start_soon(self._health_word.run)
                 for files in self._files:
@@ -269,15 +244,28 @@ class Service:
                 self.is_closing_sessions = True
                 await finish_closing_sessions(self.replica, self._dispatch)
                 self.is_closing_sessions = False
-                await self.cluster.peers.resign()
+                await self.peers.resign()
                 nursery.cancel_scope.cancel()
+            self._nursery = None
             await self._finish()
         except* crash_dump.BUG_EXCEPTIONS as bugs:
             raise crash_dump.as_invariant_errors(bugs, self.replica.tree.zxid) from None
         finally:
-            self.port.close()
-            self.cluster.peers.close()
-            self.host.close()
+            self._close()
+
+    def start_soon(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Run a task until the shutdown. Nothing starts once the other tasks have ended."""
+        if self._nursery is not None:
+            self._nursery.start_soon(work)
+
+    async def _run_peers(self, *, task_status: trio.TaskStatus[None]) -> None:
+        await self.peers.run(task_status=task_status)
+
+    def _close(self) -> None:
+        self._nursery = None
+        self.port.close()
+        self.peers.close()
+        self.host.close()
 
     async def _finish(self) -> None:
         """Finish all outstanding work, then prepare the clean-shutdown marker."""
@@ -306,16 +294,11 @@ class Service:
 
     def _move_clients(self, before: ServerLine, now: ServerLine) -> None:
         """Move the client ports after a reconfig has changed this server's line."""
-        self.ports, self._bound = move_ports(
-            self.ports, self._bound, with_committed_addresses(self._bound, before, now)
-        )
+        config = self.view.config()
+        self.ports, config = move_ports(self.ports, config, with_committed_addresses(config, before, now))
         self.port.listen_on(self.ports.listeners)
-        addresses_file.write(self._bound, self.ports)
-        self.view.update_config(self._bound)
-
-    def _on_takeover(self, ensemble: EnsembleConfig) -> None:
-        self._bound = replace(self._bound, ensemble=ensemble)
-        self.view.update_config(self._bound, self.cluster.peers.role_metrics)
+        addresses_file.write(config, self.ports)
+        self.view.update_config(config)
 
     def _read_clocks(self) -> None:
         self.member.set_clocks(monotonic_ms(), wall_ms())
@@ -331,7 +314,7 @@ class Service:
         if self.member.peer.forks.gives_way_to is not None:
             self.has_given_way.set()
         self._limit_worker.enforcer.tick()
-        self.cluster.peers.tick()
+        self.peers.tick()
         self.host.tick()
         self._check_memory()
         for notice in self.replica.notices:
@@ -376,51 +359,7 @@ class Service:
         self.replica.is_memory_tight = is_tight
         self.member.on_memory_changed()
         advice = memory.advice(reserved_bytes) if is_tight else ""
-        logger.warning(
-            "memory: %s; %s%s", usage, memory.consequence(self.cluster.peers.mode, is_tight=is_tight), advice
-        )
-
-
-@contextlib.asynccontextmanager
-async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[Service]:
-    """Recover a server and open its ports. Raises ConfigError and StorageError, after releasing everything."""
-    started_s = time.perf_counter()
-    descriptors.raise_limit()
-    auth = authentication.load(config)
-    await boot.look_up_hosts(config)
-    # Recover in a thread, so that health probes get responses meanwhile. Ctrl-C does not wait for the thread.
-    store, recovered = await trio.to_thread.run_sync(boot.open_store, config, boot.await_quorum, abandon_on_cancel=True)
-    service: Service | None = None
-    at_start = [recovered]  # A leader's snapshot may replace this tree, so this frame must not keep a reference to it.
-    del recovered
-    try:
-        for warning in at_start[0].report.warnings:
-            logger.warning("%s", warning)
-        events = Events()
-        events.on_recovered(logger, store, at_start[0], (time.perf_counter() - started_s) * 1000)
-        _log_extension()
-        with memory.limited_to(config.memory_bytes_max):
-            service = Service(config, auth, store, at_start[0], words_of)
-            service.cluster.events.recent += events.recent
-            at_start.clear()
-            _tune_interpreter()
-            yield service
-    except* InvariantError as broken:
-        if service is not None:
-            crash_dump.save(broken, store, service.replica.tree, service.member)
-        else:
-            crash_dump.save(broken, store, at_start[0].tree, None)
-        raise
-    finally:
-        _close(store, None if service is None else service.shutdown_marker)
-
-
-def _close(store: Store, marker: ShutdownMarker | None) -> None:
-    """Close the store. On a full disk the marker is skipped: the next start checks more, but loses nothing."""
-    try:
-        store.close(marker)
-    except DiskFullError as error:
-        logger.warning("the server could not record its clean shutdown, so the next start checks more. %s", error)
+        logger.warning("memory: %s; %s%s", usage, memory.consequence(self.peers.mode, is_tight=is_tight), advice)
 
 
 def longest_sleep_s(config: Config) -> float:
@@ -467,20 +406,3 @@ def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
         local_sessions_upgrading=config.local_sessions_upgrading,
         enforce_quota=config.enforce_quota,
     )
-
-
-def _tune_interpreter() -> None:
-    """Tune the GIL and the garbage collector, once the tree is loaded."""
-    sys.setswitchinterval(_SWITCH_INTERVAL_S)
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(*_GC_THRESHOLDS)
-
-
-def _log_extension() -> None:
-    """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
-    state, _, error = native.load()
-    is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
-    faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
-    level = logging.WARNING if is_missed or state in faults else logging.INFO
-    logger.log(level, "the server runs %s", native.describe(state, error))

@@ -7,10 +7,10 @@ needs, so expensive stats are computed only on request.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import islice
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 from zkstore.common.background import DiskGauge
 from zkstore.common.summary import Summary
@@ -47,6 +47,9 @@ from zkstore.server.stats import (
     WatchTotals,
 )
 from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
+
+if TYPE_CHECKING:
+    from zkstore.net.peers.queries import PeerQueries
 
 _QUOTAS_MAX: Final = 1000
 
@@ -86,19 +89,6 @@ _OPERATION_CODES: Final[dict[int, str]] = {
 """The codes that `cons` prints for a connection's last operation."""
 
 
-class Reports(Protocol):
-    """What commands use of `EnsembleReports`, which is itself built on the view. `rights` are `HttpRights`."""
-
-    async def listed(self, name: str, rights: Any, parameters: Mapping[str, str]) -> list[dict[str, Any]]:
-        """Return each member's report."""
-
-    async def ask(self, server_id: int, name: str, rights: Any, parameters: Mapping[str, str]) -> dict[str, Any]:
-        """Return one member's report."""
-
-    def about(self, server_id: int, client_port: int | None) -> dict[str, Any]:
-        """Return the fields that name a member."""
-
-
 class ServerView:
     """One running server, as seen by the code that reports its stats.
 
@@ -115,10 +105,9 @@ class ServerView:
         restore_ms: how long each successful restore took.
         warnings: what will fail later, unless the operator acts.
         events: its last recovery, elections and catch-ups.
-        reports: reaches the other servers. The service sets it.
+        queries: asks the other members for reports, or None if this server is no member of a zkstore ensemble.
+        reporters: the `ensemble_reports.Reporter` of each report that this server gives, by name.
     """
-
-    reports: Reports
 
     def __init__(
         self,
@@ -138,9 +127,11 @@ class ServerView:
         self._last_snapshot = DiskGauge(partial(_last_snapshot, store), None)
         self.port = port
         self.traffic, self.fsync_ms, self.checkpoints_ms = port.traffic, fsync_ms, checkpoints.duration_ms
-        self._checkpoints = checkpoints
+        self.checkpoints = checkpoints
         self.role_metrics = role_metrics
         self.events = Events()
+        self.queries: PeerQueries | None = None
+        self.reporters: dict[str, Callable[..., Awaitable[dict[str, Any]]]] = {}
         self.rebalancing = Rebalancing(replica)
         self.started_ms = replica.now_ms
         self.trace_mask = TRACE_MASK
@@ -157,10 +148,9 @@ class ServerView:
         """Return the server's configuration, with the ports that it actually listens on."""
         return self._config
 
-    def update_config(self, config: Config, role_metrics: RoleMetrics | None = None) -> None:
-        """Update the configuration after the ports have moved, and `role_metrics` after a takeover."""
+    def update_config(self, config: Config) -> None:
+        """Update the configuration after the ports have moved, or after a takeover."""
         self._config = config
-        self.role_metrics = role_metrics or self.role_metrics
 
     def is_serving(self) -> bool:
         """Return whether clients are served: always if standalone, and otherwise while leading or following."""
@@ -296,14 +286,6 @@ class ServerView:
     def directory_sizes(self) -> DirectorySizes:
         """Return the sizes on disk. This walks the directories."""
         return self._sizes.read()
-
-    async def checkpoint_for_readers(self) -> None:
-        """See `Checkpoints.write_for_readers`."""
-        await self._checkpoints.write_for_readers()
-
-    def settle(self) -> None:
-        """Carry out what a command has asked of the member or of connections. See `ClientPort.settle`."""
-        self.port.settle()
 
     def reset_connection_statistics(self) -> None:
         """Reset the counters and latencies of every connection."""

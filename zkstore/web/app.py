@@ -37,7 +37,6 @@ from zkstore.net.http.messages import Handler, Request, Response
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.replica.replica import Replica
 from zkstore.server.http_rights import HttpRights
-from zkstore.server.reports.ensemble_reports import EnsembleReports
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import parameters
@@ -95,7 +94,6 @@ class LiveServer(NamedTuple):
     view: ServerView
     replica: Replica
     sessions: UserSessions
-    reports: EnsembleReports
     history_enabled: bool = False
 
 
@@ -140,7 +138,9 @@ class WebApp:
         reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
         if not rights.is_admitted or (reads_history and not is_trusted and not self.live.history_enabled):
             raise NoAuthError
-        return UserView(self.trees, rights.access, sees_sessions=is_trusted)
+        settings = self.live.replica.settings
+        access = HistoryAccess(rights.identities, settings.skip_acl, settings.any_sasl_user)
+        return UserView(self.trees, access, sees_sessions=is_trusted)
 
     def sees_history(self, request: Request) -> bool:
         """Return whether the caller may read history."""

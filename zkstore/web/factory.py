@@ -4,39 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from zkstore.history.trees import TreeHistory
-from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.http.routes import Route
 from zkstore.offline.inspection.source import Source
-from zkstore.replica.replica import Replica
-from zkstore.server.commands import limiting, moves
-from zkstore.server.history.forgetting import ForgetWorker
-from zkstore.server.load import load_report
-from zkstore.server.reports.ensemble_reports import EnsembleReports, Reporter
 from zkstore.server.runtime import descriptors, memory
-from zkstore.server.view import ServerView
-from zkstore.web import assets, files_api, limits_api, session_table
+from zkstore.server.service import Service
+from zkstore.web import assets, files_api, limits_api
 from zkstore.web.app import LiveServer, WebApp
 from zkstore.web.read_api import ReadApi
 from zkstore.web.storage_api import StorageApi
 from zkstore.web.users import WebUsers
 from zkstore.web.write_api import WriteApi
 from zkstore.web.writing import UserSessions
-
-
-class WebUiHost(Protocol):
-    """What the web UI needs from a running server. `server.service.Service` implements it."""
-
-    replica: Replica
-    port: ClientPort
-    reports: EnsembleReports
-    forget_worker: ForgetWorker
-
-    @property
-    def view(self) -> ServerView:
-        """The server's configuration and stats."""
 
 
 class WebUi(NamedTuple):
@@ -52,7 +33,7 @@ class WebUi(NamedTuple):
             await self.sessions.run()
 
 
-def for_server(server: WebUiHost) -> WebUi:
+def for_server(server: Service) -> WebUi:
     """Build the web UI for a running server."""
     replica, config = server.replica, server.view.config()
     settings = replica.settings
@@ -60,13 +41,7 @@ def for_server(server: WebUiHost) -> WebUi:
     trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard, on_damage)
     server.forget_worker.readers.append(trees.invalidate)
     sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
-    reporters: dict[str, Reporter] = {
-        load_report.REPORT: load_report.report,
-        session_table.REPORT: session_table.report,
-        limiting.REPORT: limiting.report,
-    }
-    server.reports.add({**reporters, **moves.ORDERS})
-    live = LiveServer(server.view, replica, sessions, server.reports, history_enabled=config.history_enabled)
+    live = LiveServer(server.view, replica, sessions, history_enabled=config.history_enabled)
     number = config.client_port or config.secure_client_port
     app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
     read_api = ReadApi(app)

@@ -9,15 +9,15 @@ from zkstore.server.health.facts import Facts
 from zkstore.server.health.judgement import Health, judge, judge_reports
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.load import load_merging, load_report
-from zkstore.server.reports import health_reports
-from zkstore.server.reports.ensemble_reports import EnsembleReports, Fields
+from zkstore.server.reports import ensemble_reports, health_reports
+from zkstore.server.reports.ensemble_reports import Fields
 from zkstore.server.reports.lags import lags_of
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import server_status
 
 
-async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRights, minute: str) -> Fields:
+async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
     """Return the overview, with the load of the minute that includes a time in ms, or else of the last seconds.
 
     The load is for callers who see sessions, and for those whom the admin command `top` would tell it anyway.
@@ -35,7 +35,9 @@ async def overview(view: ServerView, reports: EnsembleReports, rights: HttpRight
     load_report.check_minute(minute or None)  # In the nursery, the error would become a group.
     async with trio.open_nursery() as nursery:  # A silent server then delays the page only once.
         nursery.start_soon(ask_health)
-        by_server = await reports.gather(load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""})
+        by_server = await ensemble_reports.gather(
+            view, load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""}
+        )
     own = next(iter(by_server.values()))
     recent = [each | {"server_id": str(each["server_id"])} for each in events.merged(by_server.values())]
     warnings: dict[str, Fields] = {}

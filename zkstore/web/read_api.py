@@ -227,9 +227,7 @@ class ReadApi:
         live = self._app.live
         assert live is not None
         self._app.reader(request)
-        return await overview.overview(
-            live.view, live.reports, self._app.rights(request), request.query.get("minute", "")
-        )
+        return await overview.overview(live.view, self._app.rights(request), request.query.get("minute", ""))
 
     async def _server(self, request: Request) -> Any:
         assert self._app.live is not None
@@ -240,7 +238,7 @@ class ReadApi:
         live = self._app.live
         assert live is not None
         self._require_trusted(request)
-        return await session_table.table(live.view, live.reports, self._app.rights(request), request)
+        return await session_table.table(live.view, self._app.rights(request), request)
 
     def _require_trusted(self, request: Request) -> None:
         if not self._app.reader(request).sees_sessions:

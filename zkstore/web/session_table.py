@@ -13,12 +13,11 @@ from zkstore.net.http.messages import Request
 from zkstore.replica.replica import Replica
 from zkstore.server.http_rights import HttpRights, PathFilter
 from zkstore.server.load.load_merging import USAGE
-from zkstore.server.reports.ensemble_reports import EnsembleReports, Fields
+from zkstore.server.reports import ensemble_reports
+from zkstore.server.reports.ensemble_reports import Fields
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 from zkstore.web import parameters, values
-
-REPORT: Final = "sessions"
 
 _ROWS_MAX: Final = 500
 _PATHS_MAX: Final = 50
@@ -47,7 +46,7 @@ class _Session(NamedTuple):
         return self.usage[at] if self.usage else -1
 
 
-async def table(view: ServerView, reports: EnsembleReports, rights: HttpRights, request: Request) -> Fields:
+async def table(view: ServerView, rights: HttpRights, request: Request) -> Fields:
     """Return a page of sessions, and the session that the parameter `session` selects. Raises ValueError.
 
     Only the paths that the caller may see are listed and counted. Those of watches are known for this server's sessions
@@ -70,7 +69,12 @@ async def table(view: ServerView, reports: EnsembleReports, rights: HttpRights, 
         min(parameters.number(request, "count", _ROWS_MAX), _ROWS_MAX),
     )
     words, selected_id = query.get("filter", "").lower().split(), _selected(query)
-    by_server = await reports.gather(REPORT, rights, {} if selected_id is None else {"session": hex_text(selected_id)})
+    by_server = await ensemble_reports.gather(
+        view,
+        ensemble_reports.SESSIONS_REPORT,
+        rights,
+        {} if selected_id is None else {"session": hex_text(selected_id)},
+    )
 
     def row(each: _Session, timeouts: Mapping[int, int]) -> Fields:
         paths = sees(list(owned.get(each.session_id, ())))

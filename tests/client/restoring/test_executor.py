@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from tests.web.in_process import OWNER, LiveWebUi, live_web_ui
-from zkstore.admin.commands import transfers
+from zkstore.admin.commands.routes import _transfer_routes
 from zkstore.cli import restore, undo
 from zkstore.client import Acl, Client, connect
 from zkstore.client.restoring import executor, planner, subtrees
@@ -134,7 +134,7 @@ async def by_import(live: LiveWebUi) -> Way:
 
 
 async def by_admin_port(live: LiveWebUi) -> Way:
-    routes = Routes(transfers.routes(live.view, ""))
+    routes = Routes(_transfer_routes(live.view, ""))
 
     async def ask(method: str, path: str, body: bytes) -> Any:
         async def pieces() -> AsyncIterator[bytes]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -55,7 +56,9 @@ def dial(nursery: trio.Nursery) -> Dial:
         async def serve() -> None:
             with suppress(trio.BrokenResourceError):
                 slot = await Slots(1).take(CALLER.address)
-                http = HttpConnection(theirs, CALLER, BOUNDS, handler, lambda _: body_bytes_max, slot, lambda: lender)
+                http = HttpConnection(
+                    theirs, CALLER, BOUNDS, handler, AsyncMock(return_value=body_bytes_max), slot, lambda: lender
+                )
                 await http.serve()
             await trio.aclose_forcefully(theirs)
 

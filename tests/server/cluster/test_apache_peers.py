@@ -40,7 +40,7 @@ def test_a_diverged_tree_is_reported_and_repaired(
     voter: Voter, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     with Server(tmp_path, observe=voter.address) as server:
-        assert server.run(lambda service: service.cluster.peers.mode) == "observer"
+        assert server.run(lambda service: service.peers.mode) == "observer"
         wait_until(lambda: is_same(server, voter.ensemble))
 
         wrong = max(path for path in records(server) if not path.startswith(b"/zookeeper"))
@@ -230,7 +230,7 @@ def test_a_full_disk_keeps_no_client_waiting_and_loses_nothing(
         with voter.lock:
             voter.ensemble.run(20)
         wait_until(lambda: is_same(server, voter.ensemble))
-        assert server.run(lambda service: service.cluster.peers.mode) == "observer"
+        assert server.run(lambda service: service.peers.mode) == "observer"
         seen = records(server)
     is_full.clear()
     with Server(tmp_path, observe=voter.address) as server:

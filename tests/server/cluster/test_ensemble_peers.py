@@ -29,6 +29,7 @@ from zkstore.protocol.messages import LEADING, SnapshotBegin
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest
 from zkstore.protocol.segment import Segment
+from zkstore.server.assembly import open_service
 from zkstore.server.cluster import ensemble_peers
 from zkstore.server.cluster.ensemble_peers import EnsemblePeers
 from zkstore.server.config.config import Config
@@ -37,7 +38,7 @@ from zkstore.server.host import host
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.snapshot_sender import SnapshotSender
-from zkstore.server.service import Service, open_service
+from zkstore.server.service import Service
 from zkstore.storage import segment_chain
 from zkstore.storage.catch_up_log import CatchUpLog
 from zkstore.storage.log import Log
@@ -233,7 +234,7 @@ async def test_a_leaders_rejection_is_logged_once_until_the_server_serves_again(
 ) -> None:
     caplog.set_level(logging.INFO)
     async with open_service(configs[1], lambda view: {}) as server:
-        handlers = server.cluster.peers.handlers
+        handlers = server.peers.handlers
         for _ in range(3):
             handlers[LogLine](LogLine("server 2 was elected leader"))
             handlers[Look](Look("server 2: it knows an older configuration"))
@@ -301,7 +302,7 @@ async def test_the_log_names_the_servers_that_are_awaited(
         async with open_service(configs[1], lambda view: {}) as service, trio.open_nursery() as nursery:
             await nursery.start(service.run)
             await until(lambda: "unreachable servers: 2, 3" in caplog.text)
-            assert service.cluster.peers.mode == "looking"
+            assert service.peers.mode == "looking"
             service.stop()
 
 
@@ -316,7 +317,7 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
         monkeypatch.setattr(ensemble_peers, "_NO_LEADER_WARNING_MS", math.inf)
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
-            others = third.cluster.peers
+            others = third.peers
             assert isinstance(others, EnsemblePeers)
             await until(lambda: "differ at zxid" in others._last_failure)
             others._warn_at_ms = 0
@@ -339,7 +340,7 @@ async def test_a_server_that_is_syncing_with_a_leader_says_so(
         monkeypatch.setattr(CatchUpLog, "end_at_or_before", lambda self, zxid: None)
         async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
-            others = third.cluster.peers
+            others = third.peers
             assert isinstance(others, EnsemblePeers)
             await until(lambda: third.member.peer.leader_id == leader and others.links.reaches(leader))
             others._warn_at_ms = 0

@@ -15,8 +15,9 @@ from tests.server.service_client import Client
 from tools.harness.raw_client import connect_request, create, request
 from zkstore.protocol.opcodes import Opcode
 from zkstore.server import service
+from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
-from zkstore.server.service import Service, open_service
+from zkstore.server.service import Service
 
 pytestmark = pytest.mark.trio
 

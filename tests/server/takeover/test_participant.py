@@ -211,7 +211,7 @@ def test_an_invalid_request_changes_nothing(new_servers: Participants) -> None:
         assert report["stage"] == "following"
         assert report["reason"] not in ("", rpc.NOT_AUTHORISED)
     wrong = {"auth": [["digest", 5], [[], {}]]}
-    assert not server.run(lambda service: service.cluster.takeover._is_authorised(wrong, "192.0.2.1"))
+    assert not server.run(lambda service: service.takeover._is_authorised(wrong, "192.0.2.1"))
 
 
 def test_a_request_from_loopback_needs_the_token_which_the_command_finds(new_servers: Participants) -> None:
@@ -220,7 +220,7 @@ def test_a_request_from_loopback_needs_the_token_which_the_command_finds(new_ser
         report = new_servers.tell(server, "prepare", order=new_servers.order, tokens=tokens)
         assert (report["stage"], report["reason"]) == ("following", rpc.NOT_AUTHORISED)
     found = local_servers.tokens_at("127.0.0.1", server.port)
-    assert not server.run(lambda service: service.cluster.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
+    assert not server.run(lambda service: service.takeover._is_authorised({"tokens": found}, "192.0.2.1"))
     assert new_servers.tell(server, "prepare", order=new_servers.order, tokens=found)["stage"] == "prepared"
 
 

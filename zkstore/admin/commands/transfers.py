@@ -14,7 +14,7 @@ import logging
 import secrets
 import shutil
 import subprocess
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from itertools import chain, starmap
 from pathlib import Path
 from typing import Any, Final
@@ -36,7 +36,6 @@ from zkstore.model.paths import ROOT, invalid_reason, is_reserved, parent_of, te
 from zkstore.model.record import acl_of
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response, Send
-from zkstore.net.http.routes import Route
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.offline.apache import snapshot_reader
 from zkstore.offline.inspection.report import Kind
@@ -49,12 +48,8 @@ from zkstore.storage.durable_files import owner_only_opener
 
 logger = logging.getLogger(__name__)
 
-NAMES: Final = ("restore", "shed_connections", "snapshot")
-
 _CHUNK_BYTES: Final = 1 << 18
 _METRIC_BY_STATUS: Final = {400: "error", 413: "error", 429: "rate_limited", 500: "error"}
-_SHED_BYTES_MAX: Final = 4096
-_RESTORE_BYTES_MAX: Final = 1 << 50  # Effectively unlimited: free disk space is the real limit.
 RATE_LIMITED: Final = "not done: this command is running, or ran too recently (admin.rateLimiterIntervalInMS)"
 """The error for a request that the rate limit refuses."""
 _NO_ACCESS_ADVICE: Final = (
@@ -65,17 +60,13 @@ _DAMAGED: Final = "a file of this server is damaged, so writes may be missing; `
 _SERVER: Final = "admin:1"  # A placeholder address: the socket is already connected.
 
 
-def routes(view: ServerView, url: str) -> Iterator[Route]:
-    """Yield the routes of these commands, including their aliases."""
-    snapshot = _guarded("snapshot", view, _Snapshots(view).handle)
-    restore = _guarded("restore", view, RestoreCommand(view).handle)
-    shed = _guarded("shed_connections", view, _shed_handler(view))
-    for name in ("snapshot", "snap"):
-        yield Route("GET", f"{url}/{name}", snapshot, changes=True)
-    for name in ("restore", "rest"):
-        yield Route("POST", f"{url}/{name}", restore, body_bytes_max=_RESTORE_BYTES_MAX)
-    for name in ("shed_connections", "shed"):
-        yield Route("POST", f"{url}/{name}", shed, body_bytes_max=_SHED_BYTES_MAX)
+def handlers(view: ServerView) -> dict[str, Handler]:
+    """Return the handler of each command, by name."""
+    return {
+        "snapshot": _guarded("snapshot", view, _Snapshots(view).handle),
+        "restore": _guarded("restore", view, RestoreCommand(view).handle),
+        "shed_connections": _guarded("shed_connections", view, _shed_handler(view)),
+    }
 
 
 Transfer = Callable[[Request, HttpRights], Awaitable[Response]]
@@ -142,7 +133,7 @@ class _Snapshots:
             return command_response("snapshot", {}, RATE_LIMITED, status=429)
         async with self._export_lock:
             temp_path = config.data_dir / transfer_files.SNAPSHOT
-            await self._view.checkpoint_for_readers()
+            await self._view.checkpoints.write_for_readers()
             try:
                 made = await _export(config.data_dir, config.data_log_dir, temp_path)
                 stale = made["stale"]
@@ -229,7 +220,7 @@ def _shed_handler(view: ServerView) -> Transfer:
         if type(percentage) is not int or not 0 <= percentage <= 100:
             return command_response("shed_connections", {}, "Percentage must be between 0 and 100", 400)
         shed = view.rebalancing.shed(percentage)
-        view.settle()
+        view.port.settle()
         logger.warning("closed %d connections at the HTTP request of %s", shed, request.address)
         return command_response("shed_connections", {"connections_shed": shed, "percentage_requested": percentage})
 

@@ -80,7 +80,7 @@ class HttpConnection:
         caller: Caller,
         bounds: ConnectionLimits,
         respond: Callable[[Request], Awaitable[Response]],
-        body_bytes_max: Callable[[Request], int],
+        body_bytes_max: Callable[[Request], Awaitable[int]],
         slot: Slot,
         lender: Callable[[], memory.Lender | None] = lambda: None,
     ) -> None:
@@ -118,7 +118,7 @@ class HttpConnection:
                     return False
                 is_head = head.method == b"HEAD"
                 request.enter_context(memory.borrowing(self._lender()))
-                response = await self._respond(self._request(head))
+                response = await self._respond(await self._request(head))
                 # Only GET can still be refused. A write has already happened, so its result must be reported.
                 if isinstance(response.content, bytes) and head.method == b"GET":
                     memory.borrow(_RESPONSE_COPIES * len(response.content))
@@ -160,7 +160,7 @@ class HttpConnection:
         self._http.receive_data(data)
         return bool(data)
 
-    def _request(self, head: h11.Request) -> Request:
+    async def _request(self, head: h11.Request) -> Request:
         """Build a `Request` from its head, and check the size limits. Raises HttpError."""
         if len(head.target) + sum(len(name) + len(value) for name, value in head.headers) > self._bounds.head_bytes:
             raise HttpError(431, f"the request's head is longer than {self._bounds.head_bytes} bytes")
@@ -170,7 +170,7 @@ class HttpConnection:
             headers[key] = f"{headers[key]}, {text}" if key in headers else text
         method, (path, query) = head.method.decode("ascii"), parse_target(head.target.decode("ascii"))
         request = Request(method, path, query, headers, self._body(), *self._caller)
-        self._body_left = self._body_bytes_max(request)
+        self._body_left = await self._body_bytes_max(request)
         if int(headers.get("content-length", "0")) > self._body_left:
             raise _too_long()
         return request

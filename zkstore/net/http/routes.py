@@ -59,6 +59,10 @@ class Routes:
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self._by_path: dict[str, dict[str, Route]] = {}
+        self.add(routes)
+
+    def add(self, routes: Iterable[Route]) -> None:
+        """Add more routes."""
         for route in routes:
             self._by_path.setdefault(route.path, {})[route.method] = route
         self._prefixes = sorted((path for path in self._by_path if path.endswith("*")), key=len, reverse=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import socket
-from collections.abc import Collection, Container, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
@@ -42,7 +42,7 @@ class HttpServer:
     """Serves `routes`, and recognises the owner by `token`. Both may be replaced at any time.
 
     `names` are the server's host names besides localhost. TLS listeners need `certificates`. Once `lender` is set,
-    requests borrow their memory from it.
+    requests borrow their memory from it. `before_routing` is called with each request, and may add its route.
     """
 
     def __init__(
@@ -58,6 +58,7 @@ class HttpServer:
         self.routes = routes
         self.token = token
         self.lender: Lender | None = None
+        self.before_routing: Callable[[Request], Awaitable[None]] | None = None
         self._names = names
         self._certificates = certificates
         self._revoked: Container[bytes | None] = ()
@@ -165,7 +166,9 @@ class HttpServer:
         guard.check_origin(request, route)
         return route
 
-    def _body_bytes_max(self, request: Request) -> int:
+    async def _body_bytes_max(self, request: Request) -> int:
+        if self.before_routing is not None:
+            await self.before_routing(request)
         return self._find(request).body_bytes_max
 
     async def _respond(self, slot: Slot, request: Request) -> Response:

@@ -8,12 +8,10 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.client.client import Client, connect
-from zkstore.client.session.connection import dial_in_process
 from zkstore.errors import InvalidAclError, NoAuthError, NoChildrenForEphemeralsError, NodeExistsError, NoNodeError
 from zkstore.model import client_limits
 from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
@@ -22,7 +20,12 @@ from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.integers import parse_long
 from zkstore.server.commands.operator_commands import TIMEOUT_S, Call, Command, CommandError, Fields
 from zkstore.server.http_rights import HttpRights
+from zkstore.server.reports import ensemble_reports
+from zkstore.server.runtime import late_imports
 from zkstore.server.view import ServerView
+
+if TYPE_CHECKING:
+    from zkstore.client.client import Client
 
 REPORT: Final = "limits"
 REFUSAL_S: Final = 3_600
@@ -49,7 +52,7 @@ class _Call(Call):
         """List the rates and refusals in force. With `servers=all`, add what they have done on each member."""
         fields: Fields = {"limits": [self._row(bucket.limit) for bucket in self._replica.limiter.buckets.values()]}
         if self._request.query.get("servers") == "all":
-            fields["servers"] = await self._view.reports.listed(REPORT, self._rights, {})
+            fields["servers"] = await ensemble_reports.listed(self._view, REPORT, self._rights, {})
         return fields
 
     async def limit(self, given: Fields) -> Fields:
@@ -130,6 +133,10 @@ class _Call(Call):
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[Client]:
         """Open a session on the caller's behalf. Afterwards, this server's tree has all earlier limits."""
+        await late_imports.load("zkstore.client.client")
+        from zkstore.client.client import connect
+        from zkstore.client.session.connection import dial_in_process
+
         peer = self._request.acl_address, self._request.port or 1
         dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, self._rights.authenticated))
         async with connect(_SERVER, dial=dial) as client:
@@ -181,7 +188,7 @@ class _Call(Call):
 
 async def report(view: ServerView, rights: HttpRights, _: Mapping[str, str]) -> Fields:
     """Return what each limit has done on this server. Raises NoAuthError."""
-    if not rights.access.is_super:
+    if not rights.is_super:
         raise NoAuthError
     return {
         "limits": [

@@ -18,6 +18,7 @@ from zkstore.protocol.messages import LEADING
 from zkstore.server.commands.operator_commands import Call, Command, CommandError, Fields
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.rebalancing import UNLIMITED_SHARE
+from zkstore.server.reports import ensemble_reports
 from zkstore.server.reports.ensemble_reports import Reporter
 from zkstore.server.view import ServerView
 
@@ -50,7 +51,7 @@ class _Call(Call):
 
     async def share(self, _: Fields) -> Fields:
         """Count each member's connected sessions, and those of them that could move."""
-        return {"servers": await self._view.reports.listed("share", self._rights, {})}
+        return {"servers": await ensemble_reports.listed(self._view, "share", self._rights, {})}
 
     async def rebalance(self, given: Fields) -> Fields:
         """Set a server's share of the clients, and close up to `close_max` connections beyond it."""
@@ -62,7 +63,9 @@ class _Call(Call):
         return result
 
     async def _order(self, to: int, name: str, **numbers: int) -> Fields:
-        result = await self._view.reports.ask(to, name, self._rights, {key: str(numbers[key]) for key in numbers})
+        result = await ensemble_reports.ask(
+            self._view, to, name, self._rights, {key: str(numbers[key]) for key in numbers}
+        )
         if "trouble" in result:
             raise CommandError(503, f"server {to} {result['trouble']}")
         if "refusal" in result:
@@ -81,7 +84,7 @@ async def _hand_over(view: ServerView, rights: HttpRights, order: Mapping[str, s
     logger.info("handing the leadership to server %d, as an operator has asked", server_id)
     epoch = peer.epoch
     view.member.offer_leadership(server_id)
-    view.settle()
+    view.port.settle()
     while peer.is_handing_over:
         await trio.sleep(_POLL_S)
     if peer.role == LEADING and peer.epoch == epoch:
@@ -100,12 +103,12 @@ async def _rebalance(view: ServerView, rights: HttpRights, order: Mapping[str, s
         return counts
     view.rebalancing.set_share(int(order["share"]))
     closed = view.rebalancing.close_surplus(int(order["close_max"]))
-    view.settle()
+    view.port.settle()
     return {**_counts(view), "closed": closed, "resumed": counts["resumed"]}  # The new share has reset that count.
 
 
 def _check(rights: HttpRights) -> None:
-    if not rights.access.is_super:
+    if not rights.is_super:
         raise NoAuthError
 
 

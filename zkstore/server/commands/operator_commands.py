@@ -42,7 +42,7 @@ class Call:
         self._view, self._request, self._rights = view, request, rights
         self._replica = view.member.replica
         names = [f"{each.scheme}:{name}" for each in rights.authenticated if (name := acls.user_name(each))]
-        self.user = shorten(",".join(names)) or ("owner" if rights.access.is_super else "anonymous")
+        self.user = shorten(",".join(names)) or ("owner" if rights.is_super else "anonymous")
         self.who = f"{self.user} at {request.address}"
         self.subject: str | None = None
 
@@ -77,7 +77,7 @@ class Command(NamedTuple):
         """Return the fields of the response. Raises NoAuthError, CommandError and HttpError."""
         call, result = self.kind(view, request, rights), "failure"
         try:
-            if not rights.access.is_super:
+            if not rights.is_super:
                 raise NoAuthError
             if not self.operation:
                 return await self.perform(call, {})

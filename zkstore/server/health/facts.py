@@ -7,6 +7,9 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.consensus.membership import Membership
 
+REPORT: Final = "health"
+"""The name under which members ask each other for their facts."""
+
 WORD: Final = "hlth"
 """Asks the client port for all members' reports. A line follows it, which may have `PROBE` and the owner's token."""
 

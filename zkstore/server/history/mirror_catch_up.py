@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -14,6 +13,7 @@ from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model.paths import text_of
 from zkstore.replica.mirrors import Gap, MirrorStream, Piece
 from zkstore.replica.replica import Replica
+from zkstore.server.config.config import Config
 from zkstore.server.runtime import memory
 
 if TYPE_CHECKING:
@@ -34,8 +34,7 @@ class MirrorCatchUp:
     def __init__(
         self,
         replica: Replica,
-        data_dir: Path,
-        log_directory: Path | None,
+        config: Config,
         settle: Callable[[], object],
         await_log: Callable[[int], Awaitable[None]],
         on_damage: Callable[[], None] = lambda: None,
@@ -43,14 +42,14 @@ class MirrorCatchUp:
         self._on_damage = on_damage
         self._await_log = await_log
         self._replica = replica
-        self._directories = data_dir, log_directory
+        self._directories = config.data_dir, config.data_log_dir
         self._settle = settle
         self._open: tuple[HistoryFiles, AclHistory] | None = None
         self._is_stale = False
         self._quiet_until_ms = 0
         # Unbounded, but each feed is queued at most once.
         self._sender, self._receiver = trio.open_memory_channel[MirrorStream](math.inf)
-        replica.mirrors.read_gap = self._sender.send_nowait
+        self.begin = self._sender.send_nowait
 
     def invalidate(self) -> None:
         """Discard the open files before the next read, because history was erased."""
@@ -91,7 +90,7 @@ class MirrorCatchUp:
             return None
 
     def _read(self, gap: Gap) -> Piece:
-        # Imported lazily, to keep startup fast.
+        # Imported here, in the thread, so that clients need not wait.
         from zkstore.history import mirror_replay
         from zkstore.history.access import HistoryAccess
         from zkstore.history.files import HistoryFiles

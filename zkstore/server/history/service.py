@@ -14,17 +14,20 @@ import trio
 
 from zkstore.errors import MarshallingError, TruncatedRecordError, UnimplementedError
 from zkstore.model.acl import has_super
-from zkstore.protocol.history import BACKUP_KINDS
+from zkstore.protocol.history import BACKUP_KINDS, HistoryRequest
+from zkstore.protocol.jute import Reader
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import HistoryRead
 from zkstore.server.config.config import Config
-from zkstore.server.runtime import memory
+from zkstore.server.runtime import late_imports, memory
 from zkstore.storage.backup_markers import write_last_backup
 
 if TYPE_CHECKING:
-    from zkstore.server.history.reader import HistoryQuery, HistoryReader
+    from zkstore.server.history.reader import HistoryReader
 
 _CLOSE_WHEN_IDLE_S: Final = 30.0
+_READER_MODULES: Final = ("zkstore.history.files", "zkstore.server.history.reader")
+"""These are imported only for a request that is allowed."""
 
 
 class HistoryService:
@@ -48,11 +51,10 @@ class HistoryService:
         self._settle = settle
         self._is_stale = False
         # Unbounded, but each connection has at most one request queued.
-        self._sender, self._receiver = trio.open_memory_channel["tuple[HistoryRead, HistoryQuery]"](math.inf)
+        self._sender, self._receiver = trio.open_memory_channel[tuple[HistoryRead, int]](math.inf)
 
     @cached_property
     def _reader(self) -> HistoryReader:
-        # Imported only for a request that is allowed.
         from zkstore.history.files import HistoryFiles
         from zkstore.server.history.reader import HistoryReader
 
@@ -66,15 +68,13 @@ class HistoryService:
         if not is_enabled and not has_super(lookup.identities):
             lookup.reply(UnimplementedError.code, b"")
             return
-        from zkstore.server.history.reader import decode_query
-
         try:
-            query = decode_query(self._replica, lookup)
+            request = HistoryRequest.decode(Reader(lookup.body))
         except TruncatedRecordError:
             lookup.reply(MarshallingError.code, b"")
             return
-        if is_enabled or query.request.kind in BACKUP_KINDS:
-            self._sender.send_nowait((lookup, query))
+        if is_enabled or request.kind in BACKUP_KINDS:
+            self._sender.send_nowait((lookup, self._replica.tree.zxid))
         else:
             lookup.reply(UnimplementedError.code, b"")
 
@@ -87,16 +87,21 @@ class HistoryService:
         idle_s = math.inf  # No file is open yet.
         while True:
             with trio.move_on_after(idle_s) as waiting:
-                lookup, query = await self._receiver.receive()
+                lookup, end_zxid = await self._receiver.receive()
+            for module in _READER_MODULES:
+                await late_imports.load(module)
             if self._is_stale or waiting.cancelled_caught:
                 self._is_stale = False
                 self._reader.close()
             idle_s = math.inf if waiting.cancelled_caught else _CLOSE_WHEN_IDLE_S
             if not waiting.cancelled_caught and lookup.is_wanted:
-                await self._serve(lookup, query)
+                await self._serve(lookup, end_zxid)
 
-    async def _serve(self, lookup: HistoryRead, query: HistoryQuery) -> None:
-        await self._await_log(query.end_zxid)
+    async def _serve(self, lookup: HistoryRead, end_zxid: int) -> None:
+        from zkstore.server.history.reader import decode_query
+
+        query = decode_query(self._replica, lookup)._replace(end_zxid=end_zxid)
+        await self._await_log(end_zxid)
         code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
         lookup.reply(code, body)
         self._settle()

@@ -1,4 +1,4 @@
-"""The interface through which a member reaches the other servers. `server.cluster` chooses its implementation."""
+"""The interface through which a member reaches the other servers. The service chooses its implementation."""
 
 from __future__ import annotations
 

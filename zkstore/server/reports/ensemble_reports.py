@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import trio
 
@@ -17,91 +17,86 @@ from zkstore.consensus.membership import host_and_port
 from zkstore.limits import PEER_QUERY_BYTES_MAX
 from zkstore.model.acl import SUPER, Identity
 from zkstore.net.http.messages import Request
-from zkstore.server.cluster.cluster import Cluster
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
+
+SESSIONS_REPORT: Final = "sessions"
 
 Fields: TypeAlias = dict[str, Any]
 Reporter: TypeAlias = Callable[[ServerView, HttpRights, Mapping[str, str]], Awaitable[Fields]]
 """Returns one server's report for a caller, given the request's parameters."""
 
 
-class EnsembleReports:
-    """Asks all servers for their reports, and answers when another one asks. `reporters` are keyed by name."""
+async def gather(view: ServerView, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> dict[str, Fields]:
+    """Return the reports by server id, this server's first. The report of one that fails has `trouble`."""
+    ensemble = view.config().ensemble
+    own_id = 1 if ensemble is None else ensemble.server_id
+    reports = {str(own_id): await view.reporters[name](view, rights, parameters)}
 
-    def __init__(self, view: ServerView, cluster: Cluster, reporters: Mapping[str, Reporter]) -> None:
-        self._view, self._cluster, self._reporters = view, cluster, dict(reporters)
-        cluster.answer_queries(self._answer)
+    async def add(server_id: int) -> None:
+        reports[str(server_id)] = await ask(view, server_id, name, rights, parameters)
 
-    def add(self, reporters: Mapping[str, Reporter]) -> None:
-        """Add the reports that come with the HTTP port."""
-        self._reporters |= reporters
+    async with trio.open_nursery() as nursery:
+        for member in () if view.queries is None else view.member.members.members:
+            if member.server_id != own_id:
+                reports[str(member.server_id)] = {}  # Its place fixes the order.
+                nursery.start_soon(add, member.server_id)
+    return reports
 
-    async def gather(self, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> dict[str, Fields]:
-        """Return the reports by server id, this server's first. The report of one that fails has `trouble`."""
-        ensemble = self._view.config().ensemble
-        own_id = 1 if ensemble is None else ensemble.server_id
-        reports = {str(own_id): await self._reporters[name](self._view, rights, parameters)}
 
-        async def ask(server_id: int) -> None:
-            reports[str(server_id)] = await self.ask(server_id, name, rights, parameters)
+async def listed(view: ServerView, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> list[Fields]:
+    """Return the reports in the order of the ids. Each gains the fields of `about`."""
+    reports = {int(key): report for key, report in (await gather(view, name, rights, parameters)).items()}
+    return [reports[key] | about(view, key, reports[key].get("client_port")) for key in sorted(reports)]
 
-        async with trio.open_nursery() as nursery:
-            for member in () if self._cluster.queries is None else self._view.member.members.members:
-                if member.server_id != own_id:
-                    reports[str(member.server_id)] = {}  # Its place fixes the order.
-                    nursery.start_soon(ask, member.server_id)
-        return reports
 
-    async def listed(self, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> list[Fields]:
-        """Return the reports in the order of the ids. Each gains the fields of `about`."""
-        reports = {int(key): report for key, report in (await self.gather(name, rights, parameters)).items()}
-        return [reports[key] | self.about(key, reports[key].get("client_port")) for key in sorted(reports)]
+def about(view: ServerView, server_id: int, client_port: int | None) -> Fields:
+    """Return `server_id`, and for a member `host`, `name` and `is_voter`.
 
-    def about(self, server_id: int, client_port: int | None) -> Fields:
-        """Return `server_id`, and for a member `host`, `name` and `is_voter`.
+    The name is the client address, if the port is given, or the member's line has it.
+    """
+    member = None if view.queries is None else view.member.members.by_id.get(server_id)
+    if member is None:
+        return {"server_id": server_id}
+    host, line = member.addresses[0].host, member.client or member.secure_client
+    port = client_port or (line and line.port)
+    name = host_and_port(host, port) if port else f"server {server_id} at {host}"
+    return {"server_id": server_id, "host": host, "name": name, "is_voter": member.is_voter}
 
-        The name is the client address, if the port is given, or the member's line has it.
-        """
-        member = None if self._cluster.queries is None else self._view.member.members.by_id.get(server_id)
-        if member is None:
-            return {"server_id": server_id}
-        host, line = member.addresses[0].host, member.client or member.secure_client
-        port = client_port or (line and line.port)
-        name = host_and_port(host, port) if port else f"server {server_id} at {host}"
-        return {"server_id": server_id, "host": host, "name": name, "is_voter": member.is_voter}
 
-    async def ask(self, server_id: int, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
-        """Return one member's report, which may be this server's. If another one fails, that has `trouble`."""
-        queries = self._cluster.queries
-        if server_id == self._view.member.peer.settings.server_id:
-            return await self._reporters[name](self._view, rights, parameters)
-        if queries is None or server_id not in self._view.member.members.by_id:
-            return {"trouble": "is no member"}
-        from zkstore.net.peers.queries import QueryError  # A standalone server never loads the peer port.
+async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
+    """Return one member's report, which may be this server's. If another one fails, that has `trouble`."""
+    queries = view.queries
+    if server_id == view.member.peer.settings.server_id:
+        return await view.reporters[name](view, rights, parameters)
+    if queries is None or server_id not in view.member.members.by_id:
+        return {"trouble": "is no member"}
+    from zkstore.net.peers.queries import QueryError  # A standalone server never loads the peer port.
 
-        identities = rights.access.identities
-        # Without its login, a caller only sees less.
-        logins = (identities, (identities[0], SUPER) if rights.access.is_super else identities[:1])
-        bodies = (json.dumps([name, parameters, some]).encode() for some in logins)
-        try:
-            reply = await queries.ask(server_id, next(each for each in bodies if len(each) <= PEER_QUERY_BYTES_MAX))
-            return await report_thread.run(lambda: dict(json.loads(zlib.decompress(reply))))
-        except QueryError as error:
-            return {"trouble": str(error), **({"is_unsupported": True} if error.is_unsupported else {})}
-        except (ValueError, TypeError, zlib.error):
-            return {"trouble": "has sent an invalid report"}
+    identities = rights.identities
+    # Without its login, a caller only sees less.
+    logins = (identities, (identities[0], SUPER) if rights.is_super else identities[:1])
+    bodies = (json.dumps([name, parameters, some]).encode() for some in logins)
+    try:
+        reply = await queries.ask(server_id, next(each for each in bodies if len(each) <= PEER_QUERY_BYTES_MAX))
+        return await report_thread.run(lambda: dict(json.loads(zlib.decompress(reply))))
+    except QueryError as error:
+        return {"trouble": str(error), **({"is_unsupported": True} if error.is_unsupported else {})}
+    except (ValueError, TypeError, zlib.error):
+        return {"trouble": "has sent an invalid report"}
 
-    async def _answer(self, body: bytes) -> bytes:
-        name, parameters, identities = json.loads(body)
-        address, *logged_in = (Identity(*each) for each in identities)
-        if name not in self._reporters:
-            from zkstore.net.peers.queries import NO_HTTP, QueryError
 
-            raise QueryError(NO_HTTP)
-        report = await self._reporters[name](self._view, rights_of(self._view, address.id, logged_in), parameters)
-        return await report_thread.run(lambda: zlib.compress(json.dumps(report).encode(), 1))
+async def answer(view: ServerView, body: bytes) -> bytes:
+    """Answer another member's query. Raises QueryError."""
+    name, parameters, identities = json.loads(body)
+    address, *logged_in = (Identity(*each) for each in identities)
+    if name not in view.reporters:
+        from zkstore.net.peers.queries import NO_HTTP, QueryError
+
+        raise QueryError(NO_HTTP)
+    report = await view.reporters[name](view, rights_of(view, address.id, logged_in), parameters)
+    return await report_thread.run(lambda: zlib.compress(json.dumps(report).encode(), 1))
 
 
 def rights_of(view: ServerView, address: str, logged_in: Sequence[Identity]) -> HttpRights:

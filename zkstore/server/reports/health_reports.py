@@ -14,14 +14,13 @@ import trio
 from zkstore import native
 from zkstore.replica import server_writes
 from zkstore.server.health import access_rules
-from zkstore.server.health.facts import PROBE, PROBE_S_MAX, Facts
+from zkstore.server.health.facts import PROBE, PROBE_S_MAX, REPORT, Facts
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.load import load_report
+from zkstore.server.reports import ensemble_reports
 from zkstore.server.reports.ensemble_reports import Fields
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
-
-REPORT: Final = "health"
 
 _FIGURES: Final = "figures"
 _RULES: Final = "rules"  # Only on request, because a server before 0.7.0 would pass them on to its caller.
@@ -35,7 +34,9 @@ async def gather(
     """Return each member's report. This server's has `is_own`. For `probes`, see `facts.PROBE`."""
     peer = view.member.peer
     late = await _probe(view, rights, peer.leader_id) if probes and peer.leader_id is not None else set()
-    reports = await view.reports.listed(REPORT, rights, {_RULES: ""} | ({_FIGURES: ""} if with_figures else {}))
+    reports = await ensemble_reports.listed(
+        view, REPORT, rights, {_RULES: ""} | ({_FIGURES: ""} if with_figures else {})
+    )
     differences = access_rules.differences({each["server_id"]: each.pop(_RULES, {}) for each in reports})
     async with trio.open_nursery() as nursery:
         for each in reports:
@@ -64,7 +65,7 @@ async def report(view: ServerView, rights: HttpRights, parameters: Mapping[str, 
     fields: Fields = {"facts": facts.encode(), "client_port": config.client_port or config.secure_client_port}
     if PROBE in parameters and facts.mode == "leader":
         server_writes.propose_noop(view.member.replica)
-        view.settle()
+        view.port.settle()
     if _RULES in parameters:
         fields[_RULES] = view.own_facts.access_rules()
     if _FIGURES in parameters:
@@ -96,7 +97,9 @@ async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[in
     late, before_zxid = set(view.member.members.by_id), None
     with trio.move_on_after(PROBE_S_MAX):
         while True:
-            reply = await view.reports.ask(leader_id, REPORT, rights, {PROBE: ""} if before_zxid is None else {})
+            reply = await ensemble_reports.ask(
+                view, leader_id, REPORT, rights, {PROBE: ""} if before_zxid is None else {}
+            )
             if "facts" not in reply:
                 return set() if reply.get("is_unsupported") else late
             leader = Facts.decode(reply["facts"])
@@ -115,8 +118,8 @@ async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[in
 async def _ask_old_server(view: ServerView, rights: HttpRights, entry: Fields) -> None:
     """Fill in the report of a member whose release has none. From 0.4.0 on, its load report has its mode."""
     server_id = entry["server_id"]
-    load = await view.reports.ask(server_id, load_report.REPORT, rights, {"minute": "0"})
+    load = await ensemble_reports.ask(view, server_id, load_report.REPORT, rights, {"minute": "0"})
     mode = load.get("mode", "").replace("not serving", "looking")
     del entry["trouble"]
     entry |= {"facts": Facts(server_id, mode, is_old=True).encode(), "warnings": load.get("warnings")}
-    entry |= view.reports.about(server_id, load.get("client_port"))
+    entry |= ensemble_reports.about(view, server_id, load.get("client_port"))

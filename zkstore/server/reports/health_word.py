@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import logging
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -17,9 +17,7 @@ from zkstore.model.acl import SUPER
 from zkstore.net import locality
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
-from zkstore.server.health.facts import PROBE, WORD
-from zkstore.server.reports import health_reports
-from zkstore.server.reports.ensemble_reports import rights_of
+from zkstore.server.health.facts import PROBE, REPORT, WORD
 from zkstore.server.view import ServerView
 
 logger = logging.getLogger("zkstore.server.health_word")  # Released configurations name it.
@@ -43,6 +41,7 @@ class HealthWord:
         self._waiting: dict[_Question, list[ClientConnection]] = {each: [] for each in questions}
         self._is_asked = {each: trio.Event() for each in questions}
         view.member.replica.words[WORD.encode()] = self._receive
+        view.reporters[REPORT] = _report
 
     def _receive(self, connection: ClientConnection, following: bytes) -> None:
         if len(following) > _LINE_BYTES_MAX:
@@ -76,14 +75,22 @@ class HealthWord:
                 if connection.state is ConnectionState.REPORTING:
                     connection.send_frame(reply)
                     connection.end(None)
-            self._view.settle()
+            self._view.port.settle()
             await trio.sleep(_PAUSE_S)
 
     async def _reply(self, question: _Question) -> bytes:
+        from zkstore.server.reports import ensemble_reports, health_reports
+
         view = self._view
         sees_all = question.is_owners or "*" in view.config().four_letter_words
-        rights = rights_of(view, "0.0.0.0", (SUPER,) if question.is_owners else ())
+        rights = ensemble_reports.rights_of(view, "0.0.0.0", (SUPER,) if question.is_owners else ())
         found = await health_reports.gather(view, rights, with_figures=sees_all, probes=question.probes)
         for own in (each["figures"] for each in found if each["is_own"] and "figures" in each):
             own["connections"] = max(0, own["connections"] - 1)  # The caller is no client.
         return json.dumps({"servers": found if sees_all else health_reports.public(found)}).encode() + b"\n"
+
+
+async def _report(*arguments: Any) -> dict[str, Any]:
+    from zkstore.server.reports import health_reports  # A standalone server loads it for the first question.
+
+    return await health_reports.report(*arguments)

@@ -1,6 +1,6 @@
 """The takeover: zkstore servers replace a running Apache ZooKeeper ensemble without downtime.
 
-This happens once in an ensemble's life, so only `server.cluster` and the command import this package.
+This happens once in an ensemble's life, so only `server.apache_service` and the command import this package.
 
                      state machine (pure)   I/O
     each new server  `participant_state`    `participant`, and `first_segment` for its disk

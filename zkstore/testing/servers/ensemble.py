@@ -119,9 +119,9 @@ class Ensemble:
             raise ServerFailedError(f"server {wanted.server_id} cannot lead: it is down, or reaches no quorum")
 
         def offer(service: Service) -> None:
-            if service.cluster.peers.mode == "leader" and not service.member.peer.is_handing_over:
+            if service.peers.mode == "leader" and not service.member.peer.is_handing_over:
                 service.member.offer_leadership(wanted.server_id)
-                service.view.settle()
+                service.view.port.settle()
 
         def leads() -> bool:
             if (leader := self._leader()) is None or not all(each.is_serving for each in leader._reached()):
@@ -167,7 +167,7 @@ class Ensemble:
         return [
             server
             for server in self.servers.values()
-            if server._reaches_quorum() and server._holds(lambda service: service.cluster.peers.mode == mode)
+            if server._reaches_quorum() and server._holds(lambda service: service.peers.mode == mode)
         ]
 
     def _leader(self) -> Server | None:

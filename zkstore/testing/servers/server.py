@@ -28,6 +28,7 @@ from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.integers import hex_text
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.server.access import authentication
+from zkstore.server.assembly import assemble
 from zkstore.server.cluster.ensemble_peers import EnsemblePeers
 from zkstore.server.config import loading
 from zkstore.server.config.config import Config
@@ -194,7 +195,7 @@ class Server:
     @property
     def mode(self) -> str:
         """The server's role: standalone, leader, follower, observer or looking."""
-        return self.run(lambda service: service.cluster.peers.mode)
+        return self.run(lambda service: service.peers.mode)
 
     @property
     def is_serving(self) -> bool:
@@ -438,7 +439,7 @@ class _ServerThread:
         store, recovered = boot.open_store(self._config)
         service: Service | None = None
         try:
-            service = Service(self._config, auth, store, recovered, partial(word_handlers, self._config))
+            service = assemble(self._config, auth, store, recovered, partial(word_handlers, self._config))
             self._service = service
             if self._shunned:
                 _shun(service, self._shunned)
@@ -498,8 +499,8 @@ def _disconnect(service: Service, session_id: int | None) -> None:
 
 
 def _shun(service: Service, server_ids: Sequence[int]) -> None:
-    assert isinstance(service.cluster.peers, EnsemblePeers), "a standalone server has no peers to block"
-    service.cluster.peers.links.shun(server_ids)
+    assert isinstance(service.peers, EnsemblePeers), "a standalone server has no peers to block"
+    service.peers.links.shun(server_ids)
 
 
 def _text(value: object) -> str:

@@ -1,0 +1,158 @@
+"""Recovers a server, and attaches what lies outside its core: history, Apache's protocol and the takeover.
+
+`Service` imports none of these. Each is imported here when a setting or a request first needs it (see
+`runtime.late_imports`). The HTTP ports and the web UI attach from further above, in `admin.side_services`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import logging
+import os
+import secrets
+import sys
+import time
+from collections.abc import AsyncIterator, Callable, Mapping
+from functools import cache
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import trio
+
+from zkstore import native
+from zkstore.common import system
+from zkstore.errors import DiskFullError, InvariantError
+from zkstore.replica.connection import FourLetterWordHandler
+from zkstore.server.access import authentication
+from zkstore.server.access.authentication import Authentication
+from zkstore.server.config.config import Config
+from zkstore.server.events import Events
+from zkstore.server.host import boot, crash_dump
+from zkstore.server.runtime import descriptors, memory
+from zkstore.server.service import Service
+from zkstore.server.view import ServerView
+from zkstore.storage.checked_json import ShutdownMarker
+from zkstore.storage.recovery import Recovered
+from zkstore.storage.store import Store
+
+if TYPE_CHECKING:
+    from zkstore.server.history.mirror_catch_up import MirrorCatchUp
+    from zkstore.server.history.service import HistoryService
+
+logger = logging.getLogger("zkstore.server.service")  # Released configurations name it.
+
+# A thread that has finished a commit must not wait for the GIL for 5 ms, Python's default. That would severely limit
+# the write throughput.
+_SWITCH_INTERVAL_S: Final = 0.0005
+
+# Nearly all long-lived objects are bytes and dicts of bytes, which the garbage collector does not track. All clients
+# wait while it scans the rest, so the two young generations stay small enough for a few milliseconds. The last
+# threshold makes full collections rare.
+_GC_THRESHOLDS: Final = (10_000, 1, 3_500)
+
+_Reader = TypeVar("_Reader", bound="HistoryService | MirrorCatchUp")
+
+WordsFactory = Callable[[ServerView], Mapping[bytes, FourLetterWordHandler]]
+"""Builds the four-letter word handlers for a server. They are injected, because `admin` is a higher layer."""
+
+
+@contextlib.asynccontextmanager
+async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[Service]:
+    """Recover a server and open its ports. Raises ConfigError and StorageError, after releasing everything."""
+    started_s = time.perf_counter()
+    descriptors.raise_limit()
+    auth = authentication.load(config)
+    await boot.look_up_hosts(config)
+    # Recover in a thread, so that health probes get responses meanwhile. Ctrl-C does not wait for the thread.
+    store, recovered = await trio.to_thread.run_sync(boot.open_store, config, boot.await_quorum, abandon_on_cancel=True)
+    service: Service | None = None
+    at_start = [recovered]  # A leader's snapshot may replace this tree, so this frame must not keep a reference to it.
+    del recovered
+    try:
+        for warning in at_start[0].report.warnings:
+            logger.warning("%s", warning)
+        events = Events()
+        events.on_recovered(logger, store, at_start[0], (time.perf_counter() - started_s) * 1000)
+        _log_extension()
+        with memory.limited_to(config.memory_bytes_max):
+            service = assemble(config, auth, store, at_start[0], words_of)
+            service.view.events.recent += events.recent
+            at_start.clear()
+            _tune_interpreter()
+            yield service
+    except* InvariantError as broken:
+        if service is not None:
+            crash_dump.save(broken, store, service.replica.tree, service.member)
+        else:
+            crash_dump.save(broken, store, at_start[0].tree, None)
+        raise
+    finally:
+        _close(store, None if service is None else service.shutdown_marker)
+
+
+def _close(store: Store, marker: ShutdownMarker | None) -> None:
+    """Close the store. On a full disk the marker is skipped: the next start checks more, but loses nothing."""
+    try:
+        store.close(marker)
+    except DiskFullError as error:
+        logger.warning("the server could not record its clean shutdown, so the next start checks more. %s", error)
+
+
+def assemble(
+    config: Config, auth: Authentication, store: Store, recovered: Recovered, words_of: WordsFactory
+) -> Service:
+    """Return the server for a recovered store, with its ports open. Raises ConfigError and StorageError."""
+    kind = Service
+    if store.log.takeover_state is not None or (config.ensemble is not None and config.ensemble.is_apaches):
+        from zkstore.server.apache_service import ApacheService
+
+        kind = ApacheService
+    service = kind(config, auth, store, recovered)
+    service.replica.words.update(words_of(service.view))
+    _attach_history(service, config, store)
+    return service
+
+
+def _attach_history(service: Service, config: Config, store: Store) -> None:
+    """Start the reader for history requests, and the one for mirrors that resume, each with its first request."""
+    replica = service.replica
+    parts = replica, config, service.port.settle, service.checkpoints.await_log_for_reader, store.damage.suspect
+
+    @cache
+    def history() -> HistoryService:
+        from zkstore.server.history.service import HistoryService
+
+        return started(HistoryService(*parts))
+
+    @cache
+    def mirrors() -> MirrorCatchUp:
+        from zkstore.server.history.mirror_catch_up import MirrorCatchUp
+
+        return started(MirrorCatchUp(*parts))
+
+    def started(reader: _Reader) -> _Reader:
+        service.forget_worker.readers.append(reader.invalidate)
+        service.start_soon(reader.run)
+        return reader
+
+    replica.read_history = lambda lookup: history().begin(lookup)
+    replica.mirrors.read_gap = lambda stream: mirrors().begin(stream)
+    if config.history_enabled:
+        replica.mirrors.key = secrets.token_bytes(16)
+
+
+def _tune_interpreter() -> None:
+    """Tune the GIL and the garbage collector, once the tree is loaded."""
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(*_GC_THRESHOLDS)
+
+
+def _log_extension() -> None:
+    """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
+    state, _, error = native.load()
+    is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
+    faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
+    level = logging.WARNING if is_missed or state in faults else logging.INFO
+    logger.log(level, "the server runs %s", native.describe(state, error))
