@@ -187,7 +187,7 @@ def test_a_word_that_is_no_topic_leads_to_its_page(word: str, topic: str, capsys
         ("ACLs", "security", "Add users"),
         ("replace", "ensemble", "Replace a server"),
         ("backup", "backup", "Make a backup"),
-        ("an hour ago", "backup", "Restore the state of an hour ago"),
+        ("an hour ago", "recovery", "Restore the state of an hour ago"),
         ("undo", "history", "Undo"),
         ("probes", "monitoring", "Set up probes"),
         ("status", "monitoring", "Check the servers"),
