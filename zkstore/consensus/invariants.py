@@ -4,7 +4,7 @@ I1 to I10 are the properties of Zab's published models: leadership, prefix consi
 order, local and global primary order, and primary integrity. The other invariants cover disks, sessions,
 reconfigurations and restarts. R2, R3, R6, R14 and R17 are rules that each server follows to uphold them. Names appear
 in logs, so they keep their numbers, and there are no rules between these five. F1 to F4 are about `forks`.
-S1 to S4 hold where connections outlive an election. Elsewhere, the outage of I24 ends no role at all.
+S1 to S6 hold where connections outlive an election. Elsewhere, the outage of I24 ends no role at all.
 
 They assume that a disk keeps what it has synced. One that was wiped, or set aside as damaged, starts anew: until it is
 enrolled again, it counts for no new quorum, and still counts for those that it was part of. A restore, or a forced
@@ -28,9 +28,9 @@ INVARIANTS: Final = {
     "I8": "within an epoch, transactions are applied in the order proposed, without gaps",
     "I9": "no transaction of a lower epoch is applied after one of a higher epoch",
     "I10": "before it proposes, a leader has applied all that any server has applied from earlier epochs",
-    "I11": "what an Ack, LeaderAck, Position or EpochAck reports is on disk, except in an EpochAck that counts for"
-    " nothing, because it follows a Join as LOST and names no adopted epoch",
-    "I12": "a learner has its leader's history and epoch on disk before it acknowledges them or serves; one that has"
+    "I11": "whatever an Ack, LeaderAck, Position or EpochAck reports is on disk; the exception is an EpochAck without "
+    "an adopted epoch from a server that joined as LOST, which counts towards no quorum",
+    "I12": "a learner has its leader's history and epoch on disk before it acknowledges them or serves; a learner that"
     " joined as LOST need only have queued them, and its acknowledgement completes no quorum",
     "I13": "no server serves before a quorum has adopted the epoch, except a sole voter, whose learners wait",
     "I14": "truncated transactions were never committed",
@@ -42,22 +42,24 @@ INVARIANTS: Final = {
     "I19": "a session's replies come in the order of its requests, and the zxids that it sees never decrease",
     "I20": "a watch event comes before any reply that shows its cause",
     "I21": "once all faults have ended, the ensemble serves and converges within a bounded time",
-    "I22": "while a quorum can talk and store, writes resume within twice syncLimit, whatever the others do",
+    "I22": "while a quorum has working links and disks, writes resume within twice syncLimit",
     "I23": "no server keeps its role with a tree or a disk that is twice syncLimit behind",
-    "I24": "an outage that is shorter than syncLimit costs no session, and one follower's silent link no leader",
+    "I24": "an outage shorter than syncLimit expires no session, and one silent link does not depose the leader",
     "I25": "a learner catches up, if its link is faster than the writes",
-    "S1": "a dead client's session ends within its timeout and one tick, once a leader has stayed for syncLimit",
-    "S2": "a client that reaches a server of the quorum keeps its session; any other server sends it away in time;"
-    " after a leader falls silent, no session expires for syncLimit and its timeout",
-    "S3": "a client gets no reply once anybody can see its session expire; if it counts silence, it has disconnected",
+    "S1": "once a leader has led for syncLimit, a dead client's session ends within its timeout plus one tick",
+    "S2": "a client keeps its session at a server of the quorum, and any other server disconnects it in time to move; "
+    "after a leader falls silent, no session expires for syncLimit plus its timeout",
+    "S3": "a client gets no reply once anybody can see its session expire; a client that detects silent servers has "
+    "disconnected by then",
     "S4": "a change of leader closes no connection to a server that stays in the quorum",
-    "S5": "a write whose client has left is not proposed after a pause, a cut or an election longer than syncLimit",
+    "S5": "an abandoned write is not proposed after a pause, partition or election longer than syncLimit",
     "S6": "while nothing fails, no read waits for another server",
-    "F1": "no server takes another one for a fork, unless an operator has made one",
-    "F2": "a healthy quorum keeps its leader when a fork appears, and elects its next ones without the fork",
-    "F3": "once the sides of a fork have met, the odd one stops serving, keeps its commits, and knows why it waits",
-    "F4": "no advice takes an acknowledged write out of service; after forced members, the side with all writes wins",
-    "R2": "an epoch is promised on disk before its NewEpoch or EpochAck is sent, with the exception of I11",
+    "F1": "no server treats another server as a fork, unless an operator has created a fork",
+    "F2": "a healthy quorum keeps its leader when a fork appears, and elects later leaders without the fork",
+    "F3": "once the sides of a fork have met, the losing side stops serving, keeps its commits, and knows why",
+    "F4": "following the servers' advice takes no acknowledged write out of service; after a forced change of members,"
+    " the side that has all writes wins",
+    "R2": "an epoch is promised on disk before its NewEpoch or EpochAck is sent, with the same exception as in I11",
     "R3": "a candidate whose log has an epoch's transactions has adopted that epoch",
     "R6": "a candidate's vote claims no more than its disk has, or had before it was wiped",
     "R14": "no session expires while its client stays in contact, whatever the clocks do",

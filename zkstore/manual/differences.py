@@ -19,19 +19,19 @@ class KnownDifference(NamedTuple):
 
 DIFFERENCES: Final = {
     "event zxid": KnownDifference(
-        "A watch event's header has the zxid of the txn that fired it. Apache's has -1.",
+        "A watch event's header has the zxid of the txn that fired it. Apache's server sends -1.",
         "Apache ZooKeeper 3.9 does the same. Clients need it to order events and reads.",
         is_in_3_9=True,
     ),
     "exists needs read": KnownDifference(
-        "exists needs READ, and events go only to connections that may read the znode, after setWatches, too.",
+        "exists needs READ permission. Events go only to clients that may read the znode, even after setWatches.",
         "Apache ZooKeeper 3.8.4 and 3.9.2 closed this hole (CVE-2024-23944), and 3.9.6 did so for setWatches.",
         is_in_3_9=True,
     ),
     "withheld events": KnownDifference(
-        "If a client may not read a znode, its one-shot watch stays set, and fires when the client logs in as a "
-        "reader. Apache's server drops the watch.",
-        "A vanished watch would reveal that a closed znode changed. Also, a client may log in after it sets its "
+        "If a client may not read a znode, its one-shot watch stays set, and fires when the client logs in with READ "
+        "permission. Apache's server drops the watch.",
+        "A vanished watch would reveal that a protected znode changed. Also, a client may log in after it sets its "
         "watches.",
     ),
     "closed znodes counted": KnownDifference(
@@ -63,7 +63,7 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "closed opcodes": KnownDifference(
-        "check outside of a multi, deleteContainer and createSession are unknown opcodes.",
+        "deleteContainer, createSession, and check outside a multi are treated as unknown opcodes.",
         "Apache's server accepts them without any permission, and check can damage its log.",
     ),
     "multi flags": KnownDifference(
@@ -74,13 +74,13 @@ DIFFERENCES: Final = {
     ),
     "pipelined setACL": KnownDifference(
         "A write after a setACL is checked against the new ACL, even before that is committed.",
-        "Apache's server uses the old ACL until then, so the disk's speed decides who may write. It was corrected "
-        "after 3.9.",
+        "Apache's server uses the old ACL until then, so the disk's speed decides who may write. Apache corrected this"
+        " after 3.9.",
     ),
     "wrong passwords": KnownDifference(
-        "A connection that names a session with a wrong password is refused, and the session's real client is not "
+        "An attempt to resume a session with a wrong password is rejected, and the session's real client is not "
         "disturbed. Apache's server disconnects that client.",
-        "Session ids are not secret: every ephemeral znode shows its owner's.",
+        "Session ids are not secret: every ephemeral znode shows its owner's id.",
     ),
     "others' watches": KnownDifference(
         "checkWatches finds only the connection's own watches.",
@@ -122,8 +122,8 @@ DIFFERENCES: Final = {
         "All failed writes follow one rule, and a gap in zxids does no harm.",
     ),
     "order of ephemerals": KnownDifference(
-        "A session's ephemerals go in a fixed order, and very many go in several txns; see the next section. Apache's"
-        " server uses any order, and always one txn.",
+        "A session's ephemerals are deleted in a fixed order, and in several txns if there are very many; see the next"
+        " section. Apache's server uses any order, and always one txn.",
         "The order is unspecified. One txn for a million znodes would hold up all clients for seconds.",
     ),
     "order of identities": KnownDifference(
@@ -132,7 +132,7 @@ DIFFERENCES: Final = {
         "The order is unspecified and means nothing.",
     ),
     "odd quotas": KnownDifference(
-        "A quota's stats znode that is null or unreadable counts as no usage. Apache's server exits.",
+        "If a quota's stats znode is null or unreadable, the usage counts as zero. Apache's server exits.",
         "A client must not be able to stop the server.",
     ),
     "watches at the empty path": KnownDifference(
@@ -153,14 +153,15 @@ DIFFERENCES: Final = {
         "Each znode keeps its own copy, and each change of the znode rewrites it.",
     ),
     "declined sasl": KnownDifference(
-        "After a declined sasl packet, another one closes the connection. Apache's server declines each.",
+        "If a client sends another SASL packet after one was declined, its connection is closed. Apache's server "
+        "declines every packet.",
         "Otherwise kazoo would send such packets for ever.",
     ),
     "long queues": KnownDifference(
-        "After 2147483647, the numbers of sequential znodes go on at -2147483648. Apache's server answers -110 "
+        "After 2147483647, the numbers of sequential znodes continue at -2147483648. Apache's server answers -110 "
         "(NodeExists) from then on.",
-        "ZooKeeper's documentation describes this overflow. An ensemble that is still at version 5 starts again at 0:"
-        " see `zkstore manual upgrade`.",
+        "ZooKeeper's documentation describes this overflow. An ensemble that is still at format version 5 starts again"
+        " at 0: see `zkstore manual upgrade`.",
     ),
     "early pings": KnownDifference(
         "A ping is answered at once, ahead of requests in progress.",
@@ -189,7 +190,7 @@ CONFIGURATION: Final = (
     ),
     KnownDifference(
         "Without dataDir the data goes into ./data, and a warning says so; Apache's server does not start.",
-        "A first try needs no file.",
+        "You can try zkstore without a configuration file.",
     ),
     KnownDifference(
         "jute.maxbuffer, readonlymode.enabled and znode.container.* also work in a zoo.cfg. Apache's server takes "
@@ -201,23 +202,23 @@ CONFIGURATION: Final = (
         "It shows sessions and paths.",
     ),
     KnownDifference(
-        "Once / is closed, admin commands that show more than stats need a login. Until then, they leave out paths "
-        "below closed znodes. Apache's server requires a login only for snapshot and restore.",
+        "Once an ACL protects /, admin commands that show more than statistics need a login. Until then, they omit "
+        "paths below protected znodes. Apache's server requires a login only for snapshot and restore.",
         "Sessions, addresses and names help an attacker.",
     ),
     KnownDifference(
-        "If any znode is closed to the caller, the admin commands snapshot, restore and shed_connections need super or "
-        "a user that the ACL of / names. Apache's server takes any password while / is open.",
-        "A made-up password must not read or overwrite closed znodes.",
+        "If an ACL denies the caller access to any znode, the admin commands snapshot, restore and shed_connections "
+        "need super or a user that the ACL of / names. Apache's server takes any password while / is open.",
+        "A made-up password must not read or overwrite protected znodes.",
     ),
     KnownDifference(
-        "The admin command restore writes the differences to all servers. Apache's server replaces only its own tree,"
-        " sessions included.",
+        "The admin command restore applies the differences between snapshot and tree on all servers. Apache's server "
+        "replaces only its own tree, sessions included.",
         "All servers of an ensemble must have the same tree.",
     ),
     KnownDifference(
         "The admin command restore answers a damaged snapshot with 400, and one that is too large with 413.",
-        "The fault is the caller's, and 500 is for the server's own.",
+        "These are the caller's errors, and 500 would indicate a server error.",
     ),
     KnownDifference(
         "The HTTP port uses ssl.keyStore if it is set, and otherwise ssl.quorum.keyStore. Apache's always uses the"
@@ -225,11 +226,11 @@ CONFIGURATION: Final = (
         "Its callers are clients, not servers.",
     ),
     KnownDifference(
-        "skipACL=true means yes; Apache's server wants the word yes.",
+        "skipACL=true means yes; Apache's server accepts only the word yes.",
         "The intent is clear, and the server warns of it at each start.",
     ),
     KnownDifference(
-        "autopurge.snapRetainCount may be 1 or 2; Apache's server makes it 3.",
+        "autopurge.snapRetainCount may be 1 or 2; Apache's server raises it to 3.",
         "zkstore verifies each snapshot before it relies on it.",
     ),
     KnownDifference(
@@ -241,7 +242,7 @@ CONFIGURATION: Final = (
         "It is unclear which line the other servers have.",
     ),
     KnownDifference(
-        "ZOO_ENABLE_AUTH=yes requires a login. In Bitnami's image it only allows one, and sets ACLs.",
+        "ZOO_ENABLE_AUTH=yes requires a login. In Bitnami's image it only allows logins, and sets ACLs.",
         "The name suggests that protection.",
     ),
 )

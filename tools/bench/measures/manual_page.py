@@ -65,7 +65,7 @@ def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
             "With [slow disks and distance](#slow-disks-and-distance):",
             report.latency_table([row for row in values if row.limit is not None], theirs),
             report.table(["cycles/s", "zkstore", theirs, "ratio"], rates),
-            "What a connected client feels in a [failover](#failover):",
+            "What a connected client sees in a [failover](#failover):",
             failover.table(values, theirs),
         ]
     )
