@@ -16,9 +16,7 @@ from zkstore.errors import (
     UnimplementedError,
     ZkStoreError,
 )
-from zkstore.protocol.opcodes import Opcode
-
-_CREATES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL})
+from zkstore.protocol.opcodes import CREATES, Opcode
 
 _REASONS: Final = {
     BadVersionError.code: "its version has changed; read it again",
@@ -39,15 +37,15 @@ def error_for(code: int, path: str | None, opcode: int | None = None, chroot: st
 def _reason(code: int, path: str, opcode: int, chroot: str) -> str:
     parent = path.rpartition("/")[0] or "/"
     if code == NoNodeError.code:
-        missing = parent if opcode in _CREATES else path
+        missing = parent if opcode in CREATES else path
         if missing == "/" and chroot:
             return f'the chroot {chroot} does not exist; ensure_path("/") creates it'
         within = f" below the chroot {chroot}, or the chroot is missing" if chroot else ""
-        if opcode in _CREATES:
+        if opcode in CREATES:
             return f"its parent {parent} does not exist{within}; create that first, as create(makepath=True) does"
         return within and f"it does not exist{within}"
     if code == NoAuthError.code:
-        whose = f"the ACL of its parent {parent}" if opcode in _CREATES or opcode == Opcode.DELETE else "its ACL"
+        whose = f"the ACL of its parent {parent}" if opcode in CREATES or opcode == Opcode.DELETE else "its ACL"
         return f"{whose} does not allow this to the client; check its login"
     if code == UnimplementedError.code and opcode == Opcode.CREATE_TTL:
         return "a TTL needs a server from 3.5 on, with extendedTypesEnabled=true"

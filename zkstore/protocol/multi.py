@@ -16,7 +16,12 @@ from zkstore.model.integers import INT32
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import KEEPER_READS, KEEPER_WRITES, PLAIN_CREATES, CreateMode, Opcode, int_set
+from zkstore.protocol.opcodes import (
+    CreateMode,
+    Opcode,
+    Trait,
+    opcodes_with,
+)
 from zkstore.protocol.records import CreateRequest, CreateTtlRequest, Operation, decode_operation
 from zkstore.protocol.responses import (
     Children2Response,
@@ -44,17 +49,9 @@ _HEADER_BYTES: Final = 9
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""
 
-_WRITES: Final = int_set(
-    *PLAIN_CREATES,
-    *KEEPER_WRITES,
-    Opcode.CREATE_CONTAINER,
-    Opcode.CREATE_TTL,
-    Opcode.DELETE,
-    Opcode.SET_DATA,
-    Opcode.CHECK,
-)
-_READS: Final = int_set(Opcode.GET_DATA, Opcode.GET_CHILDREN)
-_KEEPER_READS: Final = int_set(*_READS, *KEEPER_READS, Opcode.EXISTS, Opcode.GET_CHILDREN2)
+_WRITES: Final = opcodes_with(Trait.IN_MULTI)
+_READS: Final = opcodes_with(Trait.IN_MULTI_READ)
+_KEEPER_READS: Final = opcodes_with(Trait.IN_MULTI_READ, Trait.IN_KEEPER_MULTI_READ)
 _RESULT_HEADERS: Final[dict[int, bytes]] = {each: _HEADER.pack(each, False, 0) for each in _WRITES | _KEEPER_READS}
 _RESULT_HEADERS[Opcode.CREATE_CONTAINER] = _RESULT_HEADERS[Opcode.CREATE_TTL] = _RESULT_HEADERS[Opcode.CREATE2]
 

@@ -20,7 +20,7 @@ from zkstore.model.sessions import SessionTracker, without_tombstones
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import ClientSocket
-from zkstore.protocol.opcodes import KEEPER_READS, Opcode
+from zkstore.protocol.opcodes import ABBREVIATIONS
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import Member
 from zkstore.replica.waiting import ConnectionState
@@ -52,41 +52,6 @@ if TYPE_CHECKING:
     from zkstore.net.peers.queries import PeerQueries
 
 _QUOTAS_MAX: Final = 1000
-
-_OPERATION_CODES: Final[dict[int, str]] = {
-    Opcode.CREATE_SESSION: "SESS",
-    Opcode.PING: "PING",
-    Opcode.CREATE: "CREA",
-    Opcode.CREATE2: "CREA",
-    Opcode.CREATE_CONTAINER: "CREA",
-    Opcode.CREATE_TTL: "CREA",
-    Opcode.DELETE: "DELE",
-    Opcode.EXISTS: "EXIS",
-    Opcode.GET_DATA: "GETD",
-    Opcode.SET_DATA: "SETD",
-    Opcode.GET_ACL: "GETA",
-    Opcode.SET_ACL: "SETA",
-    Opcode.GET_CHILDREN: "GETC",
-    Opcode.GET_CHILDREN2: "GETC",
-    Opcode.GET_ALL_CHILDREN_NUMBER: "GETACN",
-    Opcode.GET_EPHEMERALS: "GETE",
-    Opcode.MULTI: "MULT",
-    Opcode.MULTI_READ: "MLTR",
-    Opcode.SYNC: "SYNC",
-    Opcode.SET_WATCHES: "SETW",
-    Opcode.SET_WATCHES2: "STW2",
-    Opcode.ADD_WATCH: "ADDW",
-    Opcode.CHECK_WATCHES: "CHKW",
-    Opcode.REMOVE_WATCHES: "REMW",
-    Opcode.RECONFIG: "RECO",
-    Opcode.WHO_AM_I: "HOMI",
-    Opcode.CLOSE_SESSION: "CLOS",
-    Opcode.CREATE_IF_NOT_EXISTS: "CREA",
-    **dict.fromkeys((Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE), "DELE"),
-    **dict.fromkeys((Opcode.CHECK_NOT_EXISTS, Opcode.CHECK_STAT), "CHEC"),
-    **dict.fromkeys(KEEPER_READS, "GETC"),
-}
-"""The codes that `cons` prints for a connection's last operation."""
 
 
 class ServerView:
@@ -346,7 +311,7 @@ def _session(connection: ClientConnection) -> SessionStats:
     reply_count = max(1, connection.sent)
     return SessionStats(
         session_id=connection.session_id,
-        last_operation=_OPERATION_CODES.get(connection.last_opcode, "NA"),
+        last_operation=ABBREVIATIONS.get(connection.last_opcode, "NA"),
         established_ms=connection.established_ms,
         timeout_ms=connection.timeout_ms,
         last_cxid=connection.last_xid,

@@ -14,7 +14,7 @@ from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR
 from zkstore.protocol.multi import MultiRequest, MultiResponse, Op
-from zkstore.protocol.opcodes import CHECKS, EPHEMERAL_MODES, WRITES, CreateMode, Opcode
+from zkstore.protocol.opcodes import CHECKS, EPHEMERAL_MODES, SEQUENTIAL_MODES, WITHOUT_PATH, WRITES, Opcode
 from zkstore.protocol.records import CreateRequest, CreateTtlRequest
 
 _KINDS: Final[dict[int, str]] = {
@@ -32,7 +32,7 @@ _SPELLINGS: Final = {
     **{kind.replace("_", ""): kind for kind in _KINDS.values()},
     **{opcode.name.replace("_", "").lower(): _KINDS[opcode] for opcode in Opcode if opcode in _KINDS},
 }
-_WITHOUT_PATH: Final = ("auth", "sasl", "set_watches", "reconfig", "who_am_i", "close", "mirror", "history")
+_WITHOUT_PATH: Final = WITHOUT_PATH | {MIRROR, HISTORY}
 _GENERATED: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}|[0-9]{4,}|;", re.IGNORECASE)
 """GUIDs, sequence numbers, pids and ports differ between runs. A semicolon separates the faults of a case."""
 
@@ -40,11 +40,6 @@ RANDOM: Final = "<random>"
 """Stands for any one name in the path of a point."""
 
 WRITE_KINDS: Final = frozenset(_KINDS[opcode] for opcode in WRITES)
-_SEQUENTIAL_MODES: Final = (
-    CreateMode.PERSISTENT_SEQUENTIAL,
-    CreateMode.EPHEMERAL_SEQUENTIAL,
-    CreateMode.TTL_SEQUENTIAL,
-)
 
 
 class Fault(StrEnum):
@@ -155,7 +150,7 @@ class Operations:
             elif kind in ("create", "create_if_not_exists"):
                 create = CreateRequest.decode(reader)
                 self._steps = [("create", create.path, create)]
-            elif opcode in _KINDS and kind not in _WITHOUT_PATH:
+            elif opcode in _KINDS and opcode not in _WITHOUT_PATH:
                 self._steps = [(kind, reader.buffer(), None)]
                 if kind in ("get", "exists", "children", "filtered_list", "list_with_stat_and_data"):
                     self._sets_watch = reader.boolean()
@@ -175,7 +170,7 @@ class Operations:
             names = [reply.buffer()]
         for (kind, path, create), name in zip(() if code else self._steps, names, strict=False):
             if isinstance(create, CreateRequest | CreateTtlRequest):
-                modes = create.flags in EPHEMERAL_MODES, create.flags in _SEQUENTIAL_MODES
+                modes = create.flags in EPHEMERAL_MODES, create.flags in SEQUENTIAL_MODES
                 crc = zlib.crc32(create.data or b"")
                 request.created.append(Created(path_text(name or path, self._chroot), *modes, crc))
             elif kind in ("delete", "try_remove"):

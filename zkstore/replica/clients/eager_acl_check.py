@@ -11,7 +11,7 @@ from zkstore.errors import InvalidAclError, NoAuthError, RequestError, Truncated
 from zkstore.model import acl as acls
 from zkstore.model import paths
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import PLAIN_CREATES, Opcode
+from zkstore.protocol.opcodes import DELETES, PLAIN_CREATES, Opcode
 from zkstore.protocol.records import CreateRequest, SetAclRequest, SetDataRequest, decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
@@ -45,7 +45,7 @@ def _error_code(replica: ReplicaState, connection: ClientConnection, opcode: int
     elif opcode == Opcode.SET_ACL:
         set_acl = SetAclRequest.decode(body)
         path, permission, requested_acl = set_acl.path or b"", acls.ADMIN, set_acl.acl or ()
-    elif opcode in (Opcode.DELETE, Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE):
+    elif opcode in DELETES:
         path, permission = paths.requested_parent(decode_operation(opcode, body).path or b""), acls.DELETE
     elif opcode == Opcode.SET_DATA:
         path, permission = SetDataRequest.decode(body).path or b"", acls.WRITE

@@ -12,7 +12,7 @@ from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import int32_at
 from zkstore.protocol import keeper_handshake
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import LOGINS, Opcode
 from zkstore.protocol.records import ConnectRequest
 from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.clients.authentication import authenticate, is_authenticated, negotiate_sasl
@@ -21,8 +21,6 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
-
-LOGIN_OPCODES: Final = (int(Opcode.AUTH), int(Opcode.SASL))
 
 
 @compiled
@@ -97,7 +95,7 @@ def receive_login(replica: ReplicaState, connection: ClientConnection, data: byt
         xid, opcode = connection.xid_at(data, 0), connection.opcode_at(data, 0)
         _count_packet(replica, connection)
         connection.last_opcode = opcode
-        if opcode not in (Opcode.AUTH, Opcode.SASL):
+        if opcode not in LOGINS:
             connection.reply(xid, 0, AuthRequiredError.code, b"")
             connection.end(f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}")
             return
@@ -120,7 +118,7 @@ def has_only_logins(connection: ClientConnection, data: bytes) -> bool:
     at = 0
     while at + connection.xid_bytes + 8 <= len(data):
         (length,) = unpack_int32(data, at)
-        if connection.opcode_at(data, at) not in LOGIN_OPCODES or length < connection.xid_bytes + 4:
+        if connection.opcode_at(data, at) not in LOGINS or length < connection.xid_bytes + 4:
             return False
         at += 4 + length
     return at >= len(data)

@@ -21,7 +21,7 @@ from zkstore.native.primitives import int64_at, sized
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.keeper import ListKind
 from zkstore.protocol.multi import TERMINATOR, encode_failed_read, encode_result
-from zkstore.protocol.opcodes import KEEPER_READS, Opcode
+from zkstore.protocol.opcodes import LISTS, Opcode
 from zkstore.protocol.records import (
     FilteredListRequest,
     ListWithDataRequest,
@@ -50,7 +50,6 @@ _PERSISTENT: Final = int(ListKind.PERSISTENT)
 _EPHEMERAL: Final = int(ListKind.EPHEMERAL)
 _EXISTS: Final = int(Opcode.EXISTS)
 _GET_DATA: Final = int(Opcode.GET_DATA)
-_LISTS: Final = KEEPER_READS | {Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2}
 
 _ListRequest = PathWatchRequest | FilteredListRequest | ListWithDataRequest | SubtreeRequest
 
@@ -177,7 +176,7 @@ class FrozenMultiRead(_KeeperRead):
         yield TERMINATOR
 
     def _list_result(self, opcode: int, body: Reader) -> Pieces:
-        if opcode not in _LISTS:
+        if opcode not in LISTS:
             raise MarshallingError
         if opcode in self._replica.keeper.refused:
             raise UnimplementedError

@@ -30,7 +30,7 @@ from zkstore.model.paths import text_of
 from zkstore.model.txns import ErrorTxn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import SETTING_WATCHES, Opcode
 from zkstore.replica.client_log import CAUSES
 from zkstore.replica.clients import blocking_reads, events
 from zkstore.replica.clients.blocking_reads import BlockingRead
@@ -47,7 +47,6 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
 
-_SETTING_WATCHES: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2})
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
 _ENDED: Final = ConnectionState.ENDED
 _NO_NODE: Final[i64] = NoNodeError.code
@@ -254,7 +253,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
         now, connection.identities = connection.identities, deferred.identities
         serve_read(replica, connection, deferred.xid, deferred.opcode, Reader(deferred.body))
         connection.identities = now
-        if now is not deferred.identities and deferred.opcode in _SETTING_WATCHES:
+        if now is not deferred.identities and deferred.opcode in SETTING_WATCHES:
             events.release_withheld(replica, connection)  # A later login has overtaken this request.
         if connection.out_bytes > replica.gate.output_bytes_max:
             connection.excused_bytes = min(connection.excused_bytes, before) + connection.out_bytes - before

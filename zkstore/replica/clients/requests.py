@@ -20,10 +20,9 @@ from zkstore.native.primitives import int32_at
 from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR, MirrorRequest
-from zkstore.protocol.opcodes import WRITES, XID_PING, Opcode
+from zkstore.protocol.opcodes import LOGINS, WRITES, XID_PING, Opcode
 from zkstore.replica.clients import blocking_reads, eager_acl_check, handshake, request_sizes
 from zkstore.replica.clients.authentication import authenticate, negotiate_sasl
-from zkstore.replica.clients.handshake import LOGIN_OPCODES
 from zkstore.replica.clients.replies import THROTTLED, defer, serve_read
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow import admission, costs
@@ -49,7 +48,7 @@ _PING: Final = int(Opcode.PING)
 _CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
 _SYNC: Final = int(Opcode.SYNC)
 _UNKNOWN: Final = int(Opcode.ERROR)  # No handler has it, so the reply is Unimplemented.
-_NOT_PLAIN_READS: Final = frozenset({*LOGIN_OPCODES, Opcode.SYNC, HISTORY, MIRROR})
+_NOT_PLAIN_READS: Final = frozenset({*LOGINS, Opcode.SYNC, HISTORY, MIRROR})
 
 
 @compiled
@@ -121,7 +120,7 @@ def _assemble(replica: ReplicaState, connection: ClientConnection, data: bytes) 
 def _touch(replica: ReplicaState, connection: ClientConnection, data: bytes) -> bool:
     """Renew the session of a client that has sent `data`, and return whether it is alive."""
     low_byte_at = connection.xid_bytes + 7  # of the first opcode
-    if len(data) > low_byte_at and data[low_byte_at] in LOGIN_OPCODES and handshake.has_only_logins(connection, data):
+    if len(data) > low_byte_at and data[low_byte_at] in LOGINS and handshake.has_only_logins(connection, data):
         return replica.role.has_session(connection.session_id)
     if replica.now_ms > connection.lease_ms:
         replica.keep_alive.hold(connection)

@@ -7,7 +7,7 @@ from typing import Final
 from zkstore.errors import ProtocolError
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.opcodes import UNTHROTTLED, WRITES, Opcode
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow import costs
 from zkstore.replica.flow.gate import Gate
@@ -18,7 +18,6 @@ from zkstore.replica.waiting import Hold
 
 _SMALL_BYTES: Final = 1 << 10  # A request of this size needs neither a slice of its own nor memory to speak of.
 _PING: Final = int(Opcode.PING)
-_NEVER_REFUSED: Final = (Opcode.PING, Opcode.CLOSE_SESSION, Opcode.AUTH, Opcode.SASL)  # Later requests rely on logins.
 
 
 @compiled
@@ -82,7 +81,7 @@ def is_throttled(replica: FlowHost, connection: ClientConnection, opcode: int, w
     assert throttle is not None, "only a throttle refuses requests"
     stats.requests_queued += 1
     stats.throttle_wait_ms.add(waited_ms)
-    if opcode in _NEVER_REFUSED:
+    if opcode in UNTHROTTLED:
         return False
     if throttle.drops_stale and waited_ms > connection.timeout_ms:
         stats.requests_dropped += 1

@@ -20,7 +20,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import has_at, int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
-from zkstore.protocol.opcodes import WRITES, Opcode, int_set
+from zkstore.protocol.opcodes import CREATES, KEEPER_READS, LISTS, WRITES, Opcode, Trait, opcodes_with
 from zkstore.protocol.records import (
     FilteredListRequest,
     ListWithDataRequest,
@@ -57,14 +57,11 @@ _WHO_AM_I: Final = int(Opcode.WHO_AM_I)
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
 _GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
 _REMOVE_RECURSIVE: Final = int(Opcode.REMOVE_RECURSIVE)
-_CHECKING_OWN_ACL: Final = int_set(Opcode.SET_DATA, Opcode.SET_ACL, Opcode.CHECK)  # The others check the parent's.
-_WITH_ACL: Final = int_set(
-    Opcode.CREATE, Opcode.CREATE2, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL, Opcode.CREATE_IF_NOT_EXISTS, _SET_ACL
-)
-_LISTINGS: Final = frozenset({Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2})
-_KEEPER_LISTINGS: Final = frozenset({Opcode.FILTERED_LIST, Opcode.LIST_WITH_STAT_AND_DATA})
-_WALKS: Final = frozenset({Opcode.GET_ALL_CHILDREN_NUMBER, Opcode.GET_CHILDREN_RECURSIVE})
-"""Reads of a whole subtree, whose cost is unknown until they are done."""
+_CHECKING_OWN_ACL: Final = opcodes_with(Trait.OWN_ACL)
+_WITH_ACL: Final = CREATES | {_SET_ACL}
+_WALKS: Final[frozenset[int]] = opcodes_with(Trait.WALK)
+_LISTINGS: Final[frozenset[int]] = LISTS - KEEPER_READS
+_KEEPER_LISTINGS: Final[frozenset[int]] = LISTS - _LISTINGS - _WALKS
 # Requests that consist of many parts, and their cost for each byte if the parts are short.
 _BYTE_NS: Final[dict[int, int]] = {
     Opcode.MULTI: 60,

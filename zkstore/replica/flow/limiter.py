@@ -24,7 +24,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import MULTIS, UNTHROTTLED, WITHOUT_PATH, Opcode
 from zkstore.protocol.records import decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.stats import Stats
@@ -34,11 +34,8 @@ _NS_PER_MS: Final[i64] = 1_000_000
 _BURST_NS: Final[i64] = 100_000_000  # A bucket saves the tokens of this long, so that a late timer loses none.
 _RECENT_MS: Final = 3_000
 
-_MULTIS: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ})
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
 _SAMPLE_BYTES: Final[i64] = 64 << 10
-_NEVER_DELAYED: Final = frozenset({Opcode.PING, Opcode.CLOSE_SESSION, Opcode.AUTH, Opcode.SASL})
-_WITHOUT_PATH: Final = frozenset({Opcode.SET_WATCHES, Opcode.SET_WATCHES2, Opcode.RECONFIG, Opcode.WHO_AM_I})
 
 
 @compiled
@@ -168,7 +165,7 @@ class Limiter:
     @compiled
     def delays(self, connection: ClientConnection, opcode: int, body: Reader, now_ms: i64) -> bool:
         """Decide whether a request has to wait, and queue its connection if so. Otherwise it must be executed now."""
-        if opcode in _NEVER_DELAYED:
+        if opcode in UNTHROTTLED:
             return False
         if connection in self._owed:
             del self._owed[connection]
@@ -286,7 +283,7 @@ def _first_paths(body: Reader) -> list[bytes]:
 @compiled
 def _paths_of(opcode: int, body: Reader) -> list[bytes]:
     """Return the path of each part of a request. A part without a path, or a malformed request, gives b""."""
-    if opcode in _MULTIS:
+    if opcode in MULTIS:
         reader = Reader(body.data, body.offset, body.end)
         try:
             ops = decode_ops(reader, is_read=opcode == _MULTI_READ, as_keeper=True)
@@ -294,7 +291,7 @@ def _paths_of(opcode: int, body: Reader) -> list[bytes]:
             return [b""]
         return [op.request.path or b"" for op in ops] or [b""]
     start: i64 = body.offset + 4
-    if opcode in _WITHOUT_PATH or start > body.end:
+    if opcode in WITHOUT_PATH or start > body.end:
         return [b""]
     length: i64 = int32_at(body.data, body.offset)
     return [body.data[start : start + length] if 0 < length <= body.end - start else b""]

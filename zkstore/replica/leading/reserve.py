@@ -21,7 +21,7 @@ from zkstore.model import acl as acls
 from zkstore.model.record import IMAGE_OVERHEAD, image_end
 from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
 from zkstore.protocol.multi import Op
-from zkstore.protocol.opcodes import CHECKS, CreateMode, Opcode
+from zkstore.protocol.opcodes import CHECKS, EPHEMERAL_MODES, Opcode
 from zkstore.protocol.records import (
     CreateRequest,
     CreateTtlRequest,
@@ -168,7 +168,7 @@ class Reserve:
 
 
 def _creates_ephemeral(request: object) -> bool:
-    return type(request) is CreateRequest and request.flags in (CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL)
+    return type(request) is CreateRequest and request.flags in EPHEMERAL_MODES
 
 
 def _host_of(requester: Requester) -> str:

@@ -15,7 +15,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR
-from zkstore.protocol.opcodes import PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.opcodes import CREATES, MULTIS, SEQUENTIAL_MODES, Opcode
 from zkstore.protocol.records import CreateRequest, CreateTtlRequest, decode_operation
 from zkstore.replica.load.patterns import PATH_BYTES_MAX, shortened
 
@@ -23,15 +23,9 @@ SAMPLES_PER_S: Final = 50
 
 _BURST_DIVISOR: Final = 16
 _PARTS_MAX: Final = 12  # Decoding all of a long multi would cost as much again as executing it.
-_MULTIS: Final = frozenset({Opcode.MULTI, Opcode.MULTI_READ})
-_CREATES: Final = PLAIN_CREATES | {Opcode.CREATE_TTL}
-_SEQUENTIAL: Final = (CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL)
 _NAMES: Final[dict[int, str]] = {
-    **{each: each.name[0].lower() + each.name.title().replace("_", "")[1:] for each in Opcode},
+    **{each: each.name[0].lower() + each.name.title().replace("_", "")[1:].removesuffix("2") for each in Opcode},
     Opcode.NOTIFICATION: "event",
-    Opcode.CREATE2: "create",
-    Opcode.GET_CHILDREN2: "getChildren",
-    Opcode.SET_WATCHES2: "setWatches",
     HISTORY: "history",
     MIRROR: "mirror",
 }
@@ -109,10 +103,10 @@ def operation_name(opcode: int) -> str:
 
 def parts_of(opcode: int, body: Reader) -> list[Part]:
     """Return the operations of a request, which may be malformed or cut off. There is always at least one."""
-    if opcode in _MULTIS:
+    if opcode in MULTIS:
         return _parts_of_multi(body) or [Part(operation_name(opcode), b"")]
     start = body.offset
-    if opcode in _CREATES:
+    if opcode in CREATES:
         try:
             return [_decode(opcode, body)]
         except TruncatedRecordError:
@@ -143,7 +137,7 @@ def _parts_of_multi(body: Reader) -> list[Part]:
 
 def _decode(opcode: int, body: Reader) -> Part:
     request = decode_operation(opcode, body)
-    is_sequential = isinstance(request, CreateRequest | CreateTtlRequest) and request.flags in _SEQUENTIAL
+    is_sequential = isinstance(request, CreateRequest | CreateTtlRequest) and request.flags in SEQUENTIAL_MODES
     path = request.path or b""
     return Part(operation_name(opcode), shortened(path + b"*" if is_sequential else path) if path[:1] == b"/" else b"")
 

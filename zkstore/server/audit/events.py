@@ -19,7 +19,7 @@ from zkstore.model.paths import CONFIG
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, SET_DATA, parts_of
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import MultiRequest, Op
-from zkstore.protocol.opcodes import CONDITIONAL_WRITES, PLAIN_CREATES, CreateMode, Opcode
+from zkstore.protocol.opcodes import CONDITIONAL_WRITES, CREATES, DELETES, CreateMode, Opcode
 from zkstore.protocol.records import Operation, SetAclRequest, decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.outcomes import changes_by_operation
@@ -31,10 +31,9 @@ _SET_ACL: Final = int(Opcode.SET_ACL)
 
 SESSION_ENDED: Final = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
 
-_CREATES: Final = frozenset({*PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL})
 _OPERATIONS: Final[dict[int, str]] = {
-    **dict.fromkeys(_CREATES, "create"),
-    **dict.fromkeys((Opcode.DELETE, Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE), "delete"),
+    **dict.fromkeys(CREATES, "create"),
+    **dict.fromkeys(DELETES, "delete"),
     Opcode.SET_DATA: "setData",
     Opcode.SET_ACL: "setAcl",
     Opcode.RECONFIG: "reconfig",
@@ -107,7 +106,7 @@ def _single(proposal: Proposal, requester: ClientConnection, *, has_failed: bool
         requester.identities,
         requester.peer[0],
         () if path is None else (path,),
-        _requested_type(opcode, request) if opcode in _CREATES else None,
+        _requested_type(opcode, request) if opcode in CREATES else None,
         _requested_acl(request) if opcode == _SET_ACL else None,
         "failure" if has_failed else "success",
     )
@@ -136,7 +135,7 @@ def _created_types(proposal: Proposal) -> Iterator[str | None]:
         ops = (Op(opcode, cast("Operation", decode_operation(opcode, body))),)
     done: Iterable[tuple[Any, Any]] = changes_by_operation(ops, proposal.txn, proposal.outcomes)
     for op, changes in done:
-        if changes and op.opcode in _CREATES:
+        if changes and op.opcode in CREATES:
             yield _TYPES.get(op.request.flags)
 
 

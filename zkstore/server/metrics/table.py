@@ -15,7 +15,14 @@ from zkstore.common.summary import Summary
 from zkstore.model import downgrade_request
 from zkstore.model.sessions import without_tombstones
 from zkstore.model.watches import EventType
-from zkstore.protocol.opcodes import CHECKS, KEEPER_READS, PLAIN_CREATES, Opcode
+from zkstore.protocol.opcodes import (
+    CHECKS,
+    CREATES,
+    DELETES,
+    LISTS,
+    SETTING_WATCHES,
+    Opcode,
+)
 from zkstore.protocol.versions import SUPPORTED_BY_0_1
 from zkstore.server.health.kinds import FaultKind, WarningKind
 from zkstore.server.metrics.metric import (
@@ -42,7 +49,7 @@ _CACHE: Final = "znodes are stored ready to send, so there is no cache"
 _PREPARED: Final = "a write is checked as it arrives"
 
 
-def _operations(name: str, *opcodes: Opcode) -> Metric:
+def _operations(name: str, *opcodes: int) -> Metric:
     meaning = f"requests: {name.removeprefix('op_count_').replace('_', ' ')}"
     return Metric(name, COUNTER, meaning, lambda server: sum(server.operation_counts[opcode] for opcode in opcodes))
 
@@ -329,12 +336,12 @@ _REQUESTS: Final = (
     _operations("op_count_check", *CHECKS),
     _operations("op_count_check_watches", Opcode.CHECK_WATCHES),
     _operations("op_count_close_session", Opcode.CLOSE_SESSION),
-    _operations("op_count_create", *PLAIN_CREATES, Opcode.CREATE_CONTAINER, Opcode.CREATE_TTL),
-    _operations("op_count_delete", Opcode.DELETE, Opcode.TRY_REMOVE, Opcode.REMOVE_RECURSIVE),
+    _operations("op_count_create", *CREATES),
+    _operations("op_count_delete", *DELETES),
     _operations("op_count_exists", Opcode.EXISTS),
     _operations("op_count_get_acl", Opcode.GET_ACL),
     _operations("op_count_get_all_children_number", Opcode.GET_ALL_CHILDREN_NUMBER),
-    _operations("op_count_get_children", Opcode.GET_CHILDREN, Opcode.GET_CHILDREN2, *KEEPER_READS),
+    _operations("op_count_get_children", *LISTS),
     _operations("op_count_get_data", Opcode.GET_DATA),
     _operations("op_count_get_ephemerals", Opcode.GET_EPHEMERALS),
     _operations("op_count_multi", Opcode.MULTI),
@@ -344,7 +351,7 @@ _REQUESTS: Final = (
     _operations("op_count_remove_watches", Opcode.REMOVE_WATCHES),
     _operations("op_count_set_acl", Opcode.SET_ACL),
     _operations("op_count_set_data", Opcode.SET_DATA),
-    _operations("op_count_set_watches", Opcode.SET_WATCHES, Opcode.SET_WATCHES2),
+    _operations("op_count_set_watches", *SETTING_WATCHES),
     _operations("op_count_sync", Opcode.SYNC),
     _operations("op_count_who_am_i", Opcode.WHO_AM_I),
     Metric("op_count_create_session", COUNTER, "requests for a new session",
