@@ -78,4 +78,4 @@ def test_a_long_reply_is_sent_in_slices_and_further_input_is_dropped(word: bytes
         pieces.append(asking.output())
     assert b"".join(pieces).decode() == ask(word, view)
     assert max(piece.count(b"\n") for piece in pieces) < len(view.paths) / 3
-    assert asking.connection.sent == 1
+    assert asking.connection.stats.sent == 1

@@ -139,7 +139,8 @@ class Replicas:
         connection.out_bytes = 0
         server.ready.pop(connection, None)
         has_ended = connection.state.name == "ENDED"  # Then nothing shows its stats any more.
-        seen = output, None if has_ended else (connection.sent, connection.last_zxid)
+        stats = getattr(connection, "stats", connection)
+        seen = output, None if has_ended else (stats.sent, stats.last_zxid)
         if _HAS_GATE:
             server.gate.on_sent(connection)
         elif connection.paused and not server.is_blocked(connection):

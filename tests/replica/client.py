@@ -240,7 +240,7 @@ class Client(Verbs[Reply]):
     @property
     def is_blocked(self) -> bool:
         """Whether a request waits at the gate, or the next one would because of the earlier ones."""
-        return bool(self.connection.hold or self.world.replica.gate.own_reason(self.connection))
+        return bool(self.connection.flow.hold or self.world.replica.gate.own_reason(self.connection))
 
     # --- bytes ------------------------------------------------------------------------------------
 
@@ -268,7 +268,7 @@ class Client(Verbs[Reply]):
     @property
     def has_unread_input(self) -> bool:
         """Whether the server has received bytes that it has not consumed."""
-        return bool(self.connection.inbox or self.connection.held_bytes)
+        return bool(self.connection.inbox or self.connection.flow.held_bytes)
 
     @property
     def is_ended(self) -> bool:

@@ -401,24 +401,33 @@ def test_a_connection_counts_what_it_receives_and_sends(client: Client) -> None:
     client.create(b"/a")
     client.world.replica.now_ms += 7
     client.get_data(b"/a")
-    assert (connection.received, connection.sent) == (3, 3)
-    assert (connection.last_opcode, connection.last_xid, connection.last_zxid) == (Opcode.GET_DATA, 2, 2)
-    connection.reset_statistics()
-    assert (connection.received, connection.sent, connection.last_xid, connection.last_zxid) == (0, 0, -1, -1)
+    assert (connection.stats.received, connection.stats.sent) == (3, 3)
+    assert (connection.stats.last_opcode, connection.stats.last_xid, connection.stats.last_zxid) == (
+        Opcode.GET_DATA,
+        2,
+        2,
+    )
+    connection.stats.reset()
+    assert (
+        connection.stats.received,
+        connection.stats.sent,
+        connection.stats.last_xid,
+        connection.stats.last_zxid,
+    ) == (0, 0, -1, -1)
 
 
 def test_a_client_that_only_reads_has_last_response_stats(client: Client) -> None:
     reader = client.world.client()
     connection = reader.connection
-    assert (connection.last_opcode, connection.last_xid) == (Opcode.CREATE_SESSION, 0)
-    zxid = connection.last_zxid
+    assert (connection.stats.last_opcode, connection.stats.last_xid) == (Opcode.CREATE_SESSION, 0)
+    zxid = connection.stats.last_zxid
     assert zxid == client.world.replica.tree.zxid
     client.create(b"/a")
     client.world.replica.now_ms += 7
     reader.get_data(b"/a")
-    assert connection.last_zxid == zxid + 1
-    assert connection.last_response_ms == client.world.replica.now_ms
-    assert connection.last_latency_ms == 0
+    assert connection.stats.last_zxid == zxid + 1
+    assert connection.stats.last_response_ms == client.world.replica.now_ms
+    assert connection.stats.last_latency_ms == 0
 
 
 def test_latency_is_from_reading_to_the_reply(client: Client) -> None:
@@ -426,7 +435,11 @@ def test_latency_is_from_reading_to_the_reply(client: Client) -> None:
     client.world.replica.now_ms += 25
     client.world.run_disk()
     connection, stats = client.connection, client.world.replica.stats
-    assert (connection.last_latency_ms, connection.latency_max_ms, connection.latency_total_ms) == (25, 25, 25)
+    assert (connection.stats.last_latency_ms, connection.stats.latency_max_ms, connection.stats.latency_total_ms) == (
+        25,
+        25,
+        25,
+    )
     assert (stats.update_count, stats.update_total_ms, stats.latency_max_ms) == (1, 25, 25)
     assert stats.proposals == 2
     stats.reset()

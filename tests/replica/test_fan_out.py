@@ -50,7 +50,7 @@ def outputs(crowd_min: int, segments: list[list[Step]]) -> list[tuple[bytes, int
         for name, number, path in each:
             REQUESTS[name](clients[number], path)
         world.run_disk()
-    return [(client.output(), client.connection.sent) for client in clients]
+    return [(client.output(), client.connection.stats.sent) for client in clients]
 
 
 @given(steps("persistent", "recursive"), steps(*REQUESTS, *["set", "multi", "create"] * 3), st.integers(1, 2))

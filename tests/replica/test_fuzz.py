@@ -155,7 +155,7 @@ def test_bytes_in_pieces_are_as_good_as_whole(
         for chunk in chunks:
             client.receive(chunk)
         client.world.run_disk()
-        outputs.append((client.output(), client.connection.received, client.world.tree.records))
+        outputs.append((client.output(), client.connection.stats.received, client.world.tree.records))
     assert outputs[0] == outputs[1] == outputs[2]
 
 

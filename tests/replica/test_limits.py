@@ -124,9 +124,9 @@ def test_a_delayed_client_is_read_only_up_to_a_bound_and_leaves_nothing_behind(w
     client = world.client()
     world.impose("/", 1)
     flood(client, 100)
-    assert client.replies() and not client.connection.is_paused
+    assert client.replies() and not client.connection.flow.is_paused
     flood(client, 10_000)
-    assert client.connection.is_paused
+    assert client.connection.flow.is_paused
     client.disconnect()
     assert not any(bucket.waiting for bucket in world.replica.limiter.buckets.values())
 

@@ -191,7 +191,7 @@ class FuzzedClient:
             self._may_be_cut = True
 
     def _feed(self, data: bytes) -> None:
-        while self.connection.is_paused:
+        while self.connection.flow.is_paused:
             if not self._world.run_disk(1) and not self.read():
                 break
         self._world.port.run((self.connection, data))
@@ -211,7 +211,7 @@ class FuzzedClient:
         """Check that the replies came in order, and that none is missing unless the connection or session ended."""
         connection = self.connection
         is_over = connection.state in (ConnectionState.ENDED, ConnectionState.CLOSING)
-        assert is_over or not (connection.waiting or connection.hold), f"{connection!r} waits for ever"
+        assert is_over or not (connection.waiting or connection.flow.hold), f"{connection!r} waits for ever"
         if self._may_be_cut:
             return
         answered = [xid for xid, code, body in self._replies() if xid in self._due]

@@ -127,7 +127,7 @@ class ClientLog:
         now_ms, connection = self._replica.now_ms, self._replica.by_session.get(session_id)
         departure, origin = self.departed.pop(session_id, None), self.expiring.pop(session_id, None)
         if connection is not None:
-            departure = connection.peer, connection.timeout_ms, connection.last_response_ms, now_ms
+            departure = connection.peer, connection.timeout_ms, connection.stats.last_response_ms, now_ms
         if origin is None and departure is None:
             return
         if not self.admits(_EXPIRED, session_id, _EXPIRY_WINDOW_MS) or self._is_ended_by_operator(session_id):

@@ -174,7 +174,7 @@ class Committer:
             else:
                 self.commit(proposal, zxid)
             if self._events_ns and writer is not None:
-                writer.events_ns += self._events_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
+                writer.flow.events_ns += self._events_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
             self._events_ns = 0
             zxid += 1
         self._fan_out.flush()
@@ -366,7 +366,7 @@ class Committer:
         for watcher in watchers:
             if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):
                 self._fan_out.catch_up(watcher)
-                watcher.events += 1
+                watcher.stats.events += 1
                 watcher.send_event(frame)
 
     def _reconfig(self, txn: ReconfigTxn, zxid: int) -> bytes:

@@ -68,10 +68,120 @@ class MemoryCounter(Protocol):
 
 @compiled
 @final
+class ConnectionStats:
+    """What one connection has done, for the four-letter words and for `load`.
+
+    Attributes:
+        work_ns: the work that the connection has caused.
+        transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
+        counted, usage: its counters when `load` last read them, and their growth in that period.
+        last_request: the start of a recent request that blocks it or has much output, for the slow log.
+        received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
+    """
+
+    __slots__ = (
+        "counted",
+        "established_ms",
+        "events",
+        "last_latency_ms",
+        "last_opcode",
+        "last_request",
+        "last_response_ms",
+        "last_xid",
+        "last_zxid",
+        "latency_max_ms",
+        "latency_total_ms",
+        "received",
+        "sent",
+        "transferred_bytes",
+        "usage",
+        "work_ns",
+    )
+
+    @compiled
+    def __init__(self, established_ms: int) -> None:
+        self.work_ns: i64 = 0
+        self.transferred_bytes: i64 = 0
+        self.events: i64 = 0
+        self.counted: tuple[int, int, int, int] | None = None
+        self.usage: tuple[float, ...] | None = None
+        self.last_request: bytes = b""
+        self.established_ms = established_ms
+        self.reset()
+
+    @compiled
+    def reset(self) -> None:
+        """Reset the figures that `cons` shows, for the four-letter word crst."""
+        self.received: i64 = 0
+        self.sent: i64 = 0
+        self.last_opcode: i64 = 0
+        self.last_xid: i64 = -1
+        self.last_zxid: i64 = -1
+        self.last_response_ms: i64 = 0
+        self.last_latency_ms: i64 = 0
+        self.latency_total_ms: i64 = 0
+        self.latency_max_ms: i64 = 0
+
+    @compiled
+    def note_reply(self, zxid: i64, now_ms: i64, latency_ms: i64) -> None:
+        """Record the latest reply."""
+        self.last_zxid, self.last_response_ms, self.last_latency_ms = zxid, now_ms, latency_ms
+        self.latency_total_ms += latency_ms
+        self.latency_max_ms = max(self.latency_max_ms, latency_ms)
+
+
+@compiled
+@final
+class FlowState:
+    """What flow control (`flow`) knows about one connection.
+
+    Attributes:
+        hold, held_bytes: why its next request waits, if it does, and the memory of all that wait (`flow.gate`).
+        is_paused: whether so many wait that its socket is not read.
+        has_long_read: whether the last entry of `waiting` is a read that blocks it (`clients.blocking_reads`).
+        has_late_reads: whether the reads in `waiting` wait until the client has taken its output.
+        in_flight_count, in_flight_ns: its part of the window (`flow.window`).
+        written_bytes: the size of its largest write since `waiting` was empty.
+        events_ns: the work of sending the events of one of its changes, as a moving average over its writes.
+        queued_ms: how long it has waited for its current turn, or 0 outside of that.
+        finish_ns: its place in the fair queue, which grows with the work that it gets there.
+    """
+
+    __slots__ = (
+        "events_ns",
+        "finish_ns",
+        "has_late_reads",
+        "has_long_read",
+        "held_bytes",
+        "hold",
+        "in_flight_count",
+        "in_flight_ns",
+        "is_paused",
+        "queued_ms",
+        "written_bytes",
+    )
+
+    @compiled
+    def __init__(self) -> None:
+        self.has_late_reads: bool = False
+        self.is_paused: bool = False
+        self.has_long_read: bool = False
+        self.hold: Hold | None = None
+        self.in_flight_ns: i64 = 0
+        self.events_ns: i64 = 0
+        self.finish_ns: i64 = 0
+        self.written_bytes: i64 = 0
+        self.queued_ms: i64 = 0
+        self.in_flight_count: i64 = 0
+        self.held_bytes: i64 = 0
+
+
+@compiled
+@final
 class ClientConnection:
     """The state of one client connection, like ZooKeeper's ServerCnxn but without I/O.
 
-    The network layer passes incoming bytes to `Replica.receive`, sends `out`, and finally calls `on_socket_closed`.
+    The network layer passes incoming bytes to `Replica.receive_all`, sends `out`, and finally calls `on_socket_closed`.
 
     Attributes:
         out, out_bytes: the frames to send, in order, and their total length.
@@ -79,19 +189,6 @@ class ClientConnection:
         excused_bytes: the part of `out` that the client has not been given a chance to read (`clients.replies`).
         shared_bytes: the memory of the frames in `out` that are counted for another connection, or that it has twice.
         fixed_bytes: the memory that the connection takes while idle.
-        hold, held_bytes: why its next request waits, if it does, and the memory of all that wait (`flow.gate`).
-        is_paused: whether so many wait that its socket is not read.
-        has_long_read: whether the last entry of `waiting` is a read that blocks it (`clients.blocking_reads`).
-        has_late_reads: whether the reads in `waiting` wait until the client has taken its output.
-        work_ns: the work that the connection has caused.
-        in_flight_count, in_flight_ns: its part of the window (`flow.window`).
-        written_bytes: the size of its largest write since `waiting` was empty.
-        events_ns: the work of sending the events of one of its changes, as a moving average over its writes.
-        queued_ms: how long it has waited for its current turn, or 0 outside of that.
-        transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
-        counted, usage: its counters when `load` last read them, and their growth in that period.
-        last_request: the start of a recent request that blocks it or has much output, for the slow log.
-        finish_ns: its place in the fair queue, which grows with the work that it gets there.
         state: see the module's docstring.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
         peer: the client's host and port.
@@ -114,7 +211,6 @@ class ClientConnection:
         resumed_zxid: the txn that marks the move of its session here, until that is applied; otherwise 0.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
-        received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
     """
 
     __slots__ = (
@@ -122,37 +218,18 @@ class ClientConnection:
         "_memory",
         "_ready",
         "_was_refused",
-        "counted",
         "deferred_bytes",
         "end_reason",
-        "established_ms",
-        "events",
-        "events_ns",
         "excused_bytes",
-        "finish_ns",
         "fixed_bytes",
+        "flow",
         "has_keeper_flags",
-        "has_late_reads",
-        "has_long_read",
         "has_size_limit",
-        "held_bytes",
-        "hold",
         "identities",
         "identities_bytes",
-        "in_flight_count",
-        "in_flight_ns",
         "inbox",
         "is_local",
-        "is_paused",
         "is_preauthenticated",
-        "last_latency_ms",
-        "last_opcode",
-        "last_request",
-        "last_response_ms",
-        "last_xid",
-        "last_zxid",
-        "latency_max_ms",
-        "latency_total_ms",
         "lease_ms",
         "left_ms",
         "long_request",
@@ -161,24 +238,18 @@ class ClientConnection:
         "peer",
         "postponed_events",
         "postponed_frames",
-        "queued_ms",
-        "received",
         "resumed_zxid",
         "sasl",
-        "sent",
         "session_id",
         "shared_bytes",
         "state",
+        "stats",
         "timeout_ms",
-        "transferred_bytes",
         "unsent_bytes_max",
-        "usage",
         "waiting",
         "wants_read_only_byte",
         "withheld",
         "withheld_bytes",
-        "work_ns",
-        "written_bytes",
         "xid_bytes",
     )
 
@@ -213,27 +284,10 @@ class ClientConnection:
         self.unsent_bytes_max: i64 = 0
         self.excused_bytes: i64 = 0
         self.shared_bytes: i64 = 0
-        self.has_late_reads: bool = False
         self.has_keeper_flags: bool = False
         self.has_size_limit: bool = False
-        self.is_paused: bool = False
-        self.has_long_read: bool = False
-        self.hold: Hold | None = None
-        self.work_ns: i64 = 0
-        self.in_flight_ns: i64 = 0
-        self.events_ns: i64 = 0
-        self.finish_ns: i64 = 0
-        self.written_bytes: i64 = 0
-        self.queued_ms: i64 = 0
-        self.transferred_bytes: i64 = 0
-        self.events: i64 = 0
-        self.counted: tuple[int, int, int, int] | None = None
-        self.usage: tuple[float, ...] | None = None
-        self.last_request: bytes = b""
         self.waiting: deque[Proposal | Deferred | PendingSync | HistoryRead] = deque()
         self.deferred_bytes: i64 = 0
-        self.in_flight_count: i64 = 0
-        self.held_bytes: i64 = 0
         self.session_id = 0
         self.is_local: bool = False
         self.is_preauthenticated = False
@@ -247,8 +301,8 @@ class ClientConnection:
         self.withheld_bytes = 0
         self.postponed_events: list[bytes] | None = None
         self.postponed_frames: list[bytes] | None = None
-        self.established_ms = established_ms
-        self.reset_statistics()
+        self.flow = FlowState()
+        self.stats = ConnectionStats(established_ms)
 
     def __repr__(self) -> str:
         return (
@@ -285,7 +339,7 @@ class ClientConnection:
         waiting_bytes = _WAITING_BYTES * len(self.waiting)
         if self.long_request is not None:
             waiting_bytes += self.long_request.unreserved_bytes
-        return self.out_bytes + self.deferred_bytes + self.held_bytes + len(self.inbox) + waiting_bytes
+        return self.out_bytes + self.deferred_bytes + self.flow.held_bytes + len(self.inbox) + waiting_bytes
 
     @compiled
     def account_memory(self, size: i64 = 0) -> None:
@@ -389,14 +443,14 @@ class ClientConnection:
         """Queue one frame including its length prefix, or the output of a four-letter word."""
         if self.state is _ENDED:
             return  # If it was aborted, part of a frame may have been sent, and another frame would corrupt the stream.
-        self.sent += 1
+        self.stats.sent += 1
         if self.postponed_frames is not None:
             self.postponed_frames.append(frame)
             return
         if not self.out:
             self.excused_bytes = self.shared_bytes = 0
             self._ready[self] = None
-        elif self.hold is not None:  # A reply may end the reason for a hold.
+        elif self.flow.hold is not None:  # A reply may end the reason for a hold.
             self._ready[self] = None
         self.out.append(frame)
         self.out_bytes += len(frame)
@@ -424,21 +478,6 @@ class ClientConnection:
         self.end(None)
         self.out, self.out_bytes = [], 0
         self._memory.remove(self)
-
-    # --- statistics -------------------------------------------------------------------------------
-
-    @compiled
-    def reset_statistics(self) -> None:
-        """Reset the connection's statistics, for the four-letter word crst."""
-        self.received: i64 = 0
-        self.sent: i64 = 0
-        self.last_opcode: i64 = 0
-        self.last_xid: i64 = -1
-        self.last_zxid: i64 = -1
-        self.last_response_ms: i64 = 0
-        self.last_latency_ms: i64 = 0
-        self.latency_total_ms: i64 = 0
-        self.latency_max_ms: i64 = 0
 
 
 @compiled

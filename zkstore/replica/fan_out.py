@@ -116,8 +116,8 @@ class FanOut:
             joined = self._joined[mask, start] = b"".join(frames), len(frames)
         events, count = joined
         if count:
-            connection.sent += count - 1
-            connection.events += count
+            connection.stats.sent += count - 1
+            connection.stats.events += count
             connection.send_event(events)
 
 

@@ -317,13 +317,13 @@ class ReplicaState:
     def remove_connection(self, connection: ClientConnection) -> None:
         """Remove a connection that has ended. Its session lives on until it expires."""
         self.connections.pop(connection, None)
-        self.stats.sent += connection.sent
+        self.stats.sent += connection.stats.sent
         self.load.on_closed(connection)
         if self.watches.drop(connection):
             self.turns.start(self._sweep_watches())
         self.mirrors.drop(connection)
         connection.waiting.clear()
-        self.window.free(connection, connection.in_flight_count, connection.in_flight_ns)
+        self.window.free(connection, connection.flow.in_flight_count, connection.flow.in_flight_ns)
         self.gate.drop(connection)
         self.keep_alive.drop(connection)
         if self.limiter.is_active:
@@ -334,7 +334,7 @@ class ReplicaState:
         if self.by_session.get(connection.session_id) is connection:
             del self.by_session[connection.session_id]
             if connection.is_local or connection.session_id in self.tree.sessions:
-                departure = connection.peer, connection.timeout_ms, connection.last_response_ms, self.now_ms
+                departure = connection.peer, connection.timeout_ms, connection.stats.last_response_ms, self.now_ms
                 self.client_log.departed[connection.session_id] = departure
 
     def _sweep_watches(self) -> Iterator[None]:

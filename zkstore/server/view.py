@@ -154,7 +154,7 @@ class ServerView:
         )
 
     def _sent(self) -> int:
-        return self._replica.stats.sent + sum(connection.sent for connection in self._replica.connections)
+        return self._replica.stats.sent + sum(connection.stats.sent for connection in self._replica.connections)
 
     def _mode(self) -> str:
         if self._config.ensemble is None:
@@ -255,8 +255,8 @@ class ServerView:
     def reset_connection_statistics(self) -> None:
         """Reset the counters and latencies of every connection."""
         for connection in self._replica.connections:
-            self._replica.stats.sent += connection.sent
-            connection.reset_statistics()
+            self._replica.stats.sent += connection.stats.sent
+            connection.stats.reset()
 
     def reset_server_statistics(self) -> None:
         """Reset the server's counters and latencies. Gauges and the number of crash dumps are not affected."""
@@ -274,7 +274,7 @@ class ServerView:
             *(learner.acks_ms for learner in self.member.peer.learners() if learner.acks_ms),
         ):
             summary.reset()
-        self._replica.stats.sent = -sum(connection.sent for connection in self._replica.connections)
+        self._replica.stats.sent = -sum(connection.stats.sent for connection in self._replica.connections)
         if self.role_metrics is not None:
             self.role_metrics.reset()
 
@@ -299,8 +299,8 @@ def _connection(client: ClientSocket, time_ms: int, handshake_timeout_ms: int) -
         port=port,
         interest=0 if is_idle else client.interest & 5,
         queued=len(connection.waiting),
-        received=connection.received,
-        sent=connection.sent,
+        received=connection.stats.received,
+        sent=connection.stats.sent,
         expires_ms=time_ms + (connection.timeout_ms or handshake_timeout_ms),
         session=_session(connection) if connection.session_id else None,
         is_secure=client.channel is not None,
@@ -308,19 +308,19 @@ def _connection(client: ClientSocket, time_ms: int, handshake_timeout_ms: int) -
 
 
 def _session(connection: ClientConnection) -> SessionStats:
-    reply_count = max(1, connection.sent)
+    reply_count = max(1, connection.stats.sent)
     return SessionStats(
         session_id=connection.session_id,
-        last_operation=ABBREVIATIONS.get(connection.last_opcode, "NA"),
-        established_ms=connection.established_ms,
+        last_operation=ABBREVIATIONS.get(connection.stats.last_opcode, "NA"),
+        established_ms=connection.stats.established_ms,
         timeout_ms=connection.timeout_ms,
-        last_cxid=connection.last_xid,
-        last_zxid=connection.last_zxid,
-        last_response_ms=connection.last_response_ms,
-        last_latency_ms=connection.last_latency_ms,
+        last_cxid=connection.stats.last_xid,
+        last_zxid=connection.stats.last_zxid,
+        last_response_ms=connection.stats.last_response_ms,
+        last_latency_ms=connection.stats.last_latency_ms,
         latency_min_ms=0,
-        latency_avg_ms=round(connection.latency_total_ms / reply_count, 4),
-        latency_max_ms=connection.latency_max_ms,
+        latency_avg_ms=round(connection.stats.latency_total_ms / reply_count, 4),
+        latency_max_ms=connection.stats.latency_max_ms,
     )
 
 

@@ -11,10 +11,10 @@ def test_a_connections_bytes_are_counted_in_both_directions(world: World) -> Non
     caller = world.join()
     connection = world.replica.by_session[caller.session_id]
     for path in (b"/big", b"/missing"):
-        before, request = connection.transferred_bytes, get_data(1, path)
+        before, request = connection.stats.transferred_bytes, get_data(1, path)
         caller.say(request)
         (reply,) = caller.frames()
-        assert connection.transferred_bytes - before == len(request) + 4 + len(reply)
+        assert connection.stats.transferred_bytes - before == len(request) + 4 + len(reply)
 
 
 def test_a_client_that_does_not_read_is_in_the_slow_log_while_it_lasts(world: World) -> None:

@@ -149,7 +149,7 @@ def test_a_client_that_is_not_read_must_acknowledge_within_its_session_timeout(
     world.holds_disk = True
     caller.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
     caller.say(set_data(1, b"/", b"") * 5_000)
-    wait_until(lambda: world.turn() or client.connection.is_paused)
+    wait_until(lambda: world.turn() or client.connection.flow.is_paused)
     world.pass_time(1_000)
     assert client.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 20_000
 
@@ -181,7 +181,7 @@ def test_a_queued_request_is_executed_although_the_end_of_file_has_come_with_it(
     leaving.sendall(create(1, b"/large", bytes(50_000)))
     world.turn()
     client = list(world.port.clients.values())[-1]
-    assert client.connection.hold
+    assert client.connection.flow.hold
     world.port._handle_eof(client)  # TLS delivers its close_notify together with the last requests.
     world.holds_disk = False
     world.finish_disk()

@@ -97,7 +97,7 @@ def test_every_kind_of_reply_has_the_whole_xid(world: World) -> None:
     replies = client.replies()
     assert [(reply.xid, reply.code) for reply in replies] == expected
     assert (replies[2].data, replies[6].children) == (large, [b"b"])
-    assert client.connection.last_xid == expected[-1][0]
+    assert client.connection.stats.last_xid == expected[-1][0]
     client.request(Opcode.CLOSE_SESSION, b"", CLOSE_XID)
     world.run_disk()
     assert codes(client) == [(CLOSE_XID, 0)]

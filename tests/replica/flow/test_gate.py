@@ -59,7 +59,7 @@ class Scene:
     def go_on_until(self, reason: Hold | None) -> None:
         """Remove whatever holds the connection, until it is held for this reason."""
         world = self.world
-        while (hold := self.connection.hold) is not reason:
+        while (hold := self.connection.flow.hold) is not reason:
             assert hold is not None, f"it was never held for {reason}"
             if hold is Hold.OUTPUT:
                 self.read()
@@ -75,7 +75,7 @@ class Scene:
                     world.replica.gate.is_closed = bool(self.history_reads[-1].body)
                     self.history_reads.pop().reply(0, b"")
             world.port.loop.settle()
-            if self.connection.hold is not reason and world.replica.turns.is_busy:
+            if self.connection.flow.hold is not reason and world.replica.turns.is_busy:
                 world.clock.step_ns = limits.TURN_NS if reason is Hold.TURN else 1_000  # A slow core ends the turn.
                 world.port.loop.turn()
                 world.clock.step_ns = 1_000
@@ -85,10 +85,10 @@ class Scene:
         for _ in range(by_ms // STEP_MS):
             if behaviour == "pings":
                 self.client.request(Opcode.PING, b"", xid=XID_PING)
-            elif behaviour == "floods" and not self.connection.is_paused:
+            elif behaviour == "floods" and not self.connection.flow.is_paused:
                 self.client.receive(self.frames.set_data(b"/", bytes(VALUE_BYTES)))
             self.world.pass_time(STEP_MS)
-            if self.connection.hold is not Hold.OUTPUT:
+            if self.connection.flow.hold is not Hold.OUTPUT:
                 self.read()
 
     def finish(self) -> None:
@@ -111,26 +111,26 @@ def test_no_pair_of_reasons_costs_a_client_a_guarantee(reasons: tuple[Hold, Hold
     connection, replica = scene.connection, scene.world.replica
     for reason in reasons:
         scene.go_on_until(reason)
-        before_bytes, pings = connection.held_bytes, scene.xids.count(XID_PING)
+        before_bytes, pings = connection.flow.held_bytes, scene.xids.count(XID_PING)
         scene.wait(TIMEOUT_MS // 2 + STEP_MS if behaviour == "freezes" else 3 * TIMEOUT_MS // 2, behaviour)
-        assert connection.hold is reason
+        assert connection.flow.hold is reason
         if reason is Hold.OUTPUT:
-            assert not connection.is_paused, "a client that sends before it reads would be deadlocked"
+            assert not connection.flow.is_paused, "a client that sends before it reads would be deadlocked"
         else:
-            assert connection.held_bytes <= max(before_bytes, READ_AHEAD_BYTES) + 3 * VALUE_BYTES
+            assert connection.flow.held_bytes <= max(before_bytes, READ_AHEAD_BYTES) + 3 * VALUE_BYTES
             assert (scene.xids.count(XID_PING) > pings + 6) == (behaviour != "freezes")
     scene.finish()
     replied = [xid for xid in scene.xids if xid != XID_PING]
     assert replied == list(range(1, 1 + (len(replied) if behaviour == "freezes" else scene.frames.xid)))
     assert (b"/lock" in replica.tree.records) == (behaviour != "freezes")
-    assert (replica.gate.held, connection.held_bytes, replica.turns.writer_count) == ({}, 0, 0)
+    assert (replica.gate.held, connection.flow.held_bytes, replica.turns.writer_count) == ({}, 0, 0)
     assert (replica.window.count, replica.window.size_bytes, replica.window.work_ns) == (0, 0, 0)
 
 
 def test_a_client_that_never_reads_is_read_up_to_a_bound_and_then_loses_its_session() -> None:
     scene = Scene(Hold.OUTPUT)
     scene.wait(4 * TIMEOUT_MS, "floods")
-    assert UNBLOCKING_BYTES <= scene.connection.held_bytes < UNBLOCKING_BYTES + 2 * VALUE_BYTES
+    assert UNBLOCKING_BYTES <= scene.connection.flow.held_bytes < UNBLOCKING_BYTES + 2 * VALUE_BYTES
     scene.world.is_stepped = False
     scene.world.run_disk()
     assert b"/lock" not in scene.world.tree.records
@@ -140,7 +140,7 @@ def test_reading_ahead_stops_before_memory_is_short() -> None:
     scene = Scene(Hold.OUTPUT)
     scene.world.replica.memory.set_limit(limits.CONNECTIONS_PARTS_MIN * 200_000, room_bytes=1 << 30)
     scene.wait(TIMEOUT_MS, "floods")
-    assert scene.connection.is_paused and scene.connection.held_bytes < 150_000
+    assert scene.connection.flow.is_paused and scene.connection.flow.held_bytes < 150_000
     scene.finish()
     assert scene.xids == list(range(1, 1 + scene.frames.xid))
 
@@ -149,7 +149,7 @@ def test_a_large_value_can_be_read_many_times_behind_its_own_write() -> None:
     world, frames = LimitedWorld(), Frames()
     client, replies = world.client(), []
     client.receive(frames.set_data(b"/", bytes(700_000)) + frames.delete(b"/no") * 50 + frames.get_data(b"/") * 120)
-    while client.connection.hold or client.connection.out:
+    while client.connection.flow.hold or client.connection.out:
         world.run_disk()
         replies += [reply.xid for reply in client.replies()]
     assert replies == [1, *[2] * 50, *[3] * 120]

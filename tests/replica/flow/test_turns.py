@@ -36,11 +36,13 @@ def test_a_light_client_is_served_at_once_while_heavy_ones_wait(world: World) ->
 
 def test_heavy_clients_get_equal_shares_of_time_whatever_their_requests_take(world: World) -> None:
     slow, quick = world.client(), world.client()
-    world.replica.turns.clock = lambda: 20_000 * slow.connection.received + 2_000 * quick.connection.received
+    world.replica.turns.clock = lambda: (
+        20_000 * slow.connection.stats.received + 2_000 * quick.connection.stats.received
+    )
     turn(world, *((client, Frames().get_data(b"/") * 5_000) for client in (slow, quick)))
     for _ in range(50):
         turn(world)
-    assert slow.connection.work_ns == pytest.approx(quick.connection.work_ns, rel=0.1)
+    assert slow.connection.stats.work_ns == pytest.approx(quick.connection.stats.work_ns, rel=0.1)
     assert len(quick.replies()) == pytest.approx(10 * len(slow.replies()), rel=0.1)
 
 
@@ -48,7 +50,7 @@ def test_the_time_of_a_commit_is_charged_to_its_writers(world: World) -> None:
     one, three = clients = world.client(), world.client()
     world.replica.turns.clock = lambda: SLICE_NS * world.tree.zxid
     turn(world, (one, Frames().set_data(b"/")), (three, Frames().set_data(b"/") * 3))
-    assert [client.connection.work_ns // SLICE_NS for client in clients] == [1, 3]
+    assert [client.connection.stats.work_ns // SLICE_NS for client in clients] == [1, 3]
 
 
 def test_a_client_with_a_little_work_overtakes_those_with_much(world: World) -> None:
@@ -137,7 +139,7 @@ def test_long_requests_of_many_clients_count_as_memory_and_are_executed_in_turns
             turn(world)
         got = [[(reply.xid, reply.code) for reply in client.replies()] for client in clients]
         assert got == [[(xid, 0) for xid in xids]] * 20
-        assert not any(client.is_blocked or client.connection.is_paused for client in clients)
+        assert not any(client.is_blocked or client.connection.flow.is_paused for client in clients)
 
 
 def test_new_input_is_read_between_a_long_commit_and_the_next_long_write(world: World) -> None:
@@ -293,7 +295,7 @@ def test_a_large_write_gets_its_turn_although_light_writers_keep_the_window_full
         world.seal()
         if number == 2:
             turn(world, (heavy, Frames().set_data(b"/", bytes(12_000))), has_disk=False)
-            assert heavy.connection.hold
+            assert heavy.connection.flow.hold
         if number >= 2 and world.sealed:
             world.finish()
     assert [reply.code for reply in heavy.replies()] == [0]
@@ -332,7 +334,7 @@ def test_a_client_that_pipelines_gets_a_share_of_the_window_while_a_light_one_wr
         turn(world, *others, (bulk, b"".join(frames.set_data(b"/") for _ in range(600))), has_disk=False)
         while world.replica.turns.is_busy:
             turn(world, has_disk=False)
-        count = bulk.connection.in_flight_count
+        count = bulk.connection.flow.in_flight_count
         assert world.replica.window.holds_writers() == (count < 600)
         assert len(finish(world, bulk, light)[0]) == 600
         return count

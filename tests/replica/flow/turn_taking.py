@@ -38,7 +38,7 @@ def finish(world: World, *clients: Client) -> list[list[Reply]]:
     while (
         world.replica.turns.is_busy
         or world.replica.has_outstanding
-        or any(c.connection.hold or c.connection.out for c in clients)
+        or any(c.connection.flow.hold or c.connection.out for c in clients)
     ):
         turn(world)
         for client, got in zip(clients, replies, strict=True):

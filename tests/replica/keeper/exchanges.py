@@ -24,8 +24,8 @@ def exchange(client: Client, *requests: Request, meanwhile: Callable[[], object]
     connection, output = client.connection, []
     data = b"".join(jute.buffer(jute.int32(1) + jute.int32(opcode) + body) for opcode, body in requests)
     pieces = [data[:6]] + [data[at : at + limits.RECEIVE_BYTES] for at in range(6, len(data), limits.RECEIVE_BYTES)]
-    while not client.is_ended and (pieces or connection.hold or connection.waiting):
-        if pieces and not connection.is_paused:
+    while not client.is_ended and (pieces or connection.flow.hold or connection.waiting):
+        if pieces and not connection.flow.is_paused:
             client.receive(pieces.pop(0))
         meanwhile()
         turn(client.world)

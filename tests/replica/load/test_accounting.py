@@ -149,7 +149,7 @@ def test_resetting_a_connections_stats_gives_no_negative_load(world: World) -> N
     client = world.client()
     flood(client, Frames().exists(b"/a"), 10)
     close_period(world)
-    client.connection.reset_statistics()
+    client.connection.stats.reset()
     client.exists(b"/a")
     assert of_client(close_period(world), client, "requests") == 1
 

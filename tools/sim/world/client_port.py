@@ -46,7 +46,9 @@ class SimulatedClientPort:
     @property
     def is_busy(self) -> bool:
         """Whether another turn has something to do."""
-        return self._replica.turns.is_busy or any(not each.is_paused for each in (*self._unread, *self._unread_eofs))
+        return self._replica.turns.is_busy or any(
+            not each.flow.is_paused for each in (*self._unread, *self._unread_eofs)
+        )
 
     def on_accepted(self, socket_id: int) -> None:
         """Open a connection for a new client."""
@@ -87,17 +89,19 @@ class SimulatedClientPort:
         """Take one turn, with the input of all sockets that are being read."""
         self.has_sent = False
         self._loop.begin()
-        for connection in [each for each in self._unread_eofs if not (each.is_paused or each in self._unread)]:
+        for connection in [each for each in self._unread_eofs if not (each.flow.is_paused or each in self._unread)]:
             del self._unread_eofs[connection]
             if is_owed_replies(connection):
                 pending_connections.on_eof(self._replica, connection)
             else:
                 self._drop(connection)
-        if arrivals := [(each, self._unread.pop(each)) for each in list(self._unread) if not each.is_paused]:
+        if arrivals := [(each, self._unread.pop(each)) for each in list(self._unread) if not each.flow.is_paused]:
             reading = [each for each, data in arrivals if _begins_with_read(each, data)]
             self._replica.receive_all(arrivals)
             network = self._client_network
-            network.held_reads += [(each.session_id, network.now_us) for each in reading if each.hold is Hold.QUORUM]
+            network.held_reads += [
+                (each.session_id, network.now_us) for each in reading if each.flow.hold is Hold.QUORUM
+            ]
         self._loop.finish(())
 
     def settle(self) -> None:
@@ -123,4 +127,4 @@ class SimulatedClientPort:
 def _begins_with_read(connection: ClientConnection, data: bytes) -> bool:
     """Return whether the data begins with a read that has nothing of its own connection to wait for."""
     is_idle = connection.state is ConnectionState.SERVING and not (connection.waiting or connection.inbox)
-    return is_idle and connection.hold is None and connection.opcode_at(data, 0) not in _NO_READS
+    return is_idle and connection.flow.hold is None and connection.opcode_at(data, 0) not in _NO_READS

@@ -112,14 +112,14 @@ class Admission:
             return longest
         address.next_scan_ms = now_ms + _SCAN_INTERVAL_MS
         for client in address.clients.difference(self._probed):
-            self._probed[client] = now_ms + tcp_state.PROBE_MS, client.connection.received
+            self._probed[client] = now_ms + tcp_state.PROBE_MS, client.connection.stats.received
             tcp_state.probe(client.socket)
         return None
 
     def tick(self, now_ms: int) -> None:
         """Stop probing the clients that have proved alive. Otherwise any short outage would cut them off."""
         for client, (until_ms, received) in list(self._probed.items()):
-            if now_ms >= until_ms or client.connection.received != received:
+            if now_ms >= until_ms or client.connection.stats.received != received:
                 del self._probed[client]
                 tcp_state.stop_probing(client.socket)
 

@@ -258,7 +258,7 @@ class ClientPort:
                 if is_sampling:
                     self.traffic.sample(arrived)
                 # A held connection is flushed at the end of the turn, in which it may well be served.
-                self._flush_all([connection for connection, _ in arrived if connection.hold is None])
+                self._flush_all([connection for connection, _ in arrived if connection.flow.hold is None])
             for client in closed:
                 self._handle_eof(client)
             if others:
@@ -460,7 +460,7 @@ class ClientPort:
         except OSError as error:
             self._handle_error(client, error)
             return False
-        if has_progress and connection.session_id and (client.interest & _OUT or connection.hold is Hold.OUTPUT):
+        if has_progress and connection.session_id and (client.interest & _OUT or connection.flow.hold is Hold.OUTPUT):
             self._replica.touch(connection.session_id)  # Only a client that reads makes room for so much.
         if not connection.out:
             connection.out_bytes = 0

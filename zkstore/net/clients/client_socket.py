@@ -110,7 +110,7 @@ class ClientSocket:
         first = memoryview(frames[0])[before:] if before else frames[0]
         sent: i64 = self.socket.send(first) if len(frames) == 1 else self.socket.sendmsg([first, *frames[1:]])
         connection.out_bytes -= sent
-        connection.transferred_bytes += sent
+        connection.stats.transferred_bytes += sent
         if before + sent >= sum(map(len, frames)):
             del out[: len(frames)]
             self.sent_bytes = 0
@@ -132,7 +132,7 @@ class ClientSocket:
 
 def is_owed_replies(connection: ClientConnection) -> bool:
     """Return whether the client is still owed any replies."""
-    has_requests = connection.waiting or connection.hold is not None or connection.state in _BEFORE_REPLY
+    has_requests = connection.waiting or connection.flow.hold is not None or connection.state in _BEFORE_REPLY
     return bool(connection.out or (has_requests and connection.state is not _ENDED))
 
 
@@ -164,7 +164,7 @@ def receive_all(
             if len(data) == size and client.channel is None and is_steady(client):
                 data = _with_rest(client, data, room)
                 room -= len(data) - size
-            client.connection.transferred_bytes += len(data)
+            client.connection.stats.transferred_bytes += len(data)
         if isinstance(data, bytes) and data and client.channel is None and client.draining_until_ms is None:
             plain.append((client.connection, data))
         else:
@@ -213,7 +213,7 @@ def send_all(
         connection = client.connection
         code: i64 = -sent if sent < 0 else 0
         sent += code
-        connection.transferred_bytes += sent
+        connection.stats.transferred_bytes += sent
         connection.out_bytes = len(outputs[index]) - sent
         if connection.out_bytes:
             connection.out[:] = [outputs[index]]
@@ -235,7 +235,7 @@ def split_off_replied(
     replied, others = [], []
     connection: ClientConnection
     for connection in connections:
-        if connection.last_response_ms == now_ms:
+        if connection.stats.last_response_ms == now_ms:
             replied.append(connection)
         else:
             others.append(connection)
@@ -256,7 +256,7 @@ def with_timeouts(clients: list[ClientSocket]) -> list[ClientSocket]:
 @compiled
 def is_steady(client: ClientSocket) -> bool:
     """Return whether a client needs no more attention once its output is sent."""
-    return client.connection.state is _SERVING and client.connection.hold is None and client.interest == _IN
+    return client.connection.state is _SERVING and client.connection.flow.hold is None and client.interest == _IN
 
 
 @compiled

@@ -77,11 +77,11 @@ class Timeouts:
             if client.postponed_input is None:  # Otherwise it is the server that is late.
                 self._traffic.silent += 1
                 self._drop(client, f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting")
-        elif connection.is_paused and not connection.out and not client.has_tcp_timeout:
+        elif connection.flow.is_paused and not connection.out and not client.has_tcp_timeout:
             # The gate keeps an unheard client's session alive, which must end if its machine has vanished.
             client.has_tcp_timeout = True
             tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
-        elif client.has_tcp_timeout and not connection.is_paused:
+        elif client.has_tcp_timeout and not connection.flow.is_paused:
             client.has_tcp_timeout = False
             tcp_state.fail_unless_acknowledged(client.socket, 0)
 

@@ -34,7 +34,7 @@ class BlockingRead:
         self.identities: tuple[Identity, ...] = connection.identities
         self._start = start
         self._started_ms = replica.now_ms
-        self._began = replica.now_ms, connection.work_ns
+        self._began = replica.now_ms, connection.stats.work_ns
 
     @property
     def is_wanted(self) -> bool:
@@ -44,17 +44,18 @@ class BlockingRead:
 
     def begin(self) -> None:
         """Start the work. All earlier requests of the connection have been replied to."""
-        self._began = self.replica.now_ms, self.connection.work_ns
+        self._began = self.replica.now_ms, self.connection.stats.work_ns
         self._start(self)
 
     def unblock(self) -> None:
         """Leave the connection's queue. The caller must send the reply at once."""
         self.connection.waiting.popleft()
-        self.connection.has_long_read = False
+        self.connection.flow.has_long_read = False
         self.connection.deferred_bytes -= len(self.body)
         began_ms, work_ns = self._began
         self.replica.turns.charge(self.connection if self.replica.turns.is_serving_queue else None)
-        self.replica.load.on_long_read(self.connection, self._started_ms, began_ms, self.connection.work_ns - work_ns)
+        spent_ns = self.connection.stats.work_ns - work_ns
+        self.replica.load.on_long_read(self.connection, self._started_ms, began_ms, spent_ns)
 
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply, which unblocks the connection. Do nothing if the connection has ended."""
@@ -70,6 +71,6 @@ def enqueue(
     request = BlockingRead(replica, connection, xid, body, start)
     connection.waiting.append(request)
     connection.deferred_bytes += len(body)
-    connection.has_long_read = True
+    connection.flow.has_long_read = True
     if len(connection.waiting) == 1:
         request.begin()

@@ -71,7 +71,7 @@ def _report(connection: ClientConnection, pieces: Iterator[bytes]) -> Iterator[N
         while connection.state is ConnectionState.REPORTING and (piece := next(pieces, None)) is not None:
             if piece:
                 connection.send_frame(piece)
-                connection.sent = 1  # The stats count the whole reply as one packet.
+                connection.stats.sent = 1  # The stats count the whole reply as one packet.
             yield
     except ProtocolError as error:
         connection.end(str(error))
@@ -94,7 +94,7 @@ def receive_login(replica: ReplicaState, connection: ClientConnection, data: byt
             break
         xid, opcode = connection.xid_at(data, 0), connection.opcode_at(data, 0)
         _count_packet(replica, connection)
-        connection.last_opcode = opcode
+        connection.stats.last_opcode = opcode
         if opcode not in LOGINS:
             connection.reply(xid, 0, AuthRequiredError.code, b"")
             connection.end(f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}")
@@ -132,7 +132,7 @@ def _frame_limit(replica: ReplicaState) -> int:
 
 @compiled
 def _count_packet(replica: ReplicaState, connection: ClientConnection) -> None:
-    connection.received += 1
+    connection.stats.received += 1
     replica.stats.received += 1
     replica.stats.handshake_packets += 1
 

@@ -100,7 +100,7 @@ class PostponedEvents:
             late[each.pieces_before].append(frame := event_frame(each.event_type, each.path, each.zxid))
             self._replica.stats.note_event(each.event_type, 1, len(frame))
         if self._pieces or late:
-            self._connection.events += len(self._due)
-            self._connection.sent += len(self._pieces) + len(self._due) - 1
+            self._connection.stats.events += len(self._due)
+            self._connection.stats.sent += len(self._pieces) + len(self._due) - 1
             ordered = [each for at, piece in enumerate([*self._pieces, b""]) for each in (*late.get(at, ()), piece)]
             self._connection.send_event(b"".join(ordered))

@@ -98,7 +98,7 @@ def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, 
     elif opcode in _REFUSALS:
         connection.reply(xid, replica.tree.zxid, _REFUSALS[opcode], b"")
         if opcode == THROTTLED:
-            replica.client_log.on_failed(connection, connection.last_opcode, ThrottledOpError.code)
+            replica.client_log.on_failed(connection, connection.stats.last_opcode, ThrottledOpError.code)
     else:
         connection.reply(xid, -1, UnimplementedError.code, b"")
         replica.client_log.on_failed(connection, opcode, UnimplementedError.code)
@@ -137,12 +137,9 @@ def reply_to_write(
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
     replica.window.free(connection, 1, proposal.work_ns)
-    connection.events_ns -= connection.events_ns // costs.AVERAGED_WRITES
+    connection.flow.events_ns -= connection.flow.events_ns // costs.AVERAGED_WRITES
     latency_ms = replica.now_ms - proposal.started_ms
-    connection.last_zxid, connection.last_response_ms, connection.last_latency_ms = zxid, replica.now_ms, latency_ms
-    connection.latency_total_ms += latency_ms
-    if latency_ms > connection.latency_max_ms:
-        connection.latency_max_ms = latency_ms
+    connection.stats.note_reply(zxid, replica.now_ms, latency_ms)
     replica.stats.note_update(latency_ms)
     if latency_ms + proposal.queued_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_write(connection, proposal, replica.now_ms)
@@ -239,7 +236,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
     """Serve the reads at the head of the queue, now that the writes before them are complete."""
     waiting = connection.waiting
     replica.tree.flush_writes()
-    may_wait: bool = not connection.in_flight_count
+    may_wait: bool = not connection.flow.in_flight_count
     while waiting and type(deferred := waiting[0]) is Deferred:
         before: i64 = connection.out_bytes
         if may_wait and before > replica.gate.output_bytes_max:
@@ -249,7 +246,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
                 return
         waiting.popleft()
         connection.deferred_bytes -= deferred.reply_bytes
-        replica.window.free(connection, 0, min(deferred.cost_ns, connection.in_flight_ns))
+        replica.window.free(connection, 0, min(deferred.cost_ns, connection.flow.in_flight_ns))
         now, connection.identities = connection.identities, deferred.identities
         serve_read(replica, connection, deferred.xid, deferred.opcode, Reader(deferred.body))
         connection.identities = now
@@ -265,13 +262,13 @@ def _serve_when_sent(replica: ReplicaState, connection: ClientConnection) -> Non
     """Let the queued reads wait for their client. They leave the window, because no commit will serve them."""
 
     def serve() -> Iterator[None]:
-        connection.has_late_reads = False
+        connection.flow.has_late_reads = False
         serve_deferred(replica, connection)
         replica.ready[connection] = None
         yield from ()
 
-    connection.has_late_reads = True
-    replica.window.free(connection, 0, connection.in_flight_ns)
+    connection.flow.has_late_reads = True
+    replica.window.free(connection, 0, connection.flow.in_flight_ns)
     replica.gate.start_when_sent(connection, serve())
 
 

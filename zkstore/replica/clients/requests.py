@@ -89,7 +89,9 @@ def _receive(replica: ReplicaState, connection: ClientConnection, data: bytes) -
             data, connection.inbox = connection.inbox, b""
         if not _touch(replica, connection, data):
             return  # The session is closing, so further requests are dropped without a reply.
-        offset: i64 = _serve_frames(replica, connection, data, 0, len(data), None) if connection.hold is None else 0
+        offset: i64 = (
+            _serve_frames(replica, connection, data, 0, len(data), None) if connection.flow.hold is None else 0
+        )
         if offset < len(data) and connection.state is _SERVING:
             _keep(replica, connection, data[offset:])
     except ProtocolError as error:
@@ -171,8 +173,8 @@ def resume(replica: ReplicaState, connection: ClientConnection) -> None:
     if held is None:
         return  # It has ended meanwhile.
     has_requests: bool = len(held.requests) > 0
-    connection.queued_ms = replica.now_ms - held.queued_ms
-    if has_requests and connection.queued_ms >= replica.load.slow.threshold_ms:
+    connection.flow.queued_ms = replica.now_ms - held.queued_ms
+    if has_requests and connection.flow.queued_ms >= replica.load.slow.threshold_ms:
         first = held.requests[0]
         frame = first.data[first.offset : first.offset + _REMEMBERED_BYTES]
         replica.load.slow.add_queued(connection, frame, held.queued_ms, replica.now_ms)
@@ -184,7 +186,7 @@ def resume(replica: ReplicaState, connection: ClientConnection) -> None:
                 each.offset = _serve_frames(replica, connection, each.data, each.offset, each.end, throttled_ms)
     except ProtocolError as error:
         connection.end(str(error))
-    connection.queued_ms = 0
+    connection.flow.queued_ms = 0
     if connection.inbox and not has_requests:  # It came behind the ConnectRequest.
         _receive(replica, connection, b"")
 
@@ -215,12 +217,12 @@ def _serve_frames(
         last, offset = offset, stop
     if offset == start:
         return offset
-    if (connection.has_long_read or connection.out_bytes > _LARGE_BYTES) and connection.last_opcode != _PING:
-        connection.last_request = data[last : min(offset, last + _REMEMBERED_BYTES)]
+    stats = connection.stats
+    if (connection.flow.has_long_read or connection.out_bytes > _LARGE_BYTES) and stats.last_opcode != _PING:
+        stats.last_request = data[last : min(offset, last + _REMEMBERED_BYTES)]
     if not connection.waiting:
-        connection.last_zxid, connection.last_response_ms = replica.tree.zxid, replica.now_ms
-        connection.last_latency_ms = 0
-    elif connection.deferred_bytes or connection.in_flight_count > 1:
+        stats.note_reply(replica.tree.zxid, replica.now_ms, 0)
+    elif connection.deferred_bytes or connection.flow.in_flight_count > 1:
         connection.account_memory()
     return offset
 
@@ -230,13 +232,14 @@ def _serve_request(
     replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: i64, body: Reader, throttled_ms: int | None
 ) -> None:
     """Execute or refuse one request, and account for it."""
+    flow = connection.flow
     turns = replica.turns
     replica.stats.note_request(opcode)
-    connection.received += 1
-    connection.last_opcode = opcode
+    connection.stats.received += 1
+    connection.stats.last_opcode = opcode
     if xid >= 0:
-        connection.last_xid = xid
-    start, began_ns, out_bytes, in_flight_ns = body.offset, turns.work_ns, connection.out_bytes, connection.in_flight_ns
+        connection.stats.last_xid = xid
+    start, began_ns, out_bytes, in_flight_ns = body.offset, turns.work_ns, connection.out_bytes, flow.in_flight_ns
     length: i64 = connection.xid_bytes + 4 + body.end - start
     if length > replica.frame_bytes_max and request_sizes.refuses(replica, connection, opcode, length):
         _read(replica, connection, xid, TOO_LARGE, Reader(b""))
@@ -245,8 +248,8 @@ def _serve_request(
     else:
         _execute(replica, connection, xid, opcode, body)
     turns.charge(connection)
-    if connection.in_flight_ns > in_flight_ns:
-        turns.charge_ahead(began_ns + connection.in_flight_ns - in_flight_ns - turns.work_ns)
+    if flow.in_flight_ns > in_flight_ns:
+        turns.charge_ahead(began_ns + flow.in_flight_ns - in_flight_ns - turns.work_ns)
     if turns.work_ns >= replica.load.requests.due:
         sent = max(0, connection.out_bytes - out_bytes)
         replica.load.sample_request(connection, opcode, Reader(body.data, start, body.end), began_ns, sent)
@@ -284,10 +287,11 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
         and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, body.rest())
     ):
         return
-    connection.written_bytes = max(body.end - body.offset, connection.written_bytes if connection.waiting else 0)
+    flow = connection.flow
+    flow.written_bytes = max(body.end - body.offset, flow.written_bytes if connection.waiting else 0)
     operation_ns: i64 = costs.operation_ns(replica, connection, opcode, body)
     proposal: Proposal = replica.role.propose_request(connection, connection.cxid_of(xid), opcode, body)
-    proposal.xid, proposal.queued_ms = xid, connection.queued_ms
+    proposal.xid, proposal.queued_ms = xid, flow.queued_ms
     proposal.work_ns = costs.write_ns(connection, proposal, operation_ns)
     connection.waiting.append(proposal)
     replica.window.add(connection, 1, proposal.work_ns)

@@ -123,8 +123,8 @@ def admit(
     connection.timeout_ms = timeout_ms
     replica.role.on_identified(connection)
     connection.state = _SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
-    connection.last_opcode, connection.last_xid = _CREATE_SESSION, 0
-    connection.last_zxid, connection.last_response_ms = replica.tree.zxid, replica.now_ms
+    connection.stats.last_opcode, connection.stats.last_xid = _CREATE_SESSION, 0
+    connection.stats.last_zxid, connection.stats.last_response_ms = replica.tree.zxid, replica.now_ms
     _respond(replica, connection, timeout_ms, session_id, password)
     if connection.inbox:
         replica.gate.hold(connection, Hold.TURN)

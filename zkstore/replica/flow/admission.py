@@ -56,11 +56,11 @@ def _overtakes(replica: FlowHost, connection: ClientConnection, cost_ns: i64, si
     A herd of light clients is heavy. So together they may add half a window, and then the queue has its turn.
     """
     window: WriteWindow = replica.window
-    if connection.in_flight_ns + cost_ns > LIGHT_NS or window.overtaken_ns > window.work_ns_max // 2:
+    if connection.flow.in_flight_ns + cost_ns > LIGHT_NS or window.overtaken_ns > window.work_ns_max // 2:
         return False
     if window.count + replica.turns.writer_count >= window.count_max:
         return False
-    if window.size_bytes > window.bytes_max and (size > _SMALL_BYTES or connection.in_flight_ns > 0):
+    if window.size_bytes > window.bytes_max and (size > _SMALL_BYTES or connection.flow.in_flight_ns > 0):
         return False
     window.overtaken_ns += cost_ns
     return True

@@ -38,7 +38,7 @@ WRITE_NS: Final[i64] = 4_000
 ITEM_NS: Final[i64] = 500
 """Encoding or queuing one item: an event for a watcher, an entry of an ACL, or an identity."""
 AVERAGED_WRITES: Final[i64] = 4
-"""The length of the moving average in `ClientConnection.events_ns`."""
+"""The length of the moving average in `FlowState.events_ns`."""
 _PART_NS: Final[i64] = 2_000  # One operation of a multi.
 _READ_NS: Final[i64] = 1_200
 _LOOK_UP_NS: Final[i64] = 150  # Looking at one ancestor, ephemeral, entry of an ACL or identity.
@@ -102,7 +102,7 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
     length: i64 = _number_at(data, at, end)
     if not 0 < length <= end - at - 4:
         return 0
-    cost_ns: i64 = connection.events_ns
+    cost_ns: i64 = connection.flow.events_ns
     watches: Watches[ClientConnection] = replica.watches
     if length > _SHALLOW_PATH_BYTES or opcode == _SET_ACL or _has_acls(replica.tree) or watches.has_many():
         path: bytes = data[at + 4 : at + 4 + length]
@@ -273,7 +273,7 @@ def _written_bytes(replica: FlowHost, connection: ClientConnection) -> i64:
     """Return the size of a value in flight that a queued read may return: the client's largest, or the average."""
     if not connection.waiting:
         return 0
-    return max(connection.written_bytes, replica.window.size_bytes // max(1, replica.role.outstanding_count))
+    return max(connection.flow.written_bytes, replica.window.size_bytes // max(1, replica.role.outstanding_count))
 
 
 use_compiled(__name__)

@@ -103,7 +103,7 @@ class Gate:
         """Return why a connection has to wait for its own replies, if it does."""
         if connection.out_bytes > self.output_bytes_max:
             return Hold.OUTPUT
-        if connection.has_long_read or connection.has_late_reads:
+        if connection.flow.has_long_read or connection.flow.has_late_reads:
             return Hold.LONG_READ
         if connection.deferred_bytes > self._deferred_bytes_max or self._window.has_had_share(connection):
             return Hold.PIPELINE
@@ -118,7 +118,7 @@ class Gate:
             return
         if connection not in self.held:
             self.held[connection] = HeldConnection()
-        connection.hold = reason
+        connection.flow.hold = reason
         if reason is Hold.PIPELINE:
             self._window.holds_pipeline = True
         elif reason in _QUEUED:
@@ -133,29 +133,29 @@ class Gate:
     @compiled
     def keep(self, connection: ClientConnection, data: bytes, end: i64) -> None:
         """Keep the whole frames up to `end`, which have just arrived for a held connection."""
-        if end and connection.hold is not None:
+        if end and connection.flow.hold is not None:
             self.held[connection].requests.append(HeldRequests(data, 0, end, self._replica.now_ms))
-            connection.held_bytes += _PIECE_BYTES + len(data)
-            connection.is_paused = not self._reads_ahead(connection)
+            connection.flow.held_bytes += _PIECE_BYTES + len(data)
+            connection.flow.is_paused = not self._reads_ahead(connection)
             self._replica.ready[connection] = None
 
     def open(self, connection: ClientConnection) -> Iterator[HeldRequests]:
         """Yield the requests of a connection whose turn has come, until it is held again or none is left."""
-        requests, connection.hold = self.held[connection].requests, None
+        requests, connection.flow.hold = self.held[connection].requests, None
         self._replica.ready[connection] = None
         while requests:
             yield requests[0]
-            if connection.hold is not None or connection.state is _ENDED:
+            if connection.flow.hold is not None or connection.state is _ENDED:
                 return
-            connection.held_bytes -= _PIECE_BYTES + len(requests.popleft().data)
+            connection.flow.held_bytes -= _PIECE_BYTES + len(requests.popleft().data)
         del self.held[connection]
-        connection.is_paused = False
+        connection.flow.is_paused = False
 
     @compiled
     def drop(self, connection: ClientConnection) -> None:
         """Discard the requests of a connection that has ended."""
         self.held.pop(connection, None)
-        connection.hold, connection.held_bytes, connection.is_paused = None, 0, False
+        connection.flow.hold, connection.flow.held_bytes, connection.flow.is_paused = None, 0, False
 
     # --- the socket -------------------------------------------------------------------------------
 
@@ -170,28 +170,28 @@ class Gate:
         The network layer calls this for each connection in `ready`, after sending what the socket takes. It may leave
         out one that is not held and had little output.
         """
-        if connection.hold in _OWN and self.own_reason(connection) is not connection.hold:
+        if connection.flow.hold in _OWN and self.own_reason(connection) is not connection.flow.hold:
             self.release(connection)
         if self._jobs and not connection.out:
             self._start_jobs(connection)
-        if connection.is_paused:
-            connection.is_paused = not self._reads_ahead(connection)
+        if connection.flow.is_paused:
+            connection.flow.is_paused = not self._reads_ahead(connection)
         if connection.state is _CONNECTING:
             return len(connection.inbox) <= limits.RECEIVE_BYTES
-        return not connection.is_paused
+        return not connection.flow.is_paused
 
     def _start_jobs(self, connection: ClientConnection) -> None:
         for job in self._jobs.pop(connection, ()):
             self._turns.start(job, connection)
 
     def _reads_ahead(self, connection: ClientConnection) -> bool:
-        if connection.held_bytes < limits.RECEIVE_BYTES // 2:
+        if connection.flow.held_bytes < limits.RECEIVE_BYTES // 2:
             return True
         if connection.out:
             most = limits.UNBLOCKING_BYTES_MAX  # The client may not read before it has sent everything.
         else:
             most = limits.READ_AHEAD_BYTES_MAX if self._waited_ms(connection) >= _BRIEF_MS else 0
-        return connection.held_bytes < most and self._replica.has_spare_memory()
+        return connection.flow.held_bytes < most and self._replica.has_spare_memory()
 
     def _waited_ms(self, connection: ClientConnection) -> int:
         return self._replica.now_ms - self.held[connection].requests[0].arrived_ms
@@ -207,7 +207,7 @@ class Gate:
         for connection in list(self._jobs):
             self._start_jobs(connection)
         for connection, held in list(self.held.items()):
-            if not connection.is_paused:
+            if not connection.flow.is_paused:
                 continue
             replica.ready[connection] = None
             if connection.out or self._reads_ahead(connection) or not replica.touch(connection.session_id):

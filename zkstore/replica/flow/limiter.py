@@ -260,7 +260,7 @@ class Limiter:
 
     def is_delaying(self, connection: ClientConnection, now_ms: int) -> bool:
         """Return whether a connection waits, or has had to in the last seconds. Any thread may call this."""
-        return connection.hold is Hold.RATE or now_ms - self._delayed_ms.get(connection, -_RECENT_MS) < _RECENT_MS
+        return connection.flow.hold is Hold.RATE or now_ms - self._delayed_ms.get(connection, -_RECENT_MS) < _RECENT_MS
 
     def drop(self, connection: ClientConnection) -> None:
         """Forget a connection that has ended."""

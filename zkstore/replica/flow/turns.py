@@ -19,7 +19,7 @@ from typing import Final, final
 
 from zkstore import limits
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.replica.connection import ClientConnection
+from zkstore.replica.connection import ClientConnection, FlowState
 from zkstore.replica.flow.window import WriteWindow
 
 SLICE_NS: Final[i64] = limits.SLICE_NS
@@ -32,12 +32,12 @@ _DEBT_NS_MAX: Final[i64] = 10 * SLICE_NS
 class _Job:
     """A generator that yields after each slice, and the connection that it works for."""
 
-    __slots__ = ("finish_ns", "owner", "slices")
+    __slots__ = ("flow", "owner", "slices")
 
     def __init__(self, slices: Iterator[None], owner: ClientConnection | None) -> None:
         self.slices = slices
         self.owner = owner
-        self.finish_ns = 0
+        self.flow = FlowState()  # A job has its own place in the queue.
 
 
 _Queue = list[tuple[int, int, "ClientConnection | _Job"]]
@@ -114,7 +114,7 @@ class Turns:
         self._charged_ns = now_ns
         self.work_ns += spent_ns
         if connection is not None:
-            connection.work_ns += spent_ns
+            connection.stats.work_ns += spent_ns
 
     @compiled
     def charge_ahead(self, forecast_ns: i64) -> None:
@@ -134,7 +134,8 @@ class Turns:
         first_ns, end_ns = self.work_ns, self.work_ns + self.turn_ns
         self.is_serving_queue = True
         while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
-            next_ns = queue[0][0] - queue[0][2].finish_ns
+            flow: FlowState = queue[0][2].flow
+            next_ns = queue[0][0] - flow.finish_ns
             if self.work_ns > first_ns and self.work_ns + next_ns > end_ns + SLICE_NS:
                 break  # A long step gets a turn of its own.
             sharing = len(self._queue) + (0 if self._window.is_full() else len(self._writers))
@@ -148,7 +149,7 @@ class Turns:
             else:
                 resume(entry)
                 self.charge(entry)
-            entry.finish_ns += self.work_ns - began_ns
+            flow.finish_ns += self.work_ns - began_ns
             self._virtual_ns += (self.work_ns - began_ns) // sharing
         self.end_ns, self.is_serving_queue = end_ns, False
 
@@ -157,9 +158,10 @@ class Turns:
         """Return the queue whose first entry is due, or None if nothing may run."""
         for queue, next_ns, entry in self._entering:
             self._count += 1
+            flow: FlowState = entry.flow
             # Being idle earns no credit, and past work no lasting debt.
-            entry.finish_ns = min(max(entry.finish_ns, self._virtual_ns), self._virtual_ns + _DEBT_NS_MAX)
-            heappush(queue, (entry.finish_ns + next_ns, self._count, entry))
+            flow.finish_ns = min(max(flow.finish_ns, self._virtual_ns), self._virtual_ns + _DEBT_NS_MAX)
+            heappush(queue, (flow.finish_ns + next_ns, self._count, entry))
         self._entering.clear()
         queue, writers = self._queue, self._writers
         if writers and not self._window.is_full() and (not queue or writers[0] < queue[0]):

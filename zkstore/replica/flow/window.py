@@ -86,7 +86,7 @@ class WriteWindow:
     @compiled
     def note_write(self, writer: ClientConnection | None) -> None:
         """Note whose write is being committed. None stands for another server's client."""
-        if self.count > _PIPELINED_MIN and (writer is None or writer.in_flight_count == 1):
+        if self.count > _PIPELINED_MIN and (writer is None or writer.flow.in_flight_count == 1):
             self._shared_commits = _SHARED_COMMITS
 
     @compiled
@@ -94,8 +94,8 @@ class WriteWindow:
         """Return whether a connection has as much in flight as one may."""
         return (
             self._shared_commits > 0
-            and connection.in_flight_count >= _PIPELINED_MIN
-            and connection.in_flight_ns * limits.WINDOW_SHARES > self.work_ns_max
+            and connection.flow.in_flight_count >= _PIPELINED_MIN
+            and connection.flow.in_flight_ns * limits.WINDOW_SHARES > self.work_ns_max
         )
 
     @compiled
@@ -105,16 +105,16 @@ class WriteWindow:
             self.was_empty = self.was_empty or not self.count
             self.count += count
             self.work_ns += work_ns
-            connection.in_flight_count += count
-            connection.in_flight_ns += work_ns
+            connection.flow.in_flight_count += count
+            connection.flow.in_flight_ns += work_ns
 
     @compiled
     def free(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
         """Stop counting requests that are done, or whose connection has ended."""
         self.count -= count
         self.work_ns -= work_ns
-        connection.in_flight_count -= count
-        connection.in_flight_ns -= work_ns
+        connection.flow.in_flight_count -= count
+        connection.flow.in_flight_ns -= work_ns
 
     @compiled
     def add_bytes(self, size_bytes: i64) -> None:

@@ -38,7 +38,7 @@ class NoLeases:
 
     def release(self, connection: ClientConnection) -> None:
         """Let a connection's held requests go on."""
-        if connection.hold is Hold.QUORUM:
+        if connection.flow.hold is Hold.QUORUM:
             self._replica.gate.release(connection)
 
     def drop(self, connection: ClientConnection) -> None:

@@ -117,7 +117,7 @@ class Leases:
         self._touched[connection.session_id], self._due_ms = None, self._replica.now_ms
         if is_ping:
             self._owed_pings[connection] = self._owed_pings.get(connection, 0) + 1
-        elif connection.hold is None:
+        elif connection.flow.hold is None:
             self._replica.gate.hold(connection, Hold.QUORUM)
 
     @compiled
@@ -176,12 +176,12 @@ class Leases:
         """Let a connection's held requests and pings go on, or else ask for the lease that they need."""
         replica = self._replica
         if replica.now_ms > connection.lease_ms:
-            if connection.hold is Hold.QUORUM or connection in self._owed_pings:
+            if connection.flow.hold is Hold.QUORUM or connection in self._owed_pings:
                 self._touched[connection.session_id] = None
             return
         for _ in range(self._owed_pings.pop(connection, 0)):
             connection.reply(XID_PING, replica.tree.zxid, 0, b"")
-        if connection.hold is Hold.QUORUM:
+        if connection.flow.hold is Hold.QUORUM:
             replica.gate.release(connection)
 
     def send_away(self, thirds: int) -> None:

@@ -119,8 +119,8 @@ class Load:
             self.slow.add_long_step(connection, parts[0], size, int(work_ms), replica.now_ms)
 
     def on_long_read(self, connection: ClientConnection, started_ms: int, begun_ms: int, work_ns: int) -> None:
-        """Account for the work of `connection.last_request`, which was done after its turn. See `SlowLog.add_read`."""
-        if frame := connection.last_request:
+        """Account for the work of `stats.last_request`, which was done after its turn. See `SlowLog.add_read`."""
+        if frame := connection.stats.last_request:
             self._add(Client.of(connection), describe(connection, frame)[0], (work_ns / _NS_PER_MS, 0, 0, 0, 0))
             if (now_ms := self._replica.now_ms) - started_ms >= self.slow.threshold_ms:
                 self.slow.add_read(connection, frame, started_ms, begun_ms, now_ms)
@@ -151,7 +151,7 @@ class Load:
     @compiled
     def on_closed(self, connection: ClientConnection) -> None:
         """Account for a connection that has ended. Short ones can come by the thousand, so they are only added up."""
-        if connection.counted is not None or connection.work_ns > _SHORT_WORK_NS_MAX:
+        if connection.stats.counted is not None or connection.stats.work_ns > _SHORT_WORK_NS_MAX:
             self._read(connection, 0.0)
             return
         key = connection.peer[0], "" if len(connection.identities) == 1 else identity_text(connection)
@@ -160,10 +160,10 @@ class Load:
             if len(self._short) >= _CONNECTIONS_PER_SLICE:
                 self._add_short()
             sums = self._short[key] = [0, 0, 0, 0]
-        sums[0] += connection.work_ns
-        sums[1] += connection.received
-        sums[2] += connection.transferred_bytes
-        sums[3] += connection.events
+        sums[0] += connection.stats.work_ns
+        sums[1] += connection.stats.received
+        sums[2] += connection.stats.transferred_bytes
+        sums[3] += connection.stats.events
 
     def _add_short(self) -> None:
         for (host, identity), (work_ns, *counts) in self._short.items():
@@ -172,13 +172,14 @@ class Load:
 
     def _read(self, connection: ClientConnection, watch_seconds: float) -> Usage:
         """Add a connection's usage since it was last read to its row, and return it."""
-        work_ns, received, size, events = connection.counted or (0, 0, 0, 0)
-        connection.counted = connection.work_ns, connection.received, connection.transferred_bytes, connection.events
+        stats = connection.stats
+        work_ns, received, size, events = stats.counted or (0, 0, 0, 0)
+        stats.counted = stats.work_ns, stats.received, stats.transferred_bytes, stats.events
         usage = (
-            (connection.work_ns - work_ns) / _NS_PER_MS,
-            connection.received - (received if received <= connection.received else 0),  # crst resets this counter.
-            connection.transferred_bytes - size,
-            connection.events - events,
+            (stats.work_ns - work_ns) / _NS_PER_MS,
+            stats.received - (received if received <= stats.received else 0),  # crst resets this counter.
+            stats.transferred_bytes - size,
+            stats.events - events,
             watch_seconds,
         )
         if not any(usage):
@@ -188,7 +189,7 @@ class Load:
 
     def rates_of(self, connection: ClientConnection) -> dict[str, float]:
         """Return a connection's usage per second in the last period. Any thread may call this."""
-        return per_second(connection.usage or NO_USAGE, self.recent[-1].duration_ms if self.recent else 0)
+        return per_second(connection.stats.usage or NO_USAGE, self.recent[-1].duration_ms if self.recent else 0)
 
     def _sample_watches(self, connection: ClientConnection, distance: int, seconds: float) -> int:
         """Sample one in `distance` of all connections' watches. Return this one's number of watches."""
@@ -224,9 +225,9 @@ class Load:
         for number, connection in enumerate(list(replica.connections), 1):
             if connection in replica.connections:
                 watches = self._sample_watches(connection, distance, seconds) + replica.mirrors.count_of(connection)
-                connection.usage = self._read(connection, watches * seconds)
+                connection.stats.usage = self._read(connection, watches * seconds)
                 if not connection.out and not connection.waiting:
-                    connection.last_request = b""
+                    connection.stats.last_request = b""
             if not number % _CONNECTIONS_PER_SLICE:
                 yield
         self._add_short()

@@ -161,9 +161,10 @@ class SlowLog:
     def add_unsent(self, connection: ClientConnection, size: int, duration_ms: int, now_ms: int) -> None:
         """Add `size` bytes of output that have waited for the client to read."""
         if self._admits(connection, duration_ms, now_ms):
-            part = Part(operation_name(Opcode.NOTIFICATION if connection.events else connection.last_opcode), b"")
-            if connection.last_request:
-                part, _ = describe(connection, connection.last_request)
+            stats = connection.stats
+            part = Part(operation_name(Opcode.NOTIFICATION if stats.events else stats.last_opcode), b"")
+            if stats.last_request:
+                part, _ = describe(connection, stats.last_request)
             self._add(connection, part, size, (0, 0, 0, duration_ms), now_ms)
 
     def _admits(self, connection: ClientConnection, duration_ms: int, now_ms: int) -> bool:
