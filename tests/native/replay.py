@@ -40,7 +40,7 @@ _LINK = 7
 _RELEASED_NAMES = {
     "NoPeers": "Alone",
     "abort_proposals": "lose_proposals",
-    "eager_acl_check": "refuses_early",
+    "checks_acl_early": "refuses_early",
     "extend_sessions": "postpone",
     "on_message": "take",
     "on_socket_closed": "lost",

@@ -37,10 +37,10 @@ WITH_KEEPER = "with Keeper's requests"
 KINDS: dict[str, dict[str, Any]] = {
     "usual": {},
     "short frames": {"frame_bytes_max": 8_180},
-    OVERLOADED: {"outstanding_max": 12, "turn_ns": 30_000, "window_ns": 90_000, "has_history": True},
+    OVERLOADED: {"outstanding_requests_max": 12, "turn_ns": 30_000, "window_ns": 90_000, "has_history": True},
     "enforcing quotas": {"enforce_quota": True},
     "with local sessions": {"local_sessions": True, "local_sessions_upgrading": True},
-    "checking ACLs eagerly": {"eager_acl_check": True},
+    "checking ACLs eagerly": {"checks_acl_early": True},
     "at the top of 64 bits": {"leader_id": 254, "epoch": TOP, "time_ms": (1 << 63) - (1 << 41)},
     WITH_KEEPER: {"enforce_quota": True},
 }

@@ -14,7 +14,7 @@ from zkstore.model.acl import ALL, Acl
 @pytest.mark.parametrize(("has_left", "state"), [(False, "was still open"), (True, r"ended \d+ ms ago")])
 @pytest.mark.parametrize("paths_max", [1, 100], ids=["in slices", "at once"])
 def test_an_expiry_is_one_line_about_its_client(has_left: bool, state: str, paths_max: int) -> None:
-    world = World(close_session_paths_max=paths_max)
+    world = World(close_session_ephemerals_max=paths_max)
     client = world.client("10.0.0.7", timeout_ms=6_000)
     for name in b"abcd":
         client.create(b"/%c" % name, flags=1)

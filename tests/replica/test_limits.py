@@ -14,7 +14,6 @@ from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.protocol.opcodes import XID_PING, CreateMode, Opcode
 from zkstore.protocol.records import DeleteRequest, SetDataRequest
 from zkstore.replica.clients.authentication import add_identities
-from zkstore.replica.settings import RequestLimits
 
 
 def flood(client: Client, requests: int, path: bytes = b"/") -> None:
@@ -53,9 +52,9 @@ def test_the_wait_for_a_limit_is_no_slow_request(world: LimitedWorld) -> None:
     assert world.replica.load.slow.count == 0
 
 
-@pytest.mark.parametrize("throttle", [None, RequestLimits(2, 0, False)])
-def test_delayed_reads_and_writes_keep_their_order(throttle: RequestLimits | None) -> None:
-    world, frames = LimitedWorld(requests=throttle), Frames()
+@pytest.mark.parametrize("requests_max", [0, 2])
+def test_delayed_reads_and_writes_keep_their_order(requests_max: int) -> None:
+    world, frames = LimitedWorld(requests_max=requests_max), Frames()
     client = world.client()
     world.impose("/a", 100)
     client.receive(b"".join(frames.create(b"/a") + frames.set_data(b"/") + frames.exists(b"/a") for _ in range(50)))

@@ -12,6 +12,7 @@ from zkstore.protocol.messages import FORWARD_LOCAL, Forward
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients.sessions import expire_local
 from zkstore.replica.connection_throttle import TokenBucket
+from zkstore.replica.settings import ReplicaSettings
 
 TIMEOUT_MS = 10_000
 EPHEMERAL = 1
@@ -412,7 +413,7 @@ def test_a_lost_upgrade_leaves_no_session_that_cannot_end() -> None:
 
 
 def test_a_new_session_takes_the_tokens_of_a_local_one() -> None:
-    bucket = TokenBucket(2, 1_000, 1, new_weight=3, renewed_weight=2, local_weight=1)
+    bucket = TokenBucket(ReplicaSettings(throttle_tokens=2, throttle_weighs=True))
     assert [bucket.take(0, is_local=True) for _ in range(7)] == [True] * 6 + [False]
-    bucket = TokenBucket(2, 1_000, 1, new_weight=3, renewed_weight=2, local_weight=1)
+    bucket = TokenBucket(ReplicaSettings(throttle_tokens=2, throttle_weighs=True))
     assert [bucket.take(0, is_renewed=True, is_local=True) for _ in range(4)] == [True] * 3 + [False]

@@ -20,7 +20,7 @@ class Scheduled:
     """Three members that tick when their schedules say so."""
 
     def __init__(self, *, may_sleep: bool = True) -> None:
-        self.ensemble = Ensemble(1, 2, 3, container_check_interval_ms=7_300)
+        self.ensemble = Ensemble(1, 2, 3, container_check_ms=7_300)
         self.leader = self.ensemble.leader()
         self.ticks: Counter[Host] = Counter()
         nodes = self.ensemble.nodes.values()

@@ -20,7 +20,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 from zkstore.replica.sasl import SaslSettings
-from zkstore.replica.settings import ReplicaSettings, RequestLimits
+from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.waiting import ConnectionState
 
 _SASL: Final = SaslSettings({"user": "password"}, frozenset({"user"}))
@@ -29,9 +29,9 @@ SETTINGS: Final[tuple[dict[str, Any], ...]] = (
     {},
     {"sasl": _SASL, "acl_schemes": frozenset({"digest", "ip", "sasl", "x509"}), "deferred_bytes_max": 50},
     {"sasl": _LENIENT_SASL, "required_schemes": frozenset({"digest"}), "enforce_quota": True, "output_bytes_max": 50},
-    {"outstanding_max": 1, "frame_bytes_max": 200},
+    {"outstanding_requests_max": 1, "frame_bytes_max": 200},
     {"extended_types": False, "skip_acl": True, "turn_ns": 1, "window_ns": 1},
-    {"requests": RequestLimits(1, wait_ms_max=5_000, drops_stale=True), "reconfig_enabled": True},
+    {"requests_max": 1, "request_wait_ms_max": 5_000, "check_request_age": True, "reconfig_enabled": True},
 )
 """Settings that enable different code paths. Each input selects one entry."""
 

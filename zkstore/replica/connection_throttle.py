@@ -6,97 +6,60 @@ to those that are connected. A client that finds the bucket empty is disconnecte
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Final
-
-
-@dataclass(frozen=True, slots=True)
-class BlueSettings:
-    """Parameters of BLUE, an active queue management algorithm that drops connections at random before tokens run out.
-
-    Attributes:
-        chance: returns a random number from 0 to 1, like random.random.
-        freeze_ms: the minimum time between changes of the drop probability.
-        increase, decrease: how far the probability rises if the bucket is empty, and falls if it is full.
-        full_ratio: the bucket counts as full while at most this fraction of it is missing.
-    """
-
-    chance: Callable[[], float]
-    freeze_ms: int
-    increase: float = 0.02
-    decrease: float = 0.002
-    full_ratio: float = 0.0
+from zkstore.replica.settings import ReplicaSettings
 
 
 class TokenBucket:
-    """A bucket of `tokens` tokens that gains `fill_count` every `fill_ms`. If `tokens` is 0, there is no limit.
+    """The bucket that the `throttle_*` settings describe. They give its size and its refills in new sessions.
 
-    A new session costs `new_weight`, a resumed one `renewed_weight`, and a local one `local_weight`. `tokens` and
-    `fill_count` are measured in new sessions. With `blue`, some requests are also dropped at random.
+    With `throttle_freeze_ms`, it also drops connections at random before its tokens run out. That is BLUE, an algorithm
+    for active queue management.
+
+    Attributes:
+        deficit: the number of tokens missing from a full bucket.
+        drop_probability: the probability that a session is refused although tokens are available.
     """
 
-    def __init__(
-        self,
-        tokens: int,
-        fill_ms: int,
-        fill_count: int,
-        *,
-        new_weight: int = 1,
-        renewed_weight: int = 1,
-        local_weight: int = 1,
-        blue: BlueSettings | None = None,
-    ) -> None:
-        self._tokens = tokens * new_weight
-        self._fill_ms = fill_ms
-        self._fill_count = fill_count * new_weight
-        self._new_weight = new_weight
-        self._renewed_weight = renewed_weight
-        self._local_weight = local_weight
-        self._left = self._tokens
+    def __init__(self, settings: ReplicaSettings) -> None:
+        self.deficit = 0
+        self.drop_probability = 0.0
+        self._settings = settings
+        new_weight = settings.throttle_new_weight if settings.throttle_weighs else 1
+        self._tokens = settings.throttle_tokens * new_weight
+        self._fill_count = settings.throttle_fill_count * new_weight
         self._filled_ms: int | None = None
-        self._blue = blue
-        self._drop_probability = 0.0
         self._frozen_until_ms = 0
-
-    @property
-    def drop_probability(self) -> float:
-        """The probability that a session is refused although tokens are available."""
-        return self._drop_probability
-
-    @property
-    def deficit(self) -> int:
-        """The number of tokens missing from a full bucket."""
-        return self._tokens - self._left
 
     def take(self, now_ms: int, *, is_renewed: bool = False, is_local: bool = False) -> bool:
         """Take the tokens for one session, or return False if it is refused. `now_ms` must be monotonic.
 
-        A resumed session costs `renewed_weight`, whether or not it is local.
+        A resumed session costs `throttle_renewed_weight`, whether or not it is local.
         """
+        settings = self._settings
         if self._tokens == 0:
             return True
         if self._filled_ms is None:
             self._filled_ms = now_ms
-        fills = (now_ms - self._filled_ms) // self._fill_ms
-        self._filled_ms += fills * self._fill_ms
-        self._left = min(self._tokens, self._left + fills * self._fill_count)
-        if self._blue is not None and self._should_drop(self._blue, now_ms):
+        fills = (now_ms - self._filled_ms) // settings.throttle_fill_ms
+        self._filled_ms += fills * settings.throttle_fill_ms
+        self.deficit = max(0, self.deficit - fills * self._fill_count)
+        if settings.throttle_freeze_ms is not None and self._should_drop(settings.throttle_freeze_ms, now_ms):
             return False
-        weight = self._renewed_weight if is_renewed else self._local_weight if is_local else self._new_weight
-        if self._left < weight:
+        weight = 1
+        if settings.throttle_weighs:
+            new_weight = settings.throttle_local_weight if is_local else settings.throttle_new_weight
+            weight = settings.throttle_renewed_weight if is_renewed else new_weight
+        if self.deficit + weight > self._tokens:
             return False
-        self._left -= weight
+        self.deficit += weight
         return True
 
-    def _should_drop(self, blue: BlueSettings, now_ms: int) -> bool:
+    def _should_drop(self, freeze_ms: int, now_ms: int) -> bool:
+        settings = self._settings
         if now_ms > self._frozen_until_ms:
-            self._frozen_until_ms = now_ms + blue.freeze_ms
-            if self._left == 0:
-                self._drop_probability = min(1.0, self._drop_probability + blue.increase)
-            elif self._tokens - self._left <= round(self._tokens * blue.full_ratio):
-                self._drop_probability = max(0.0, self._drop_probability - blue.decrease)
-        return blue.chance() < self._drop_probability
-
-
-UNLIMITED: Final = TokenBucket(0, 1, 1)
+            self._frozen_until_ms = now_ms + freeze_ms
+            if self.deficit == self._tokens:
+                self.drop_probability = min(1.0, self.drop_probability + settings.throttle_drop_increase)
+            elif self.deficit <= round(self._tokens * settings.throttle_decrease_ratio):
+                self.drop_probability = max(0.0, self.drop_probability - settings.throttle_drop_decrease)
+        return settings.chance() < self.drop_probability

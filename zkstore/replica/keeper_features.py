@@ -128,7 +128,7 @@ class KeeperFeatures:
             return b"0" if Feature.FILTERED_LIST not in features else b"2" if Feature.MULTI_READ in features else b"1"
         if path == keeper.MAX_REQUEST_SIZE:
             return b"%d" % self.request_bytes_max if Feature.MAX_REQUEST_SIZE in features else b""
-        return self._settings.availability_zone.encode()
+        return (self._settings.availability_zone or "").encode()
 
     def _notice_once(self, topic: str, text: str) -> None:
         if self._noticed.get(topic) != text:

@@ -26,6 +26,7 @@ from zkstore.replica.children_cache import ChildrenCache
 from zkstore.replica.client_log import ClientLog
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.replica.connection_memory import ConnectionMemory
+from zkstore.replica.connection_throttle import TokenBucket
 from zkstore.replica.flow.gate import Gate
 from zkstore.replica.flow.limiter import Limiter
 from zkstore.replica.flow.turns import Turns
@@ -175,6 +176,7 @@ class ReplicaState:
         "settings",
         "stats",
         "syncs",
+        "throttle",
         "time_ms",
         "touched",
         "tracker",
@@ -222,6 +224,7 @@ class ReplicaState:
         self.ready: dict[ClientConnection, None] = {}
         self.stats = Stats()
         self.limiter = Limiter(self.stats)
+        self.throttle = TokenBucket(settings)
         self.long_requests = LongRequests()
         self.load: Load = Load(self)
         self.read_history, self.send_early = read_history, send_early
@@ -286,7 +289,7 @@ class ReplicaState:
         settings = self.settings
         if acl is OPEN_ACL or settings.skip_acl:
             return True
-        return acls.allows(acl, permission, identities, settings.any_sasl_user)
+        return acls.allows(acl, permission, identities, settings.sasl_any_user)
 
     def has_spare_memory(self) -> bool:
         """Return whether connections may take memory that they could do without."""

@@ -100,7 +100,7 @@ class HttpRights:
     @property
     def has_all_rights_on_root(self) -> bool:
         """Whether the caller meets the requirement of ZooKeeper's AdminServer. Everyone does while `/` is open."""
-        return acls.allows_all(self._tree.acl(ROOT), acls.ALL, self.identities, self._settings.any_sasl_user)
+        return acls.allows_all(self._tree.acl(ROOT), acls.ALL, self.identities, self._settings.sasl_any_user)
 
     @property
     def _lacks_certificate(self) -> bool:
@@ -144,7 +144,7 @@ class HttpRights:
         return self.could_read_every_znode and self._may_read_under(self._tree.reserved_acls_held)
 
     def _may(self, permission: int, acl: tuple[Acl, ...]) -> bool:
-        return self._settings.skip_acl or acls.allows(acl, permission, self.identities, self._settings.any_sasl_user)
+        return self._settings.skip_acl or acls.allows(acl, permission, self.identities, self._settings.sasl_any_user)
 
     def _may_read_under(self, held: Collection[tuple[Acl, ...]]) -> bool:
         if self.is_super or (self.is_admitted and self._settings.skip_acl):
@@ -158,7 +158,7 @@ class HttpRights:
 
     def may_replace(self, path: bytes, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may do all that a restore does to a znode. A restore skips system znodes."""
-        is_open = acls.allows_all(acl, acls.ALL, self.identities, self._settings.any_sasl_user)
+        is_open = acls.allows_all(acl, acls.ALL, self.identities, self._settings.sasl_any_user)
         return is_open or self._settings.skip_acl or is_reserved(path)
 
     async def check_host_name(self) -> None:

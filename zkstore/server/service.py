@@ -11,6 +11,7 @@ the checkpoint saves the next start the replay.
 from __future__ import annotations
 
 import logging
+import random
 import secrets
 import time
 from collections.abc import Awaitable, Callable
@@ -36,6 +37,7 @@ from zkstore.server.access import owner_token
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
 from zkstore.server.config.config import Config
+from zkstore.server.config.declaration import values_for
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.health import access_rules
 from zkstore.server.host import boot, crash_dump
@@ -139,12 +141,7 @@ class Service:
         port = ClientPort(
             self.replica,
             self.ports.listeners,
-            PortSettings(
-                connections_per_address_max=config.connections_per_address_max,
-                connections_max=config.connections_max,
-                descriptors_max=descriptors.connections_bound(),
-                handshake_timeout_ms=config.handshake_timeout_ms,
-            ),
+            PortSettings(**values_for(PortSettings, config), descriptors_max=descriptors.connections_bound()),
             clock=self._read_clocks,
             batching=self.host.batching,
             certificates=auth.certificates,
@@ -370,39 +367,10 @@ def longest_sleep_s(config: Config) -> float:
 
 def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
     """Extract the replica's settings from `config`."""
-    return ReplicaSettings(
-        server_id=1 if config.ensemble is None else config.ensemble.server_id,
-        tick_ms=config.tick_ms,
-        session_timeout_ms_min=config.session_timeout_ms_min,
-        session_timeout_ms_max=config.session_timeout_ms_max,
-        frame_bytes_max=config.frame_bytes_max,
-        outstanding_max=config.outstanding_requests_max,
-        super_digest=config.super_digest,
-        digest_algorithm=config.digest_algorithm,
-        x509_super_user=config.x509_super_user,
-        acl_schemes=auth.acl_schemes,
-        ensemble_names=config.ensemble_names,
-        required_schemes=auth.required_schemes,
-        sasl=auth.sasl,
-        any_sasl_user=config.sasl_any_user,
-        skip_acl=config.skip_acl,
-        close_root=config.close_root,
-        inherit_acl=config.inherit_acl,
-        extended_types=config.extended_types,
-        keeper_features_off=config.keeper_features_off,
-        availability_zone=config.availability_zone or "",
-        container_check_interval_ms=config.container_check_ms,
-        close_session_paths_max=config.close_session_ephemerals_max,
-        container_never_used_ms=config.container_unused_ms,
-        container_reaps_per_minute=config.container_reaps,
-        throttle=config.connection_throttle(),
-        requests=config.request_limits(),
-        window_ns=limits.WINDOW_NS if native.is_used() else limits.WINDOW_NS // _PYTHON_SLOWDOWN,
-        reconfig_enabled=config.reconfig_enabled,
-        standalone_enabled=config.ensemble is None or config.ensemble.standalone_enabled,
-        eager_acl_check=config.checks_acl_early and config.ensemble is not None,
-        read_only_mode=config.read_only_mode,
+    return replace(
+        ReplicaSettings(**values_for(ReplicaSettings, config, config.ensemble, auth)),
+        checks_acl_early=config.checks_acl_early and config.ensemble is not None,
         local_sessions=config.local_sessions and config.ensemble is not None,
-        local_sessions_upgrading=config.local_sessions_upgrading,
-        enforce_quota=config.enforce_quota,
+        window_ns=limits.WINDOW_NS if native.is_used() else limits.WINDOW_NS // _PYTHON_SLOWDOWN,
+        chance=random.random,
     )

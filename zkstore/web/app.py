@@ -139,7 +139,7 @@ class WebApp:
         if not rights.is_admitted or (reads_history and not is_trusted and not self.live.history_enabled):
             raise NoAuthError
         settings = self.live.replica.settings
-        access = HistoryAccess(rights.identities, settings.skip_acl, settings.any_sasl_user)
+        access = HistoryAccess(rights.identities, settings.skip_acl, settings.sasl_any_user)
         return UserView(self.trees, access, sees_sessions=is_trusted)
 
     def sees_history(self, request: Request) -> bool:

@@ -10,7 +10,6 @@ from zkstore.errors import UnimplementedError
 from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.replica.clients.blocking_reads import BlockingRead
-from zkstore.replica.settings import RequestLimits
 
 ASKED = HistoryRequest(Kind.FACTS).encode()
 
@@ -86,7 +85,7 @@ def test_the_reply_to_a_disconnected_client_is_dropped(world: World, begun: list
 
 
 def test_requests_that_are_let_in_after_it_keep_their_order() -> None:
-    world = World(requests=RequestLimits(1))
+    world = World(requests_max=1)
     begun: list[BlockingRead] = []
     world.replica.read_history = begun.append
     client = world.client()

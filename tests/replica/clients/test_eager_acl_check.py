@@ -14,9 +14,9 @@ OPEN = ((31, "world", "anyone"),)
 NOBODYS = ((31, "auth", ""),)
 
 
-def made(*, eager_acl_check: bool) -> Ensemble:
+def made(*, checks_acl_early: bool) -> Ensemble:
     """Return an ensemble with /closed, which anybody may read, and /closed/child."""
-    ensemble = Ensemble(1, 2, 3, eager_acl_check=eager_acl_check)
+    ensemble = Ensemble(1, 2, 3, checks_acl_early=checks_acl_early)
     ensemble.settle()
     client = ensemble.leader().client()
     for path in (b"/closed", b"/closed/child", b"/open"):
@@ -43,21 +43,21 @@ def forbidden(client: Client) -> list[int]:
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
-@pytest.mark.parametrize("eager_acl_check", [True, False])
-def test_a_forbidden_write_costs_a_txn_only_without_the_eager_check(where: str, *, eager_acl_check: bool) -> None:
-    ensemble = made(eager_acl_check=eager_acl_check)
+@pytest.mark.parametrize("checks_acl_early", [True, False])
+def test_a_forbidden_write_costs_a_txn_only_without_the_eager_check(where: str, *, checks_acl_early: bool) -> None:
+    ensemble = made(checks_acl_early=checks_acl_early)
     client = at(ensemble, where).client()
     ensemble.settle()
     before = ensemble.leader().leading.queue.proposed_zxid
     assert forbidden(client) == [NO_AUTH] * 4 + [INVALID_ACL] * 2
     ensemble.settle()
-    assert (ensemble.leader().leading.queue.proposed_zxid == before) is eager_acl_check
+    assert (ensemble.leader().leading.queue.proposed_zxid == before) is checks_acl_early
     ensemble.check()
 
 
 @pytest.mark.parametrize("where", ["leader", "follower"])
 def test_allowed_writes_and_other_errors_are_left_to_the_leader(where: str) -> None:
-    client = at(made(eager_acl_check=True), where).client()
+    client = at(made(checks_acl_early=True), where).client()
     assert client.create(b"/open/new").code == 0
     assert client.set_data(b"/open", b"x", version=7).code == BadVersionError.code
     assert client.set_data(b"/missing", b"x").code == NoNodeError.code
@@ -66,7 +66,7 @@ def test_allowed_writes_and_other_errors_are_left_to_the_leader(where: str) -> N
 
 
 def test_a_write_that_another_one_in_flight_allows_is_not_refused() -> None:
-    ensemble = made(eager_acl_check=True)
+    ensemble = made(checks_acl_early=True)
     client = ensemble.followers()[0].client()
     client.send.set_acl(b"/open", READ_ONLY)
     client.send.set_data(b"/closed", b"x")

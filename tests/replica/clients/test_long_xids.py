@@ -18,7 +18,6 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import XID_AUTH, XID_NOTIFICATION, XID_PING, AddWatchMode, Opcode
 from zkstore.protocol.records import AuthPacket, SetDataRequest
 from zkstore.protocol.responses import WatcherEvent
-from zkstore.replica.settings import RequestLimits
 
 CLOSE_XID = 2**63 - 1
 FIRST_XID = 5 * 2**32 + 2**31  # Neither half of it is a valid xid of 32 bits.
@@ -137,7 +136,7 @@ def test_a_write_through_any_server_is_logged_with_the_lower_31_bits_of_its_xid(
 
 
 def test_throttled_requests_are_admitted_or_refused_with_their_xids() -> None:
-    world = World(requests=RequestLimits(1, wait_ms_max=100))
+    world = World(requests_max=1, request_wait_ms_max=100)
     client = LongXidClient(world).connect()
     first, late = client.send.create(b"/a"), client.send.create(b"/b")
     client.request(Opcode.PING, b"", XID_PING)
@@ -174,9 +173,7 @@ def test_logins_alone_do_not_keep_a_session_alive(world: World) -> None:
     assert list(world.tree.sessions) == [active.session_id]
 
 
-@pytest.mark.parametrize(
-    "settings", [{}, {"requests": RequestLimits(1)}, {"required_schemes": frozenset({"digest"})}], ids=str
-)
+@pytest.mark.parametrize("settings", [{}, {"requests_max": 1}, {"required_schemes": frozenset({"digest"})}], ids=str)
 def test_a_frame_that_is_too_short_for_its_header_closes_the_connection(settings: dict[str, Any]) -> None:
     client = LongXidClient(World(**settings)).connect()
     client.receive(jute.buffer(bytes(11)) + frame(XID_PING, Opcode.PING))

@@ -12,7 +12,6 @@ from tests.replica.limited_world import LimitedWorld
 from zkstore import limits
 from zkstore.protocol.history import HISTORY
 from zkstore.protocol.opcodes import XID_PING, Opcode
-from zkstore.replica.settings import RequestLimits
 from zkstore.replica.waiting import HistoryRead, Hold
 
 TIMEOUT_MS = 4_000
@@ -28,7 +27,7 @@ class Scene:
 
     def __init__(self, *reasons: Hold) -> None:
         self.world = world = LimitedWorld(
-            tick_ms=100, requests=RequestLimits(4), output_bytes_max=VALUE_BYTES, deferred_bytes_max=VALUE_BYTES
+            tick_ms=100, requests_max=4, output_bytes_max=VALUE_BYTES, deferred_bytes_max=VALUE_BYTES
         )
         self.history_reads: list[HistoryRead] = []
         world.replica.read_history = self.history_reads.append

@@ -9,7 +9,6 @@ from tests.replica.world import World
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
 from zkstore.protocol.records import AuthPacket
-from zkstore.replica.settings import RequestLimits
 
 THROTTLED = -127
 
@@ -17,7 +16,7 @@ THROTTLED = -127
 @pytest.fixture
 def world() -> World:
     """A server that allows two writes in flight."""
-    return World(requests=RequestLimits(2))
+    return World(requests_max=2)
 
 
 def codes(client: Client) -> list[tuple[int, int]]:
@@ -88,7 +87,7 @@ def test_a_login_does_not_wait_for_other_clients(world: World) -> None:
 
 
 def test_a_login_behind_a_request_that_has_waited_for_too_long_counts_for_what_comes_after_it() -> None:
-    world = World(requests=RequestLimits(1, wait_ms_max=100))
+    world = World(requests_max=1, request_wait_ms_max=100)
     client, other = world.client(), world.client()
     other.send.create(b"/n0")
     late = client.send.delete(b"/n0")
@@ -112,7 +111,7 @@ def test_a_request_in_pieces_takes_its_turn_when_it_is_whole(world: World) -> No
 
 
 def test_a_request_that_has_waited_for_too_long_is_refused_in_its_place() -> None:
-    world = World(requests=RequestLimits(1, wait_ms_max=100))
+    world = World(requests_max=1, request_wait_ms_max=100)
     client = world.client()
     xids = [client.send.create(b"/n%d" % number) for number in range(2)]
     world.replica.now_ms += 100
@@ -126,7 +125,7 @@ def test_a_request_that_has_waited_for_too_long_is_refused_in_its_place() -> Non
 
 
 def test_a_refusal_comes_after_what_was_asked_before() -> None:
-    world = World(requests=RequestLimits(2, wait_ms_max=100))
+    world = World(requests_max=2, request_wait_ms_max=100)
     client, other = world.client(), world.client()
     other.send.create(b"/n0")
     world.seal()
@@ -140,7 +139,7 @@ def test_a_refusal_comes_after_what_was_asked_before() -> None:
 
 
 def test_closing_a_session_is_never_refused() -> None:
-    world = World(requests=RequestLimits(1, wait_ms_max=100, drops_stale=True))
+    world = World(requests_max=1, request_wait_ms_max=100, check_request_age=True)
     client = world.client()
     client.send.create(b"/n", flags=1)
     xid = client.send.close()
@@ -152,8 +151,9 @@ def test_closing_a_session_is_never_refused() -> None:
 
 
 def test_a_request_older_than_its_sessions_timeout_ends_the_connection_where_that_is_asked_for() -> None:
-    for drops_stale in (True, False):
-        world = World(requests=RequestLimits(1, drops_stale=drops_stale))
+    for drops, checks_age in ((True, True), (True, False), (False, True)):
+        drops_stale = drops and checks_age
+        world = World(requests_max=1, drop_stale_requests=drops, check_request_age=checks_age)
         client = world.client()
         client.send.create(b"/n0")
         client.send.create(b"/n1")
@@ -222,4 +222,4 @@ def test_replies_are_those_of_a_server_without_limits() -> None:
     def without_zxids(replies: list[list[Reply]]) -> list[list[tuple[int, int, int]]]:
         return [[(reply.xid, reply.code, len(reply.body)) for reply in each] for each in replies]
 
-    assert without_zxids(play(World(requests=RequestLimits(1)))) == without_zxids(play(World()))
+    assert without_zxids(play(World(requests_max=1))) == without_zxids(play(World()))

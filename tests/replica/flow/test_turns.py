@@ -16,7 +16,7 @@ from zkstore.model.acl import CREATE, OPEN_ACL, Acl
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import ListWithDataRequest, PathRequest
 from zkstore.replica.flow.turns import SLICE_NS
-from zkstore.replica.settings import RequestLimits, SliceLimits
+from zkstore.replica.settings import SliceLimits
 
 
 @pytest.fixture
@@ -122,11 +122,11 @@ def test_a_herd_of_light_writers_keeps_to_the_window_and_a_lighter_one_goes_firs
     assert [len(client.replies()) for client in herd] == [1] * 300
 
 
-@pytest.mark.parametrize("requests", [None, RequestLimits(1, 0)])
+@pytest.mark.parametrize("requests_max", [0, 1])
 def test_long_requests_of_many_clients_count_as_memory_and_are_executed_in_turns(
-    requests: RequestLimits | None,
+    requests_max: int,
 ) -> None:
-    world = World(is_stepped=True, turn_ns=TURN_NS, requests=requests)
+    world = World(is_stepped=True, turn_ns=TURN_NS, requests_max=requests_max)
     frames = Frames()
     sent = frames.set_data(b"/", bytes(400_000)) + frames.exists(b"/")
     clients = [world.client() for _ in range(20)]
@@ -281,7 +281,7 @@ def test_a_ping_is_not_held_up_by_the_window(world: World) -> None:
 
 
 def test_a_request_throttle_takes_turns_too() -> None:
-    world = World(is_stepped=True, turn_ns=TURN_NS, requests=RequestLimits(10))
+    world = World(is_stepped=True, turn_ns=TURN_NS, requests_max=10)
     heavy, frames = world.client(), Frames()
     assert turn(world, (heavy, b"".join(frames.get_data(b"/") for _ in range(2_000)))) < 3 * TURN_NS
     assert [reply.xid for reply in finish(world, heavy)[0]] == list(range(1, 2_001))

@@ -35,12 +35,12 @@ from zkstore import limits
 from zkstore.errors import BadArgumentsError
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import XID_PING, Opcode
-from zkstore.replica.settings import RequestLimits, SliceLimits
+from zkstore.replica.settings import SliceLimits
 
 VALUE = bytes(MIB // 2)
 MISSING = read(3, b"/" + b"x" * 500)
 TEN_VALUES = [read(4, b"/value")] * 10
-THROTTLES = pytest.mark.parametrize("requests", [None, RequestLimits(in_flight_max=1)], ids=["plain", "throttled"])
+THROTTLES = pytest.mark.parametrize("requests_max", [0, 1], ids=["plain", "throttled"])
 
 
 def clickhouse(**settings: Any) -> Client:
@@ -61,8 +61,8 @@ def stall(client: Client, request: Request) -> None:
 
 @THROTTLES
 @pytest.mark.parametrize(("frame_bytes_max", "count"), [(1_000, 5), (limits.FRAME_BYTES_MAX, 4_000)])
-def test_a_multi_read_may_exceed_jute_maxbuffer(requests: RequestLimits, frame_bytes_max: int, count: int) -> None:
-    client, change = clickhouse(requests=requests, frame_bytes_max=frame_bytes_max), set_data(b"/", b"")
+def test_a_multi_read_may_exceed_jute_maxbuffer(requests_max: int, frame_bytes_max: int, count: int) -> None:
+    client, change = clickhouse(requests_max=requests_max, frame_bytes_max=frame_bytes_max), set_data(b"/", b"")
     client.world.replica.long_requests.room_bytes = 0  # The tree is full.
     first, reply, last = exchange(client, change, multi_read(*[MISSING] * count), change)
     assert (first.stat.version, last.stat.version) == (1, 2)
@@ -72,9 +72,9 @@ def test_a_multi_read_may_exceed_jute_maxbuffer(requests: RequestLimits, frame_b
 @THROTTLES
 @pytest.mark.parametrize("size", [1_000, MIB])
 def test_a_client_that_was_told_a_larger_size_keeps_its_connection_after_a_large_write(
-    requests: RequestLimits, size: int
+    requests_max: int, size: int
 ) -> None:
-    client, change = clickhouse(requests=requests, frame_bytes_max=size), set_data(b"/", b"")
+    client, change = clickhouse(requests_max=requests_max, frame_bytes_max=size), set_data(b"/", b"")
     assert client.get_data(b"/keeper/max_request_size").data == b"%d" % limits.MULTI_READ_BYTES_MAX
     replies = exchange(client, change, set_data(b"/", bytes(size)), change)
     assert [reply.code for reply in replies] == [0, BadArgumentsError.code, 0]

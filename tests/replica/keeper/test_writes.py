@@ -255,7 +255,7 @@ def test_an_ephemeral_create_if_not_exists_upgrades_a_local_session(request_: Re
 
 
 def test_the_eager_acl_check_refuses_them_without_a_txn() -> None:
-    world = World(eager_acl_check=True)
+    world = World(checks_acl_early=True)
     client = world.client()
     deny(client, b"/", CREATE | DELETE)
     zxid = world.tree.zxid

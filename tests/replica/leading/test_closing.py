@@ -28,7 +28,9 @@ COUNT = 100
 
 @pytest.fixture
 def world() -> World:
-    return World(is_stepped=True, turn_ns=200_000, close_session_paths_max=TXN_PATHS_MAX, closing_batch_paths=PATHS_MAX)
+    return World(
+        is_stepped=True, turn_ns=200_000, close_session_ephemerals_max=TXN_PATHS_MAX, closing_batch_paths=PATHS_MAX
+    )
 
 
 def fill(client: Client, count: int = COUNT, padding: int = 0) -> list[bytes]:
@@ -134,7 +136,7 @@ def round_trips(owners: list[int], trip_ms: int) -> list[int]:
     )
     for session_id in tree.ephemerals:
         tree.open_session(session_id, SessionRecord(4_000, bytes(16)))
-    world = World(tree, is_stepped=True, turn_ns=200_000, close_session_paths_max=TXN_PATHS_MAX)
+    world = World(tree, is_stepped=True, turn_ns=200_000, close_session_ephemerals_max=TXN_PATHS_MAX)
     world.pass_time(limits.CONTAINER_CHECK_MS)
     counts = []
     while tree.sessions or tree.reapable:
@@ -258,7 +260,12 @@ def test_a_restarted_server_finishes_what_it_has_begun(world: World) -> None:
 @pytest.mark.parametrize("is_leader_lost", [False, True])
 def test_an_ensemble_finishes_a_close_at_a_follower_even_under_a_new_leader(is_leader_lost: bool) -> None:
     ensemble = Ensemble(
-        1, 2, 3, abilities=dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT), close_session_paths_max=1, closing_batch_paths=1
+        1,
+        2,
+        3,
+        abilities=dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT),
+        close_session_ephemerals_max=1,
+        closing_batch_paths=1,
     )
     ensemble.settle()
     follower = ensemble.followers()[0]
@@ -314,7 +321,7 @@ def test_the_newest_go_first_also_in_a_tree_that_was_loaded_in_order_of_paths(wo
     client, tree = world.client(), world.tree
     paths = fill(client)
     loaded = Tree.load(sorted(tree.records.items()), dict(tree.sessions), tree.zxid, tree.digest)
-    restarted = World(loaded, close_session_paths_max=TXN_PATHS_MAX)
+    restarted = World(loaded, close_session_ephemerals_max=TXN_PATHS_MAX)
     restarted.leading.close_session(client.session_id)
     finish(restarted)
     assert [path for each in restarted.segments for txn in segment.txns(each) for path in paths_of(txn)] == paths[::-1]

@@ -66,7 +66,7 @@ def test_the_bytes_per_segment_are_bounded_but_one_txn_always_fits(
 
 
 def test_too_many_outstanding_writes_hold_further_writes_but_no_reads() -> None:
-    world = World(outstanding_max=2)
+    world = World(outstanding_requests_max=2)
     client, other = world.client(), world.client()
     for number in range(3):
         client.send.create(b"/n%d" % number)

@@ -1,5 +1,6 @@
 """Loading a server's configuration from files, variables and flags."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -8,10 +9,14 @@ import pytest
 from zkstore import limits
 from zkstore.errors import ConfigError
 from zkstore.protocol.keeper import Feature
-from zkstore.replica.settings import RequestLimits
+from zkstore.replica.connection_throttle import TokenBucket
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.server.access import authentication
 from zkstore.server.config.config import Config
+from zkstore.server.config.declaration import values_for
 from zkstore.server.config.loading import load
 from zkstore.server.config.settings import ENSEMBLE_FIELDS, SETTINGS
+from zkstore.server.service import replica_settings
 
 
 def zoo_cfg(directory: Path, *lines: str, name: str = "zoo.cfg") -> Path:
@@ -357,25 +362,35 @@ def test_throttling_is_configured_by_zookeepers_keys(tmp_path: Path) -> None:
         "throttled_op_wait_time=3000",
     )
     assert warnings == []
-    assert config.request_limits() == RequestLimits(20_000, wait_ms_max=3_000, drops_stale=True)
+    given = of_replica(config)
+    assert (given.requests_max, given.request_wait_ms_max) == (20_000, 3_000)
+    assert given.drop_stale_requests and given.check_request_age
     blue = (config.throttle_freeze_ms, config.throttle_drop_increase, config.throttle_drop_decrease)
     assert (*blue, config.throttle_decrease_ratio) == (50, 0.1, 0.01, 1.0)
-    bucket = replace(config, throttle_freeze_ms=None).connection_throttle()
+    bucket = TokenBucket(replace(given, throttle_freeze_ms=None))
     assert [bucket.take(0, is_renewed=True) for _ in range(13)] == [True] * 12 + [False]
-    bucket = replace(config, throttle_freeze_ms=None).connection_throttle()
+    bucket = TokenBucket(replace(given, throttle_freeze_ms=None))
     assert [bucket.take(0, is_local=True) for _ in range(51)] == [True] * 50 + [False]
 
 
-def test_by_default_nothing_is_throttled_and_stale_requests_are_dropped_only_where_age_counts() -> None:
-    assert Config().request_limits() is None
-    assert Config(requests_max=5).request_limits() == RequestLimits(5)
-    assert Config(requests_max=5, check_request_age=True).request_limits() == RequestLimits(5, drops_stale=True)
-    assert Config(requests_max=5, check_request_age=True, drop_stale_requests=False).request_limits() == (
-        RequestLimits(5)
-    )
-    bucket = Config(throttle_tokens=1).connection_throttle()
+def of_replica(config: Config) -> ReplicaSettings:
+    return replica_settings(config, authentication.load(config))
+
+
+def test_by_default_nothing_is_throttled_and_sessions_have_no_weights() -> None:
+    usual = of_replica(Config())
+    assert not (usual.requests_max or usual.throttle_tokens or usual.check_request_age)
+    bucket = TokenBucket(of_replica(Config(throttle_tokens=1)))
     assert [bucket.take(0), bucket.take(0)] == [True, False]
-    assert Config(throttle_tokens=1, throttle_freeze_ms=0).connection_throttle().take(0)
+    assert TokenBucket(of_replica(Config(throttle_tokens=1, throttle_freeze_ms=0))).take(0)
+
+
+def test_each_field_of_a_replica_is_a_setting_with_the_same_default_or_is_described() -> None:
+    """A misspelled field would silently keep its default."""
+    shared = values_for(ReplicaSettings, Config())
+    assert ReplicaSettings(**shared) == ReplicaSettings()
+    described = set(re.findall(r"(\w+)[,:]", ReplicaSettings.__doc__ or ""))
+    assert ReplicaSettings.__annotations__.keys() - shared.keys() - described == {"server_id", "slices"}
 
 
 def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path) -> None:

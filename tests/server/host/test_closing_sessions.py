@@ -17,7 +17,7 @@ def test_a_server_waits_for_as_long_as_a_close_advances(
     caplog: pytest.LogCaptureFixture, leads: bool, commits: bool
 ) -> None:
     abilities = dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT)
-    ensemble = Ensemble(1, 2, 3, abilities=abilities, close_session_paths_max=1, closing_batch_paths=1)
+    ensemble = Ensemble(1, 2, 3, abilities=abilities, close_session_ephemerals_max=1, closing_batch_paths=1)
     ensemble.settle()
     node = ensemble.leader() if leads else ensemble.followers()[0]
     client = node.client()

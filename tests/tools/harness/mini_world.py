@@ -82,7 +82,7 @@ class MiniWorld:
             ReplicaSettings(
                 tick_ms=TICK_MS,
                 session_timeout_ms_min=2_000,
-                container_check_interval_ms=5_000,
+                container_check_ms=5_000,
                 super_digest=digest_id(reconfig.CREDENTIAL),
             ),
             now_ms=self.agenda.now_us // 1000,

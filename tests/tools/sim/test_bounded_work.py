@@ -46,7 +46,8 @@ def test_no_step_exceeds_its_bound() -> None:
 
 
 @pytest.mark.parametrize(
-    ("limit", "text"), [("turn_ns", "work for a client's input"), ("close_session_paths_max", "one segment deletes")]
+    ("limit", "text"),
+    [("turn_ns", "work for a client's input"), ("close_session_ephemerals_max", "one segment deletes")],
 )
 def test_a_server_that_does_everything_at_once_is_found(monkeypatch: pytest.MonkeyPatch, limit: str, text: str) -> None:
     monkeypatch.setattr(with_clients, "SMALL_LIMITS", with_clients.SMALL_LIMITS._replace(**{limit: 1 << 40}))

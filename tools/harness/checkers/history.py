@@ -219,7 +219,7 @@ class RunHistory:
         rested_us: when the clients stopped sending requests, or -1.
         report_us: how long a server may take to report session activity to the leader.
         local_sessions: whether new sessions are local. With `upgrades`, they become global to own an ephemeral.
-        close_session_paths_max: up to this many ephemerals, a session must end in one txn.
+        close_session_ephemerals_max: up to this many ephemerals, a session must end in one txn.
         stopped_us: when each server was stopped, and so lost its local sessions.
         serving_us: when each server last started to serve.
         left_local: the local sessions that remain at the end, for each serving server.
@@ -234,7 +234,7 @@ class RunHistory:
         self.report_us = report_us
         self.local_sessions = local_sessions
         self.upgrades = upgrades
-        self.close_session_paths_max = limits.CLOSE_SESSION_PATHS_MAX
+        self.close_session_ephemerals_max = limits.CLOSE_SESSION_PATHS_MAX
         self.stopped_us: dict[int, list[int]] = {}
         self.serving_us: dict[int, int] = {}
         self.left_local: dict[int, tuple[int, ...]] = {}

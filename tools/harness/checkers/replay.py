@@ -276,7 +276,7 @@ class Replay:
         self._verdict.seen["sessions closed in slices"] += 1
         self._closing.add(session_id)
         count = len(self._owned.get(session_id, ()))
-        if count <= self._history.close_session_paths_max:
+        if count <= self._history.close_session_ephemerals_max:
             self._verdict.violate("ephemerals", zxid, f"the {count} of session {session_id:#x} do not go together")
 
     def _check_slice(self, zxid: int, txn: DeleteTxn) -> None:

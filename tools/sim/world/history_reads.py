@@ -84,7 +84,7 @@ class SimulatedFiles:
 
     def next_piece(self, gap: Gap, replica: Replica) -> Piece | None:
         """Return the first part of what a mirror has missed, or None if the log cannot provide it."""
-        access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.sasl_any_user)
         try:
             return mirror_replay.next_piece(
                 cast("HistoryFiles", self),

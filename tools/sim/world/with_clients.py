@@ -46,7 +46,7 @@ from zkstore.model.client_limits import Action, ClientLimit, Kind, Target
 from zkstore.model.stat import wrap32
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
-from zkstore.replica.settings import ReplicaSettings, RequestLimits, SliceLimits
+from zkstore.replica.settings import ReplicaSettings, SliceLimits
 from zkstore.server.host.startup import Configured
 
 TIMEOUTS_MS: Final = (1_000, 2_000, 4_000)
@@ -66,7 +66,7 @@ class StepLimits(NamedTuple):
     """The servers' settings for one step, and the bounds that `member_host.HostContext` checks."""
 
     turn_ns: int
-    close_session_paths_max: int
+    close_session_ephemerals_max: int
     closing_batch_paths: int
     crowd_watchers_min: int
     step_ns_max: int
@@ -92,8 +92,8 @@ def _with_flow_limits(settings: ReplicaSettings, step: StepLimits, random: Rando
         settings,
         turn_ns=step.turn_ns // random.choice((1, 1, 4)),
         window_ns=step.turn_ns * random.choice((1, 3, 3)),
-        outstanding_max=random.choice((OUTSTANDING_MAX, OUTSTANDING_MAX, 20)),
-        requests=random.choice((None, None, None, RequestLimits(8))),
+        outstanding_requests_max=random.choice((OUTSTANDING_MAX, OUTSTANDING_MAX, 20)),
+        requests_max=random.choice((0, 0, 0, 8)),
         output_bytes_max=random.choice((limits.OUTPUT_BYTES_MAX, limits.OUTPUT_BYTES_MAX, 200)),
         deferred_bytes_max=random.choice((limits.DEFERRED_BYTES_MAX, limits.DEFERRED_BYTES_MAX, 200)),
     )
@@ -204,18 +204,18 @@ class ServingWorld(World):
         step = SMALL_LIMITS if case.greedy_clients else REAL_LIMITS
         if isinstance(node, MixedNode):  # Beside an older release, even a large session ends in one txn.
             step = step._replace(step_ns_max=REAL_LIMITS.step_ns_max, closed_paths_max=REAL_LIMITS.closed_paths_max)
-        self.history.close_session_paths_max = step.close_session_paths_max
+        self.history.close_session_ephemerals_max = step.close_session_ephemerals_max
         settings = ReplicaSettings(
             server_id=node.server_id,
             tick_ms=case.tick_ms,
             session_timeout_ms_min=2 * case.tick_ms,
             session_timeout_ms_max=max(TIMEOUTS_MS),
-            close_session_paths_max=step.close_session_paths_max,
+            close_session_ephemerals_max=step.close_session_ephemerals_max,
             closing_batch_paths=step.closing_batch_paths,
             crowd_watchers_min=step.crowd_watchers_min,
             reconfig_enabled=True,
             super_digest=digest_id(reconfig.CREDENTIAL),
-            container_check_interval_ms=2_000,
+            container_check_ms=2_000,
             local_sessions=case.local_sessions,
             local_sessions_upgrading=case.upgrades_sessions,
             read_only_mode=case.read_only_mode,

@@ -182,7 +182,7 @@ def resume(replica: ReplicaState, connection: ClientConnection) -> None:
         for each in replica.gate.open(connection):
             if replica.role.has_session(connection.session_id):
                 waited_ms = replica.now_ms - max(each.arrived_ms, held.released_ms)
-                throttled_ms = None if replica.settings.requests is None else waited_ms
+                throttled_ms = waited_ms if replica.settings.requests_max else None
                 each.offset = _serve_frames(replica, connection, each.data, each.offset, each.end, throttled_ms)
     except ProtocolError as error:
         connection.end(str(error))
@@ -283,7 +283,7 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
             return
     elif (
         not connection.waiting
-        and replica.settings.eager_acl_check
+        and replica.settings.checks_acl_early
         and eager_acl_check.reject_if_forbidden(replica, connection, xid, opcode, body.rest())
     ):
         return

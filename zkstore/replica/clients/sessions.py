@@ -39,11 +39,11 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     secret, because the Stat of every ephemeral znode contains its owner's.
     """
     settings = replica.settings
-    replica.stats.note_connect(connection, is_resumed=request.session_id != 0, deficit=settings.throttle.deficit)
+    replica.stats.note_connect(connection, is_resumed=request.session_id != 0, deficit=replica.throttle.deficit)
     if replica.limiter.has_refusals and (refusal := replica.limiter.refusal_of(connection)) is not None:
         connection.end(refusal)
         return
-    if not settings.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
+    if not replica.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
         connection.end("too many connections at once (connection_throttle_tokens)")
         return
     if replica.role.is_read_only and not request.read_only:

@@ -22,8 +22,7 @@ from zkstore.protocol.multi import decode_parts
 from zkstore.protocol.opcodes import KEEPER_WRITES, Opcode
 from zkstore.protocol.records import decode_operation
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.leading.prepare import MultiFailedError, RequestContext
-from zkstore.replica.leading.proposal_queue import preparer_for
+from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, TxnPreparer
 from zkstore.replica.leading.writes import failed_multi
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal
@@ -97,7 +96,7 @@ class HeldWrites:
         """
         replica, body = self._replica, Reader(write.request)
         replica.tree.flush_writes()
-        prepare = preparer_for(replica, Outstanding(replica.tree), guards_config=True, may_overflow=lambda: True)
+        prepare = TxnPreparer(replica, Outstanding(replica.tree), guards_config=True, may_overflow=lambda: True)
         context = RequestContext(txn.session_id, txn.cxid, txn.time_ms, zxid, write.identities, connection.is_local)
         try:
             if write.opcode == Opcode.MULTI:

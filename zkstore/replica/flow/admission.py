@@ -77,16 +77,15 @@ def _fits_turn(replica: FlowHost, cost_ns: i64) -> bool:
 
 def is_throttled(replica: FlowHost, connection: ClientConnection, opcode: int, waited_ms: int) -> bool:
     """Decide whether Apache's request throttle refuses a request that was held. Raise ProtocolError if it is stale."""
-    throttle, stats = replica.settings.requests, replica.stats
-    assert throttle is not None, "only a throttle refuses requests"
+    settings, stats = replica.settings, replica.stats
     stats.requests_queued += 1
     stats.throttle_wait_ms.add(waited_ms)
     if opcode in UNTHROTTLED:
         return False
-    if throttle.drops_stale and waited_ms > connection.timeout_ms:
+    if settings.drop_stale_requests and settings.check_request_age and waited_ms > connection.timeout_ms:
         stats.requests_dropped += 1
         raise ProtocolError(f"a request has waited for {waited_ms} ms, longer than its session's timeout")
-    is_late = 0 < throttle.wait_ms_max < waited_ms
+    is_late = 0 < settings.request_wait_ms_max < waited_ms
     stats.requests_throttled += is_late
     return is_late
 

@@ -63,8 +63,8 @@ class WriteWindow:
         self.size_bytes: i64 = 0
         self.work_ns: i64 = 0
         self.overtaken_ns: i64 = 0
-        throttle_max = settings.outstanding_max if settings.requests is None else settings.requests.in_flight_max
-        self.count_max: i64 = min(settings.outstanding_max, throttle_max)
+        throttle_max = settings.requests_max or settings.outstanding_requests_max
+        self.count_max: i64 = min(settings.outstanding_requests_max, throttle_max)
         self.bytes_max: i64 = limits.OUTSTANDING_BYTES_MAX
         self.work_ns_max: i64 = settings.window_ns
         self._usual_ns: i64 = settings.window_ns

@@ -181,7 +181,7 @@ class SessionCloser:
     def _fits_one_txn(self, session_id: int) -> bool:
         replica = self._replica
         outstanding = replica.outstanding
-        count_max: i64 = replica.settings.close_session_paths_max
+        count_max: i64 = replica.settings.close_session_ephemerals_max
         if len(replica.tree.ephemerals.get(session_id, ())) - len(outstanding) > count_max:
             return False  # This spares listing a million.
         paths = outstanding.ephemerals(session_id)

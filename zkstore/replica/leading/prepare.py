@@ -10,7 +10,7 @@ nothing becomes an empty multi, like a multi of checks.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, cast, final
 
@@ -72,6 +72,8 @@ from zkstore.protocol.records import (
 )
 from zkstore.replica.outcomes import encode_outcome
 from zkstore.replica.outstanding import ChangeRecord, Outstanding
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.state import ReplicaState
 
 _READ: Final[i64] = acls.READ
 _WRITE: Final[i64] = acls.WRITE
@@ -143,55 +145,23 @@ class TxnPreparer:
     """Builds txns from requests.
 
     Args:
-        skip_acl: skip all ACL checks (ZooKeeper's skipACL=yes).
-        inherit_acl: a create with the open ACL takes its parent's.
-        extended_types: allow TTL znodes.
-        enforce_quota: refuse writes that exceed a hard quota, based on committed usage.
         guards_config: refuse setData on /zookeeper/config even for super, because it holds the membership.
         may_overflow: called when a sequence counter reaches its maximum. It returns whether the counter may continue
         with negative numbers.
     """
 
-    __slots__ = (
-        "_acl_schemes",
-        "_any_sasl_user",
-        "_enforce_quota",
-        "_extended_types",
-        "_guards_config",
-        "_inherit_acl",
-        "_may_overflow",
-        "_multi_acl_bytes_max",
-        "_outstanding",
-        "_skip_acl",
-        "_tree",
-    )
+    __slots__ = ("_guards_config", "_may_overflow", "_multi_acl_bytes_max", "_outstanding", "_settings", "_tree")
 
     def __init__(
-        self,
-        tree: Tree,
-        outstanding: Outstanding,
-        *,
-        acl_schemes: Collection[str] = acls.DEFAULT_SCHEMES,
-        any_sasl_user: str | None = None,
-        skip_acl: bool = False,
-        inherit_acl: bool = False,
-        extended_types: bool = True,
-        enforce_quota: bool = False,
-        guards_config: bool = False,
-        may_overflow: Callable[[], bool] = lambda: True,
-        frame_bytes_max: int = limits.FRAME_BYTES_MAX,
+        self, replica: ReplicaState, outstanding: Outstanding, *, guards_config: bool, may_overflow: Callable[[], bool]
     ) -> None:
-        self._multi_acl_bytes_max: i64 = limits.MULTI_ACL_FRAMES_MAX * max(frame_bytes_max, limits.FRAME_BYTES_MAX)
-        self._tree = tree
-        self._enforce_quota = enforce_quota
+        self._tree: Tree = replica.tree
+        self._settings: ReplicaSettings = replica.settings
+        self._outstanding = outstanding
         self._guards_config = guards_config
         self._may_overflow = may_overflow
-        self._outstanding = outstanding
-        self._extended_types = extended_types
-        self._skip_acl = skip_acl
-        self._inherit_acl = inherit_acl
-        self._any_sasl_user = any_sasl_user
-        self._acl_schemes = acl_schemes
+        frame_bytes_max = max(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
+        self._multi_acl_bytes_max: i64 = limits.MULTI_ACL_FRAMES_MAX * frame_bytes_max
 
     # --- operations on one znode ------------------------------------------------------------------
 
@@ -201,12 +171,12 @@ class TxnPreparer:
         flags: i64 = request.flags
         if not 0 <= flags <= _MODE_MAX:
             raise BadArgumentsError(request.path)
-        if flags in (_TTL, _TTL_SEQUENTIAL) and not self._extended_types:
+        if flags in (_TTL, _TTL_SEQUENTIAL) and not self._settings.extended_types:
             raise UnimplementedError(request.path)
         owner = _stored_owner(context, opcode, request)
         requested = _not_null(request.path)
         parent_path = paths.requested_parent(requested)
-        acl = acls.fix_up(request.acl, context.identities, schemes=self._acl_schemes)
+        acl = acls.fix_up(request.acl, context.identities, schemes=self._settings.acl_schemes)
         parent = self._outstanding.get(parent_path)
         if parent is None:
             raise NoNodeError(requested)
@@ -218,10 +188,10 @@ class TxnPreparer:
             raise NodeExistsError(path)
         if parent.is_ephemeral():
             raise NoChildrenForEphemeralsError(path)
-        if self._enforce_quota:
+        if self._settings.enforce_quota:
             self._check_quota(path, 1, len(request.data or b""))
-        if self._inherit_acl and request.acl == OPEN_ACL:
-            acl = acls.inherited(parent.acl, context.identities, self._any_sasl_user)
+        if self._settings.inherit_acl and request.acl == OPEN_ACL:
+            acl = acls.inherited(parent.acl, context.identities, self._settings.sasl_any_user)
             if context.acl_bytes + acls.expanded_bytes(acl) > self._multi_acl_bytes_max:
                 raise InvalidAclError(path)
         kind: i64 = CREATE
@@ -246,7 +216,7 @@ class TxnPreparer:
     def acl_sizes(self, requests: Sequence[object], identities: tuple[Identity, ...]) -> list[int]:
         """Return the size of the ACL that each operation of a write would store. For inherited ones, it is a bound."""
         sizes = [stored_acl_bytes(request, identities) for request in requests]
-        if not self._inherit_acl:
+        if not self._settings.inherit_acl:
             return sizes
         heirs = {
             index: (request.path or b"").rpartition(b"/")[0] or paths.ROOT
@@ -297,7 +267,7 @@ class TxnPreparer:
         self._check_acl(_WRITE, znode.acl, context, path)
         if self._guards_config and path == CONFIG:
             raise NoAuthError(path)
-        if self._enforce_quota:
+        if self._settings.enforce_quota:
             record = self._tree.records.get(path)
             before_bytes: i64 = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
             self._check_quota(path, 0, len(request.data or b"") - before_bytes)
@@ -311,7 +281,7 @@ class TxnPreparer:
     def set_acl(self, context: RequestContext, request: SetAclRequest) -> SetAclTxn:
         """Prepare a setACL. The request's version is compared with the ACL version."""
         path = _valid_path(request.path)
-        acl = acls.fix_up(request.acl, context.identities, schemes=self._acl_schemes)
+        acl = acls.fix_up(request.acl, context.identities, schemes=self._settings.acl_schemes)
         znode = self._outstanding.get(path)
         if znode is None:
             raise NoNodeError(path)
@@ -573,9 +543,9 @@ class TxnPreparer:
     @compiled
     def _check_acl(self, permission: i64, acl: tuple[Acl, ...], context: RequestContext, path: bytes) -> None:
         # Servers obey super's znodes below /zookeeper, so not even skipACL opens those.
-        if acl is OPEN_ACL or (self._skip_acl and not (acl == SUPER_ACL and paths.is_reserved(path))):
+        if acl is OPEN_ACL or (self._settings.skip_acl and not (acl == SUPER_ACL and paths.is_reserved(path))):
             return
-        if not acls.allows(acl, permission, context.identities, self._any_sasl_user):
+        if not acls.allows(acl, permission, context.identities, self._settings.sasl_any_user):
             raise NoAuthError(path)
 
 

@@ -25,7 +25,6 @@ from zkstore.replica.leading.memory_limit import MemoryLimit
 from zkstore.replica.leading.origins import Origins
 from zkstore.replica.leading.prepare import TxnPreparer
 from zkstore.replica.leading.reconfig import Reconfiguration
-from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal, RemoteRequester, Requester
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState
@@ -71,7 +70,7 @@ class ProposalQueue:
         self.reconfiguration = reconfiguration
         self.memory_limit = memory_limit
         self.start_job = start_job
-        self.prepare: TxnPreparer = preparer_for(
+        self.prepare = TxnPreparer(
             replica,
             replica.outstanding,
             guards_config=reconfiguration.members is not None,
@@ -226,26 +225,6 @@ class ProposalQueue:
             for session_id in filter(by_session.__contains__, session_ids):
                 self.log_origin(session_id, by_session[session_id].identities, by_session[session_id].peer[1])
             yield
-
-
-def preparer_for(
-    replica: ReplicaState, outstanding: Outstanding, *, guards_config: bool, may_overflow: Callable[[], bool]
-) -> TxnPreparer:
-    """Return a preparer of txns on this replica's tree, with its settings."""
-    settings = replica.settings
-    return TxnPreparer(
-        replica.tree,
-        outstanding,
-        acl_schemes=settings.acl_schemes,
-        any_sasl_user=settings.any_sasl_user,
-        skip_acl=settings.skip_acl,
-        inherit_acl=settings.inherit_acl,
-        extended_types=settings.extended_types,
-        enforce_quota=settings.enforce_quota,
-        guards_config=guards_config,
-        may_overflow=may_overflow,
-        frame_bytes_max=settings.frame_bytes_max,
-    )
 
 
 @compiled

@@ -34,7 +34,7 @@ class Reaper:
         self._paths: deque[bytes] = deque()
         self._unswept: list[dict[bytes, int]] = []  # The dicts of a large table are copied one at a time.
         self._left = 0
-        self._next_sweep_ms = replica.now_ms + replica.settings.container_check_interval_ms
+        self._next_sweep_ms = replica.now_ms + replica.settings.container_check_ms
 
     @property
     def next_due_ms(self) -> int:
@@ -47,9 +47,9 @@ class Reaper:
         """Continue the sweep, and propose deletions up to the configured rate per minute."""
         replica = self._replica
         if not (self._paths or self._unswept) and replica.now_ms >= self._next_sweep_ms:
-            interval_ms = replica.settings.container_check_interval_ms
+            interval_ms = replica.settings.container_check_ms
             self._next_sweep_ms = replica.now_ms + interval_ms
-            self._left = max(1, replica.settings.container_reaps_per_minute * interval_ms // _MINUTE_MS)
+            self._left = max(1, replica.settings.container_reaps * interval_ms // _MINUTE_MS)
             self._unswept = list(parts_of(replica.tree.reapable))
         while self._unswept and len(self._paths) < _CHECKS_PER_TICK:
             self._paths.extend(self._unswept.pop())
@@ -84,7 +84,7 @@ def _is_due(replica: ReplicaState, path: bytes, owner: int) -> bool:
     stat = replica.tree.stat(path)
     age_ms = replica.time_ms - stat.mtime_ms
     if owner == CONTAINER_OWNER:
-        return stat.cversion > 0 or 0 < replica.settings.container_never_used_ms < age_ms
+        return stat.cversion > 0 or 0 < replica.settings.container_unused_ms < age_ms
     ttl_ms = ttl_ms_of(owner)
     assert ttl_ms is not None, f"{path!r} is neither a container nor a TTL znode"
     return age_ms > ttl_ms

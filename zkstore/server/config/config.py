@@ -1,12 +1,12 @@
 """`Config`, the immutable configuration of a server. `loading.load` builds it from flags, variables and a file.
 
 To add a setting, add a field here, or to `EnsembleSettings` if it only concerns members of an ensemble. The flag, the
-variable, the help and the manual's table are all derived from the field.
+variable, the help and the manual's table are all derived from the field. The packages below `server` cannot import
+`Config`. To use a setting there, give `ReplicaSettings`, `PeerSettings` or `PortSettings` a field of the same name.
 """
 
 from __future__ import annotations
 
-import random
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,8 +17,6 @@ from zkstore.model import size_warnings
 from zkstore.model.acl import DIGEST_ALGORITHM
 from zkstore.net.listeners import ClientAuth
 from zkstore.protocol.keeper import Feature
-from zkstore.replica.connection_throttle import BlueSettings, TokenBucket
-from zkstore.replica.settings import RequestLimits
 from zkstore.server.config import value_parsers as parse
 from zkstore.server.config.declaration import setting
 
@@ -346,31 +344,3 @@ class Config:
             "metricsProvider.httpsPort": self.metrics_secure_port,
         }
         return next((key for key, other in ports.items() if key != own and other == port), "")
-
-    def connection_throttle(self) -> TokenBucket:
-        """Create the token bucket that throttles connecting sessions."""
-        blue = None
-        if self.throttle_freeze_ms is not None:
-            blue = BlueSettings(
-                random.random,
-                self.throttle_freeze_ms,
-                self.throttle_drop_increase,
-                self.throttle_drop_decrease,
-                self.throttle_decrease_ratio,
-            )
-        return TokenBucket(
-            self.throttle_tokens,
-            self.throttle_fill_ms,
-            self.throttle_fill_count,
-            new_weight=self.throttle_new_weight if self.throttle_weighs else 1,
-            renewed_weight=self.throttle_renewed_weight if self.throttle_weighs else 1,
-            local_weight=self.throttle_local_weight if self.throttle_weighs else 1,
-            blue=blue,
-        )
-
-    def request_limits(self) -> RequestLimits | None:
-        """Return the limits on outstanding requests, or None if there are none."""
-        if not self.requests_max:
-            return None
-        drops_stale = self.drop_stale_requests and self.check_request_age
-        return RequestLimits(self.requests_max, self.request_wait_ms_max, drops_stale)

@@ -64,3 +64,8 @@ def setting(default: _T, key: str, parse: ValueParser, text: str, *, secret: boo
 def settings_of(cls: type[Any]) -> tuple[Setting, ...]:
     """Return the settings that a dataclass declares, in the order of its fields."""
     return tuple(Setting(each.name, each.default, **each.metadata) for each in fields(cls) if each.metadata)
+
+
+def values_for(part: type[Any], *sources: object) -> dict[str, Any]:
+    """Return the values for a part's record of settings: those that a source has under the same name."""
+    return {name: getattr(each, name) for each in sources for name in part.__annotations__ if hasattr(each, name)}

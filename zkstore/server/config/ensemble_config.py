@@ -12,6 +12,7 @@ from zkstore.consensus.membership import WILDCARDS, Membership, ServerLine
 from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
+from zkstore.server.config.declaration import values_for
 from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.config.value_parsers import ensemble_secrets
 
@@ -120,12 +121,10 @@ def build(membership: Membership, server_id: int, settings: EnsembleSettings) ->
     elif dials_tls:
         encryption = Encryption.TLS
     return EnsembleConfig(
+        **values_for(EnsembleConfig, settings),
         server_id=server_id,
         membership=wildcard_hosts.on_one_machine(membership),
-        standalone_enabled=settings.standalone_enabled,
         is_founder=settings.founders is None or server_id in settings.founders or bool(settings.observe),
-        init_limit=settings.init_limit,
-        sync_limit=settings.sync_limit,
         listens_everywhere=settings.quorum_listens_everywhere or _names_all_interfaces(own_line),
         encryption=encryption,
         dials_tls=dials_tls,

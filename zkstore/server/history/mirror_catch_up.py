@@ -100,5 +100,5 @@ class MirrorCatchUp:
             self._open = files, mirror_replay.AclHistory(files)
         self._open[0].close_replaced()
         replica = self._replica
-        access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.any_sasl_user)
+        access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.sasl_any_user)
         return mirror_replay.next_piece(*self._open, gap, access, lambda path: replica.tree.records.get(path))

@@ -26,6 +26,7 @@ from zkstore.protocol import versions
 from zkstore.replica.member import Member
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
+from zkstore.server.config.declaration import values_for
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.host import lone_start, startup, transfer_files
 from zkstore.server.runtime import network_interfaces, start_memory
@@ -70,13 +71,8 @@ def join_new_ensemble(config: Config, ensemble: EnsembleConfig, store: Store, me
 
 def _configured(config: Config, ensemble: EnsembleConfig, store: Store) -> startup.Configured:
     settings = PeerSettings(
-        server_id=ensemble.server_id,
+        **values_for(PeerSettings, config, ensemble),
         fresh_ensemble_id=secrets.token_bytes(16),
-        tick_ms=config.tick_ms,
-        init_limit=ensemble.init_limit,
-        sync_limit=ensemble.sync_limit,
-        is_founder=ensemble.is_founder,
-        reconfig_enabled=config.reconfig_enabled,
         ability=versions.DEFAULT_SUPPORT._replace(
             versions=versions.SUPPORTED,
             holds=ensemble.holds_version,

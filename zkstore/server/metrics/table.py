@@ -250,7 +250,7 @@ _CONNECTIONS: Final = (
            lambda server: server.requests.connections_lost),
     Metric("connection_drop_probability", GAUGE,
            "the probability that a new session is refused (connection_throttle_*)",
-           lambda server: server.replica.settings.throttle.drop_probability),
+           lambda server: server.replica.throttle.drop_probability),
     Metric("connection_token_deficit", SUMMARY, "throttle tokens in use when a client asked for a session",
            lambda server: server.requests.token_deficits),
     Metric("open_file_descriptor_count", GAUGE, "open files and sockets",
