@@ -10,6 +10,7 @@ import marshal
 import sys
 from collections import deque
 from functools import partial
+from importlib import import_module
 from typing import Any
 
 from zkstore.model import apply, record
@@ -36,9 +37,9 @@ ZNODES: dict[bytes, tuple[bytes | None, dict[str, int]]] = {
 
 _HAS_GATE = hasattr(Replica, "serve_queue")
 _CLOCK: dict[str, Any] = {"clock": int} if _HAS_GATE else {}
+_NoPeers: Any = import_module("tools.harness.turns").NoPeers if _HAS_GATE else vars(role)["Alone"]
 _LINK = 7
 _RELEASED_NAMES = {
-    "NoPeers": "Alone",
     "abort_proposals": "lose_proposals",
     "checks_acl_early": "refuses_early",
     "extend_sessions": "postpone",
@@ -50,7 +51,7 @@ _RELEASED_NAMES = {
 
 
 def _name(name: str) -> str:
-    return name if hasattr(role, "NoPeers") else _RELEASED_NAMES.get(name, name)
+    return name if _HAS_GATE else _RELEASED_NAMES.get(name, name)
 
 
 def _call(owner: object, method: str, *arguments: object) -> Any:
@@ -66,7 +67,7 @@ def _tree() -> Tree:
     return tree
 
 
-class _Link(getattr(role, _name("NoPeers"))):
+class _Link(_NoPeers):
     """The messages from one server to the other, in order. A zxid stands for a commit, and a list for a segment."""
 
     def __init__(self) -> None:
@@ -109,7 +110,7 @@ class Replicas:
             if has_history:
                 server.read_history = self._history_reads.append
             self.servers.append(server)
-        self._leading = self.servers[0].lead(epoch, self._down) if has_learner else self.servers[0].lead()
+        self._leading = self.servers[0].lead(epoch, self._down) if has_learner else self.servers[0].lead(0, _NoPeers())
         self._learning = self.servers[1].follow(self._up, _LINK, epoch) if has_learner else None
 
     def do(self, step: str, *arguments: Any) -> None:

@@ -14,7 +14,7 @@ from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tools.harness.raw_client import Reply, connect_request, create
-from tools.harness.turns import SteppingClock
+from tools.harness.turns import NO_PEERS, SteppingClock
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
@@ -60,7 +60,7 @@ class World:
             clock=self.timer,
             make_password=lambda: b"p" * 16,
         )
-        self.leading = self.replica.lead()
+        self.leading = self.replica.lead(0, NO_PEERS)
         self._held: list[int] = []
         listeners = listen("127.0.0.1", 0, None, encryption) if listener is None else [Listener(listener)]
         self.address = listeners[0].socket.getsockname()

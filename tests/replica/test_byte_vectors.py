@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tools.harness.turns import ManualPort, SteppingClock
+from tools.harness.turns import NO_PEERS, ManualPort, SteppingClock
 from zkstore.model.tree import Tree
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.leader import LeaderRole
@@ -29,7 +29,7 @@ def replica() -> Replica:
         clock=SteppingClock(),
         make_password=lambda: bytes.fromhex(PASSWORD),
     )
-    replica.lead()
+    replica.lead(0, NO_PEERS)
     return replica
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.replica.client import Client
+from tools.harness.turns import has_outstanding
 
 SYSTEM_ERROR = -1
 
@@ -26,7 +27,7 @@ def test_every_outstanding_write_fails_and_none_is_applied(client: Client) -> No
         assert not who.is_ended
     assert client.world.tree.records == records
     assert client.world.tree.zxid == zxid
-    assert not client.world.replica.has_outstanding
+    assert not has_outstanding(client.world.replica)
 
 
 def test_reads_that_waited_are_answered_in_their_turn_from_what_is_committed(client: Client) -> None:

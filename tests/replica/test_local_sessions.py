@@ -7,6 +7,7 @@ import pytest
 from tests.replica.client import Client
 from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble, Host
 from tests.replica.world import World
+from tools.harness.turns import has_outstanding
 from zkstore.errors import BadArgumentsError, EphemeralOnLocalSessionError, NoNodeError, PeerMessageError
 from zkstore.protocol.messages import FORWARD_LOCAL, Forward
 from zkstore.protocol.opcodes import Opcode
@@ -283,7 +284,7 @@ def test_an_upgrade_that_expires_before_it_is_applied_leaves_nothing_behind() ->
     ensemble.settle()
     assert client.is_ended
     assert not is_global(ensemble, client)
-    assert not host.tree.ephemerals and not host.replica.has_outstanding
+    assert not host.tree.ephemerals and not has_outstanding(host.replica)
     assert host.client().exists(b"/e").code == NoNodeError.code
     ensemble.check()
 

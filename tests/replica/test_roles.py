@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.world import World
-from tools.harness.turns import SteppingClock
+from tools.harness.turns import SteppingClock, has_outstanding
 from zkstore.errors import InvariantError
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
@@ -60,7 +60,7 @@ def test_a_learned_txn_is_applied_when_it_is_committed() -> None:
     assert replica.tree.records == replayed(chain).records
     assert (replica.learned_zxid, replica.learned_crc) == (chain[-1].last_zxid, chain[-1].crc)
     assert replica.applied_crc == chain[-1].crc
-    assert not replica.has_outstanding
+    assert not has_outstanding(replica)
 
 
 def test_what_does_not_follow_is_refused() -> None:
@@ -133,7 +133,7 @@ def test_nobody_asks_a_server_that_serves_nobody() -> None:
     assert not role.is_serving
     assert not role.has_session(1)
     assert not role.touch(1)
-    assert not replica.touch(1)
+    assert not replica.role.touch(1)
     asked = [
         lambda: role.propose_request(connection, 1, Opcode.DELETE, Reader(b"")),
         lambda: role.sync(connection, 1, b""),
@@ -142,4 +142,4 @@ def test_nobody_asks_a_server_that_serves_nobody() -> None:
         with pytest.raises(AssertionError, match="without a leader"):
             ask()
     replica.tick()
-    assert not replica.has_outstanding
+    assert not has_outstanding(replica)

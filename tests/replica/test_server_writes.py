@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
+from tools.harness.turns import has_outstanding
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import CreateRequest
@@ -21,7 +22,7 @@ def test_a_standalone_server_writes_as_super_and_ignores_failures() -> None:
         write(world.replica, b"/own")
         world.run_disk()
     assert world.tree.acl(b"/own") == SUPER_ACL
-    assert not world.replica.has_outstanding
+    assert not has_outstanding(world.replica)
 
 
 def test_every_member_writes_and_all_have_it() -> None:

@@ -6,7 +6,7 @@ from collections import deque
 from typing import Any
 
 from tests.replica.client import Client, Ops
-from tools.harness.turns import ManualPort, SteppingClock
+from tools.harness.turns import NO_PEERS, ManualPort, SteppingClock, has_outstanding
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.protocol import segment
@@ -45,7 +45,7 @@ class World:
             make_password=lambda: next(self._passwords).to_bytes(16, "big"),
         )
         self.port = ManualPort(self.replica)
-        self.leading = self.replica.lead()
+        self.leading = self.replica.lead(0, NO_PEERS)
 
     @property
     def tree(self) -> Tree:
@@ -90,7 +90,7 @@ class World:
         self.serve()
         while self.seal() or self.sealed:
             self.finish(len(self.sealed))
-        assert not self.replica.has_outstanding
+        assert not has_outstanding(self.replica)
 
     def lose(self) -> None:
         """Fail the outstanding writes, as a full disk does."""

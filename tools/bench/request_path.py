@@ -28,7 +28,7 @@ from tools.bench.workloads.script import Script, ScriptError
 from tools.bench.workloads.session import Counts, ScriptSession
 from tools.harness.load import LoadError, positive
 from tools.harness.load_requests import connect_request
-from tools.harness.turns import take_output
+from tools.harness.turns import NO_PEERS, take_output
 from zkstore.model.tree import Tree
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.records import ReplyHeader
@@ -70,7 +70,7 @@ class Server:
             clock=time.perf_counter_ns,
             make_password=lambda: bytes(16),
         )
-        self._leader = self.replica.lead()
+        self._leader = self.replica.lead(0, NO_PEERS)
         self._loop = TurnLoop(self.replica, self._commit, lambda connections: None)
         self._connections: dict[int, ClientConnection] = {}
         self.segments: list[bytes] = []

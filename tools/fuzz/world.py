@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Any, Final
 
-from tools.harness.turns import ManualPort, SteppingClock, take_output
+from tools.harness.turns import NO_PEERS, ManualPort, SteppingClock, has_outstanding, take_output
 from zkstore.model.apply import apply_segment
 from zkstore.model.tree import Tree
 from zkstore.protocol import jute, segment
@@ -57,7 +57,7 @@ class FuzzWorld:
             make_password=lambda: next(passwords),
         )
         self.port = ManualPort(self.replica)
-        self.leading = self.replica.lead()
+        self.leading = self.replica.lead(0, NO_PEERS)
         self.replica.words = {b"ruok": lambda connection, rest: b"imok", b"stmk": _trace_mask}
         self.clients: list[FuzzedClient] = []
         self._sealed: deque[Segment] = deque()
@@ -123,7 +123,7 @@ class FuzzWorld:
 
     def check(self) -> None:
         """Run all checks on a settled world. This closes all connections and expires all sessions."""
-        assert not self.replica.has_outstanding, "a write is still outstanding"
+        assert not has_outstanding(self.replica), "a write is still outstanding"
         for client in self.clients:
             client.check()
         new_client = self.client()

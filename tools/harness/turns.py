@@ -1,10 +1,17 @@
-"""What a replica's turn loop needs where there are neither sockets nor real time."""
+"""What a replica needs where there are no sockets, no peers and no real time."""
 
 from __future__ import annotations
 
+from collections.abc import Set
+from typing import Final
+
+from zkstore.consensus.membership import Membership
+from zkstore.protocol.messages import LinkMessage
+from zkstore.protocol.versions import FIRST
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.loop import TurnLoop
 from zkstore.replica.replica import Replica
+from zkstore.replica.state import ReplicaState
 
 
 class SteppingClock:
@@ -45,3 +52,55 @@ def take_output(replica: Replica, connection: ClientConnection) -> bytes:
     connection.out_bytes = 0
     replica.gate.on_sent(connection)
     return data
+
+
+class NoPeers:
+    """The `OtherServers` of a standalone server, which has no peers."""
+
+    def relay(self, link: int, message: LinkMessage) -> None:
+        """Raise AssertionError: a standalone server has no links."""
+        raise AssertionError(f"{message!r} on link {link}, but there is no other server")
+
+    def speaks(self, server_id: int, version: int) -> bool:
+        """Return False: there is no other server."""
+        return False
+
+    def confirm_leadership(self) -> int:
+        """Return 0: no other server could be the leader."""
+        return 0
+
+    def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
+        """Return False: no other server is in sync with this one."""
+        return False
+
+    def synced_learners(self) -> set[int]:
+        """Return no ids: there are no learners."""
+        return set()
+
+    def absent_members(self) -> set[int]:
+        """Return no ids: there are no other members."""
+        return set()
+
+    def attainable_version(self, *, goes_back: bool = False) -> int:
+        """Return the first version: there are no members to agree on another."""
+        return FIRST
+
+    def set_standalone_version(self, version: int) -> bool:
+        """Return True: nothing prevents the switch."""
+        return True
+
+    def configured_members(self) -> Membership | None:
+        """Return None: a standalone server has no membership."""
+        return None
+
+    def is_moving(self) -> bool:
+        """Return False: there are no peers that need this server's address."""
+        return False
+
+
+NO_PEERS: Final = NoPeers()
+
+
+def has_outstanding(replica: ReplicaState) -> bool:
+    """Return whether any proposal or segment awaits its commit."""
+    return bool(replica.role.unsealed_count or replica.pending)

@@ -257,7 +257,7 @@ class LearnerRole:
     def _forward_session(
         self, connection: ClientConnection, session_id: int, timeout_ms: int, password: bytes
     ) -> Proposal:
-        body = sessions.pack_create_session(timeout_ms, password)
+        body = sessions.CREATE_SESSION_BODY.pack(timeout_ms, password)
         proposal = self._forward(connection, session_id, 0, Opcode.CREATE_SESSION, body)
         proposal.txn = CreateSessionTxn(CREATE_SESSION, session_id, 0, 0, timeout_ms, password)  # for `failover`
         return proposal

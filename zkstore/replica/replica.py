@@ -29,7 +29,7 @@ from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
-from zkstore.replica.role import NO_PEERS, IdleRole, OtherServers, Role, unclaimed
+from zkstore.replica.role import IdleRole, OtherServers, Role, unclaimed
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, HistoryRead
@@ -76,8 +76,8 @@ class Replica(ReplicaState):
 
     # --- roles ------------------------------------------------------------------------------------
 
-    def lead(self, epoch: int = 0, ensemble: OtherServers = NO_PEERS, members: Membership | None = None) -> LeaderRole:
-        """Become the leader. Nothing may be awaiting its commit. The defaults are those of a standalone server."""
+    def lead(self, epoch: int, ensemble: OtherServers, members: Membership | None = None) -> LeaderRole:
+        """Become the leader. Nothing may be awaiting its commit. A standalone server has no `members`."""
         assert not self.pending, "a new leader must have no uncommitted segments"
         self._end_read_only()
         self.local_sessions.touch_all(self.running_ms())
@@ -145,7 +145,11 @@ class Replica(ReplicaState):
         Until then, connecting clients wait, for at most one tick after the last call, so that they need not connect
         twice.
         """
-        pending_connections.set_switching(self, is_parting)
+        if is_parting:
+            self.held_for_switch = self.held_for_switch or {}
+            self.hold_until_ms = self.now_ms + self.settings.tick_ms
+        else:
+            pending_connections.release_held(self)
 
     def _become_idle(self, reason: str) -> None:
         self._end_role(IdleRole(reason))
@@ -233,8 +237,7 @@ class Replica(ReplicaState):
         """Replace all state with a snapshot's tree. `crc` is that of the last segment in it."""
         self._end_read_only()
         assert not self.role.is_serving, "the tree must not be replaced while clients are served"
-        self.pending.clear()
-        self.pending_count = 0
+        self.discard_pending()
         tree.acls_held |= self.tree.acls_held  # The load of the old tree's znodes is still on record.
         tree.reserved_acls_held |= self.tree.reserved_acls_held
         self._set_tree(tree, crc)

@@ -19,7 +19,6 @@ from zkstore.model.txns import ERROR, CreateSessionTxn, ErrorTxn, Txn
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import LinkMessage
 from zkstore.protocol.records import ConnectRequest
-from zkstore.protocol.versions import FIRST
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.waiting import PendingSync
@@ -69,53 +68,6 @@ class OtherServers(Protocol):
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
-
-
-class NoPeers:
-    """The `OtherServers` of a standalone server, which has no peers."""
-
-    def relay(self, link: int, message: LinkMessage) -> None:
-        """Raise AssertionError: a standalone server has no links."""
-        raise AssertionError(f"{message!r} on link {link}, but there is no other server")
-
-    def speaks(self, server_id: int, version: int) -> bool:
-        """Return False: there is no other server."""
-        return False
-
-    def confirm_leadership(self) -> int:
-        """Return 0: no other server could be the leader."""
-        return 0
-
-    def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
-        """Return False: no other server is in sync with this one."""
-        return False
-
-    def synced_learners(self) -> set[int]:
-        """Return no ids: there are no learners."""
-        return set()
-
-    def absent_members(self) -> set[int]:
-        """Return no ids: there are no other members."""
-        return set()
-
-    def attainable_version(self, *, goes_back: bool = False) -> int:
-        """Return the first version: there are no members to agree on another."""
-        return FIRST
-
-    def set_standalone_version(self, version: int) -> bool:
-        """Return True: nothing prevents the switch."""
-        return True
-
-    def configured_members(self) -> Membership | None:
-        """Return None: a standalone server has no membership."""
-        return None
-
-    def is_moving(self) -> bool:
-        """Return False: there are no peers that need this server's address."""
-        return False
-
-
-NO_PEERS: Final = NoPeers()
 
 
 class Role(Protocol):

@@ -206,10 +206,10 @@ class ReplicaState:
         self.frame_bytes_max: i64 = settings.frame_bytes_max
         self.window = WriteWindow(settings)
         self.turns = Turns(settings.turn_ns, self.window, clock)
-        self.gate = Gate(self, self.turns, self.window, settings)
         self.watches: Watches[ClientConnection] = Watches(settings.crowd_watchers_min)
         self.mirrors = Mirrors(self)
         self.memory = ConnectionMemory(self)
+        self.gate = Gate(self, self.turns, self.window, settings, self.memory.has_spare)
         self.reserve_bytes = 0
         self.tracker = SessionTracker(settings.tick_ms)
         self.keep_alive: KeepAlive = NoLeases(self)
@@ -274,11 +274,6 @@ class ReplicaState:
             self.notice(f"{len(connections)} clients' connections closed: {reason}")
 
     @property
-    def has_outstanding(self) -> bool:
-        """Whether any proposal or segment awaits its commit."""
-        return bool(self.role.unsealed_count or self.pending)
-
-    @property
     def pending_bytes(self) -> int:
         """The total size of the segments that await their commit."""
         return sum(len(segment.data) for segment, _ in self.pending)
@@ -290,10 +285,6 @@ class ReplicaState:
         if acl is OPEN_ACL or settings.skip_acl:
             return True
         return acls.allows(acl, permission, identities, settings.sasl_any_user)
-
-    def has_spare_memory(self) -> bool:
-        """Return whether connections may take memory that they could do without."""
-        return self.memory.has_spare()
 
     def set_limits(self, memory: MemoryLimits) -> None:
         """Put new limits on memory in force."""
@@ -343,10 +334,6 @@ class ReplicaState:
     def _sweep_watches(self) -> Iterator[None]:
         while self.watches.sweep(SLICE_ITEMS):
             yield
-
-    def touch(self, session_id: int) -> bool:
-        """Renew the session's timeout. Return False if the session is no longer alive."""
-        return self.role.touch(session_id)
 
     # --- segments ---------------------------------------------------------------------------------
 

@@ -2,28 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Final, Protocol, final
+from dataclasses import dataclass, field
+from typing import Final, final
 
 from zkstore.common.summary import Summary
-from zkstore.model.acl import Identity
 from zkstore.model.watches import EventType
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.replica.connection import ClientConnection
 
 _UNKNOWN: Final = int(Opcode.ERROR)
 _FIRST: Final = int(min(Opcode))
 _LAST: Final = int(max(Opcode))
 
 
-class CountedClient(Protocol):
-    """The part of a client connection that the counters need."""
-
-    peer: tuple[str, int]
-    identities: tuple[Identity, ...]
-
-
 @compiled
 @final
+@dataclass(slots=True, eq=False)
 class Stats:
     """Counters since startup or the last `reset`, like ZooKeeper's ServerStats and ServerMetrics.
 
@@ -44,7 +39,7 @@ class Stats:
         compares two wall clocks.
         quotas_exceeded: writes that this leader refused for a quota, by the first component of the path.
         watchers_notified: the number of watchers of each event, by event type.
-        throttle_wait_ms: how long requests waited in `clients.request_throttle`.
+        throttle_wait_ms: how long requests waited in the request throttle (`flow.admission`).
         token_deficits: the tokens missing from the connection throttle at each session request.
         non_mtls_local, non_mtls_remote: session requests without a client certificate, from this machine and from
         others.
@@ -57,92 +52,57 @@ class Stats:
         a client expects.
     """
 
-    __slots__ = (
-        "_by_opcode",
-        "auth_failures",
-        "batching_ms",
-        "commits",
-        "connection_requests",
-        "connections_lost",
-        "connections_refused",
-        "connections_rejected",
-        "connections_resumed",
-        "digests_compared",
-        "digests_differing",
-        "ensemble_auth_failures",
-        "ensemble_auth_skips",
-        "ensemble_auth_successes",
-        "event_bytes",
-        "handshake_packets",
-        "large_requests",
-        "last_segment_bytes",
-        "latency_max_ms",
-        "latency_min_ms",
-        "non_mtls_local",
-        "non_mtls_remote",
-        "old_servers",
-        "propagation_ms",
-        "proposal_ms",
-        "proposals",
-        "quorum_ms",
-        "quotas_exceeded",
-        "received",
-        "requests_delayed",
-        "requests_dropped",
-        "requests_queued",
-        "requests_throttled",
-        "segment_bytes",
-        "segment_txns",
-        "sent",
-        "sessions_expired",
-        "sessions_revalidated",
-        "throttle_wait_ms",
-        "token_deficits",
-        "ttl_created",
-        "ttl_reaped",
-        "update_count",
-        "update_total_ms",
-        "updates_ms",
-        "watchers_notified",
-    )
-
-    def __init__(self) -> None:
-        self.digests_compared = self.digests_differing = 0
-        self.old_servers = 0
-        self.reset()
+    digests_compared: int = 0
+    digests_differing: int = 0
+    old_servers: int = 0
+    connections_rejected: int = 0
+    connections_lost: int = 0
+    connection_requests: int = 0
+    connections_resumed: int = 0
+    sessions_expired: int = 0
+    sessions_revalidated: int = 0
+    requests_queued: int = 0
+    requests_throttled: int = 0
+    requests_dropped: int = 0
+    requests_delayed: int = 0
+    connections_refused: int = 0
+    auth_failures: int = 0
+    large_requests: int = 0
+    non_mtls_local: int = 0
+    non_mtls_remote: int = 0
+    throttle_wait_ms: Summary = field(default_factory=Summary)
+    token_deficits: Summary = field(default_factory=Summary)
+    ensemble_auth_successes: int = 0
+    ensemble_auth_failures: int = 0
+    ensemble_auth_skips: int = 0
+    ttl_created: int = 0
+    ttl_reaped: int = 0
+    # Counting in a dict would cost a tenth of a read.
+    _by_opcode: list[int] = field(default_factory=lambda: [0] * (_LAST - _FIRST + 1))
+    handshake_packets: int = 0
+    sent: int = 0
+    received: i64 = 0
+    proposals: int = 0
+    commits: int = 0
+    update_count: i64 = 0
+    update_total_ms: i64 = 0
+    latency_max_ms: i64 = 0
+    latency_min_ms: int = 0
+    updates_ms: Summary = field(default_factory=Summary)
+    segment_txns: Summary = field(default_factory=Summary)
+    segment_bytes: Summary = field(default_factory=Summary)
+    last_segment_bytes: int = -1
+    batching_ms: Summary = field(default_factory=Summary)
+    proposal_ms: Summary = field(default_factory=Summary)
+    quorum_ms: Summary = field(default_factory=Summary)
+    quotas_exceeded: dict[str, int] = field(default_factory=dict)
+    propagation_ms: Summary = field(default_factory=Summary)
+    watchers_notified: dict[EventType, Summary] = field(default_factory=lambda: {each: Summary() for each in EventType})
+    event_bytes: int = 0
 
     def reset(self) -> None:
         """Reset the counters for the four-letter word srst, except those about digests and other servers."""
-        self.connections_rejected = self.connections_lost = 0
-        self.connection_requests = self.connections_resumed = 0
-        self.sessions_expired = self.sessions_revalidated = 0
-        self.requests_queued = self.requests_throttled = self.requests_dropped = 0
-        self.requests_delayed = self.connections_refused = 0
-        self.auth_failures = self.large_requests = 0
-        self.non_mtls_local = self.non_mtls_remote = 0
-        self.throttle_wait_ms = Summary()
-        self.token_deficits = Summary()
-        self.ensemble_auth_successes = self.ensemble_auth_failures = self.ensemble_auth_skips = 0
-        self.ttl_created = self.ttl_reaped = 0
-        self._by_opcode: list[int] = [0] * (_LAST - _FIRST + 1)  # Counting in a dict would cost a tenth of a read.
-        self.handshake_packets = self.sent = 0
-        self.received: i64 = 0
-        self.proposals = self.commits = 0
-        self.update_count: i64 = 0
-        self.update_total_ms: i64 = 0
-        self.latency_max_ms: i64 = 0
-        self.latency_min_ms = 0
-        self.updates_ms = Summary()
-        self.segment_txns = Summary()
-        self.segment_bytes = Summary()
-        self.last_segment_bytes = -1
-        self.batching_ms = Summary()
-        self.proposal_ms = Summary()
-        self.quorum_ms = Summary()
-        self.quotas_exceeded: dict[str, int] = {}
-        self.propagation_ms = Summary()
-        self.watchers_notified = {event_type: Summary() for event_type in EventType}
-        self.event_bytes = 0
+        Stats.__init__(self, self.digests_compared, self.digests_differing, self.old_servers)
 
     @property
     def operations(self) -> dict[int, int]:
@@ -188,7 +148,7 @@ class Stats:
         self.updates_ms.add(latency_ms)
 
     @compiled
-    def note_connect(self, client: CountedClient, *, is_resumed: bool, deficit: int) -> None:
+    def note_connect(self, client: ClientConnection, *, is_resumed: bool, deficit: int) -> None:
         """Count a session request. `deficit` is the number of tokens missing from the connection throttle."""
         self.connection_requests += 1
         self.connections_resumed += is_resumed

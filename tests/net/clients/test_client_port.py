@@ -17,6 +17,7 @@ import pytest
 from tests.net.conftest import Caller, MakeWorld, World
 from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.raw_client import connect_request, create, get_data, request, set_data
+from tools.harness.turns import has_outstanding
 from zkstore import limits
 from zkstore.net import tcp_state
 from zkstore.protocol.multi import MultiRequest, Op
@@ -159,7 +160,7 @@ def test_requests_beyond_the_queue_limit_are_all_executed_without_a_tick(world: 
     world.holds_disk = True
     caller.say(b"".join(create(number, b"/n%d" % number) for number in range(35)))
     sizes = []
-    while world.replica.has_outstanding:
+    while has_outstanding(world.replica):
         sizes.append(world.replica.role.outstanding_count)
         world.finish_disk()
         world.turn()
@@ -174,7 +175,7 @@ def test_the_queue_limit_also_holds_for_requests_that_arrive_one_by_one(world: W
     for number in range(35):
         caller.say(create(number, b"/n%d" % number))
     assert world.replica.role.outstanding_count == 16
-    while world.replica.has_outstanding:
+    while has_outstanding(world.replica):
         world.finish_disk()
         world.turn()
     assert [reply.xid for reply in caller.replies()] == list(range(35))
@@ -188,7 +189,7 @@ def test_clients_with_large_writes_in_flight_are_paused_at_the_shared_limit(worl
         for caller in callers:
             caller.say(create(number, b"/%d-%d" % (number, caller.session_id), bytes(40_000)))
     assert world.replica.role.outstanding_count == 3, "the third one has passed the limit"
-    while world.replica.has_outstanding:
+    while has_outstanding(world.replica):
         world.finish_disk()
         world.turn()
     assert [[reply.xid for reply in caller.replies()] for caller in callers] == [list(range(6))] * 3
@@ -204,7 +205,7 @@ def test_a_large_write_waits_for_memory_while_small_writes_and_reads_pass(world:
     reader.say(get_data(1, b"/"))
     assert world.replica.role.outstanding_count == 2
     assert [reply.code for reply in reader.replies()] == [0]
-    while world.replica.has_outstanding:
+    while has_outstanding(world.replica):
         world.finish_disk()
         world.turn()
     assert [reply.code for caller in (first, large, small) for reply in caller.replies()] == [0, 0, 0]
@@ -316,7 +317,7 @@ def test_reads_of_a_znode_that_is_being_written_get_all_replies(world: World, mo
     paths = [b"/%d" % number for number in range(30)]
     created = b"".join(create(xid, path, bytes(50_000)) for xid, path in enumerate(paths))
     caller.say(created + b"".join(get_data(xid, path) for xid, path in enumerate(paths * 3, 30)))
-    while world.replica.has_outstanding:
+    while has_outstanding(world.replica):
         world.finish_disk()
         world.turn()
     assert [(reply.xid, reply.code) for reply in caller.replies()] == [(xid, 0) for xid in range(120)]

@@ -10,6 +10,7 @@ import pytest
 from tests.replica.client import Client, Reply, WatchEvent
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
+from tools.harness.turns import has_outstanding
 from zkstore import limits
 from zkstore.errors import AuthRequiredError, NodeExistsError, NoNodeError, ThrottledOpError, UnimplementedError
 from zkstore.model.watches import EventType
@@ -68,7 +69,7 @@ def codes(client: Client) -> list[tuple[int, int]]:
 def test_the_handshake_is_echoed_and_requests_may_arrive_byte_by_byte(world: World) -> None:
     client = LongXidClient(world)
     for byte in handshake(11, b"\0"):
-        assert not world.replica.has_outstanding
+        assert not has_outstanding(world.replica)
         client.receive(bytes([byte]))
     world.run_disk()
     response = client.connect_response()

@@ -6,6 +6,7 @@ import pytest
 
 from tests.replica.client import Client
 from tests.replica.world import World
+from tools.harness.turns import NO_PEERS
 from zkstore import limits
 from zkstore.model.acl import OPEN_ACL, digest_id
 from zkstore.protocol.opcodes import Opcode
@@ -262,7 +263,7 @@ def test_after_a_restore_a_client_that_saw_undone_txns_gets_an_event_for_every_w
     first = world.client()
     first.create(b"/a")
     first.create(b"/b")
-    world.leading = world.replica.lead(9)
+    world.leading = world.replica.lead(9, NO_PEERS)
     found = {}
     for seen_zxid in (3, 4, 8 << 32 | 7, 9 << 32 | 1):
         client = world.client(last_zxid_seen=min(seen_zxid, 9 << 32))
@@ -275,7 +276,7 @@ def test_after_a_restore_a_client_that_saw_undone_txns_gets_an_event_for_every_w
 
 def test_a_client_of_earlier_epochs_comes_in_whatever_it_has_seen() -> None:
     world = World()
-    world.leading = world.replica.lead(9)
+    world.leading = world.replica.lead(9, NO_PEERS)
     assert world.client(last_zxid_seen=8 << 32 | 7).session_id
     refused = world.raw_client()
     refused.send_connect(last_zxid_seen=9 << 32 | 7)

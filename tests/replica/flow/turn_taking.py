@@ -6,6 +6,7 @@ from struct import Struct
 
 from tests.replica.client import Client, Reply, Verbs
 from tests.replica.world import World
+from tools.harness.turns import has_outstanding
 from zkstore.model.acl import OPEN_ACL, Acl
 
 TURN_NS = 200_000
@@ -37,7 +38,7 @@ def finish(world: World, *clients: Client) -> list[list[Reply]]:
     replies = [client.replies() for client in clients]
     while (
         world.replica.turns.is_busy
-        or world.replica.has_outstanding
+        or has_outstanding(world.replica)
         or any(c.connection.flow.hold or c.connection.out for c in clients)
     ):
         turn(world)

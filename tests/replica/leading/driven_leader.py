@@ -59,7 +59,7 @@ class Leader(World):
 
     def session(self, session_id: int = 0x200) -> int:
         """A session that was opened at server 2."""
-        body = sessions.pack_create_session(SESSION_TIMEOUT_MS, b"p" * 16)
+        body = sessions.CREATE_SESSION_BODY.pack(SESSION_TIMEOUT_MS, b"p" * 16)
         self.forward(1, session_id, Opcode.CREATE_SESSION, body)
         self.run_disk()
         return session_id

@@ -6,6 +6,7 @@ import pytest
 
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
+from tools.harness.turns import has_outstanding
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import OPEN_ACL, digest_id
 
@@ -27,7 +28,7 @@ def test_an_acl_that_super_has_set_survives_the_next_start() -> None:
     client = world.client()
     client.add_auth("digest", b"super:secret")
     assert client.set_acl(b"/", OPEN_ACL).code == 0
-    assert not World(world.tree, close_root=True).replica.has_outstanding
+    assert not has_outstanding(World(world.tree, close_root=True).replica)
 
 
 def test_the_first_leader_closes_it_on_every_member() -> None:

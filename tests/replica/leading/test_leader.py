@@ -102,7 +102,7 @@ def test_a_forwarded_request_has_the_rights_of_its_client(leader: Leader) -> Non
 
 def test_a_session_with_an_id_that_is_taken_is_not_opened(leader: Leader) -> None:
     session = leader.session()
-    leader.forward(2, session, Opcode.CREATE_SESSION, sessions.pack_create_session(4_000, b"q" * 16))
+    leader.forward(2, session, Opcode.CREATE_SESSION, sessions.CREATE_SESSION_BODY.pack(4_000, b"q" * 16))
     leader.seal()
     assert leader.leading.queue.claims == {LINK: ((0, 2, -1, b""),)}
     leader.run_disk()

@@ -6,6 +6,7 @@ import pytest
 
 from tests.replica.client import Client
 from tests.replica.world import World
+from tools.harness.turns import has_outstanding
 from zkstore import limits
 from zkstore.replica.leading import reaping
 
@@ -119,7 +120,7 @@ def test_containers_under_containers_go_one_sweep_after_the_other(keeper: Client
 def test_a_reaped_znode_comes_back_if_the_disk_was_full(keeper: Client) -> None:
     keeper.create_ttl(b"/t", 1)
     keeper.world.pass_time(CHECK_MS)
-    assert keeper.world.replica.has_outstanding
+    assert has_outstanding(keeper.world.replica)
     keeper.world.lose()
     assert keeper.exists(b"/t").code == 0
     sweep(keeper.world)

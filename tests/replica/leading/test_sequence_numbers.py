@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.replica.client import Client, Reply
 from tests.replica.world import World
+from tools.harness.turns import NoPeers
 from zkstore.errors import NodeExistsError
 from zkstore.model import record as records
 from zkstore.model.acl import Acl
@@ -17,7 +18,6 @@ from zkstore.model.stat import Stat, wrap32
 from zkstore.model.tree import Tree
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.responses import CreatedResponse, PathResponse
-from zkstore.replica.role import NoPeers
 
 QUEUE = b"/queue"
 SEQUENTIAL = CreateMode.PERSISTENT_SEQUENTIAL

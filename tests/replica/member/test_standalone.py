@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.client import Client, Ops
-from tools.harness.turns import ManualPort, SteppingClock
+from tools.harness.turns import NO_PEERS, ManualPort, SteppingClock
 from zkstore.consensus.effects import Adopt, Append, Effect, Lead, LogLine, Look, Promise, SetEnsembleId
 from zkstore.model import apply
 from zkstore.model import zxid as zxids
@@ -14,7 +14,6 @@ from zkstore.model.txns import RECONFIG, ReconfigTxn
 from zkstore.protocol.messages import SYNCED, Synced
 from zkstore.replica.leading.reconfig import members_in
 from zkstore.replica.replica import Replica
-from zkstore.replica.role import NO_PEERS
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import StandaloneHistory, standalone_member
 

@@ -10,7 +10,7 @@ from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.history import RunHistory
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
-from tools.harness.turns import SteppingClock
+from tools.harness.turns import NO_PEERS, SteppingClock
 from tools.sim.world.client_network import ClientNetwork
 from tools.sim.world.client_port import SimulatedClientPort
 from tools.sim.world.clock import EPOCH_MS, Scheduler
@@ -91,7 +91,7 @@ class MiniWorld:
             clock=SteppingClock(),
             make_password=lambda: next(self._passwords).to_bytes(16, "big"),
         )
-        self.leading = self.replica.lead()
+        self.leading = self.replica.lead(0, NO_PEERS)
         self.client_port = SimulatedClientPort(self.doors, self.replica, self._propose)
         self.remembering = HistoryReadQueue(self.replica, self.recollection)
 

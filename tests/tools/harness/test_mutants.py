@@ -10,6 +10,7 @@ import pytest
 from tests.tools.harness.mini_world import ALLOWANCES, MiniWorld, play
 from tools.harness.checkers.check import check
 from tools.harness.checkers.history import RunHistory
+from tools.harness.turns import has_outstanding
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
@@ -31,7 +32,7 @@ def _an_acknowledgement_before_the_disk(patch: Patch) -> None:
     def settle(self: MiniWorld, once: Callable[[MiniWorld], None] = MiniWorld.settle) -> None:
         once(self)
         replica = self.replica
-        if self._writing and replica.has_outstanding:
+        if self._writing and has_outstanding(replica):
             replica.commit_to(replica.role.queue.proposed_zxid)
             self.client_port.settle()
 
@@ -190,7 +191,7 @@ def _a_check_stat_that_compares_only_the_version(patch: Patch) -> None:
 
 
 def _a_filter_that_keeps_ephemerals(patch: Patch) -> None:
-    patch.setattr("zkstore.replica.clients.keeper_pieces._PERSISTENT", -1)
+    patch.setattr("zkstore.replica.clients.keeper_reads._PERSISTENT", -1)
 
 
 def _a_multi_read_that_fails_in_apaches_form(patch: Patch) -> None:

@@ -70,7 +70,7 @@ class SimulatedClientPort:
         if connection is not None:
             self._replica.ready[connection] = None
             if connection.session_id:
-                self._replica.touch(connection.session_id)
+                self._replica.role.touch(connection.session_id)
 
     def on_closed(self, socket_id: int) -> None:
         """Put the end of file into a client's socket, behind its bytes."""

@@ -461,7 +461,7 @@ class ClientPort:
             self._handle_error(client, error)
             return False
         if has_progress and connection.session_id and (client.interest & _OUT or connection.flow.hold is Hold.OUTPUT):
-            self._replica.touch(connection.session_id)  # Only a client that reads makes room for so much.
+            self._replica.role.touch(connection.session_id)  # Only a client that reads makes room for so much.
         if not connection.out:
             connection.out_bytes = 0
         return not connection.out

@@ -89,7 +89,7 @@ class Timeouts:
         """Renew a slow reader's session. The poller reports a full socket only once megabytes of it are free."""
         before, client.unread_bytes = client.unread_bytes, tcp_state.unacknowledged_bytes(client.socket)
         if client.unread_bytes < before:
-            self._replica.touch(client.connection.session_id)
+            self._replica.role.touch(client.connection.session_id)
 
     def _drop_if_stalled(self, client: ClientSocket) -> None:
         """Drop an ended connection whose client has stopped reading its last replies."""

@@ -1,15 +1,24 @@
 """A read that takes several slices, and yet acts at one moment: that of its request.
 
-Its reply shows the tree at that moment, and its watches count as set then. `long_replies` runs it.
+Its reply shows the tree at that moment, and its watches count as set then. `long_replies` runs it. The connection's
+events are kept back meanwhile, so that they follow the reply.
+
+Such a read comes to most of its watches some slices late. So this remembers, for each watch that the read might set,
+the first event that would have fired it. A late watch then gets that very event, in its place among the others.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple, Self
 
+from zkstore.model.acl import Acl
 from zkstore.model.frozen_tree import FrozenTree
-from zkstore.replica.clients.postponed_events import PostponedEvents
+from zkstore.model.watches import EventType, Notification, WatchKind
+from zkstore.protocol.responses import event_frame
+from zkstore.replica.clients import events
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
@@ -18,6 +27,94 @@ Pieces = Iterator[bytes | int | None]
 
 The job may pause after each, and does so after None.
 """
+
+_FRAME_BYTES: Final = 48  # Python's overhead for each postponed frame.
+_REMEMBERED_BYTES: Final = 300
+
+
+class _FirstEvent(NamedTuple):
+    """An event, its place among the remembered ones, and how many pieces of postponed events precede it."""
+
+    number: int
+    pieces_before: int
+    event_type: EventType
+    path: bytes
+    zxid: int
+    acl: tuple[Acl, ...]
+    was_sent: bool
+
+
+class PostponedEvents:
+    """The events of one connection within this context. `may_watch` says on which paths the read can set watches."""
+
+    def __init__(
+        self, replica: ReplicaState, connection: ClientConnection, may_watch: Callable[[bytes], bool] | None
+    ) -> None:
+        self._replica = replica
+        self._connection = connection
+        self._may_watch = may_watch
+        self._pieces: list[bytes] = []
+        self._first: dict[tuple[WatchKind, bytes], _FirstEvent] = {}
+        self._due: dict[int, _FirstEvent] = {}
+        self._counted_pieces = self._unsent_bytes = self.remembered_bytes = 0
+
+    def __enter__(self) -> Self:
+        self._connection.postponed_events = self._pieces
+        if self._may_watch is not None:
+            self._replica.watches.listeners[self._connection] = self._remember
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._connection.postponed_events = None
+        self.end_watching()
+
+    def end_watching(self) -> None:
+        """Forget the events that nobody has asked for, because the read has set all its watches."""
+        self._replica.watches.listeners.pop(self._connection, None)
+        self._first, self.remembered_bytes = {}, 0
+
+    def _remember(self, event: Notification[ClientConnection], acl: tuple[Acl, ...], zxid: int) -> None:
+        event_type, path, watchers, crowds = event
+        keys = [(kind, path) for kind in events.CONSUMED_WATCHES[event_type] if (kind, path) not in self._first]
+        if keys and self._may_watch is not None and self._may_watch(path):
+            was_sent = any(self._connection in each for each in (watchers, *crowds))
+            first = _FirstEvent(len(self._first), len(self._pieces), event_type, path, zxid, acl, was_sent)
+            self._first |= dict.fromkeys(keys, first)
+            self.remembered_bytes += _REMEMBERED_BYTES + len(path)
+
+    def watch(self, kind: WatchKind, paths: Iterable[bytes]) -> None:
+        """Set one-shot watches as if that had happened at the start of the context."""
+        replica, connection = self._replica, self._connection
+        watch_now = replica.watches.watch_data if kind is WatchKind.DATA else replica.watches.watch_children
+        for path in paths:
+            if connection not in replica.connections:
+                return  # It has been closed to free memory, and its watches are gone.
+            first = self._first.get((kind, path)) if self._first else None
+            if first is None:
+                watch_now(path, connection)
+            elif not events.may_receive(replica, connection, first.acl):
+                events.withhold_one(connection, (kind, path), first.event_type, first.acl)
+            elif not first.was_sent and first.number not in self._due:
+                self._due[first.number] = first
+                self._unsent_bytes += _REMEMBERED_BYTES + len(path)
+
+    def unsent_bytes(self) -> int:
+        """Return the memory of the events that are to be sent."""
+        self._unsent_bytes += sum([_FRAME_BYTES + len(each) for each in self._pieces[self._counted_pieces :]])
+        self._counted_pieces = len(self._pieces)
+        return self._unsent_bytes
+
+    def send(self) -> None:
+        """Send the events in the order of their changes. Call this after the context and the reply."""
+        late: defaultdict[int, list[bytes]] = defaultdict(list)
+        for _, each in sorted(self._due.items()):
+            late[each.pieces_before].append(frame := event_frame(each.event_type, each.path, each.zxid))
+            self._replica.stats.note_event(each.event_type, 1, len(frame))
+        if self._pieces or late:
+            self._connection.stats.events += len(self._due)
+            self._connection.stats.sent += len(self._pieces) + len(self._due) - 1
+            ordered = [each for at, piece in enumerate([*self._pieces, b""]) for each in (*late.get(at, ()), piece)]
+            self._connection.send_event(b"".join(ordered))
 
 
 class FrozenRead(ABC):

@@ -17,7 +17,7 @@ from zkstore.model.paths import ROOT
 from zkstore.replica.clients import blocking_reads
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.frozen_reads import FrozenRead
-from zkstore.replica.clients.keeper_pieces import PIECE_BYTES
+from zkstore.replica.clients.keeper_reads import PIECE_BYTES
 from zkstore.replica.clients.reads import reserve_reply
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
@@ -137,7 +137,7 @@ class LongReply:
         connection.end_long_reply()
 
     def _send_buffer(self) -> None:
-        self._replica.touch(self._connection.session_id)  # The client reads, so it is alive.
+        self._replica.role.touch(self._connection.session_id)  # The client reads, so it is alive.
         self._connection.continue_long_reply(bytes(self._buffer))
         self._buffer.clear()
 

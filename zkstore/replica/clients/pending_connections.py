@@ -36,16 +36,7 @@ def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
         replica.hold_until_ms = replica.now_ms + replica.settings.tick_ms
 
 
-def set_switching(replica: ReplicaState, is_parting: bool) -> None:
-    """Start or extend holding clients for a switch to another ensemble, or stop if it was called off."""
-    if is_parting:
-        replica.held_for_switch = replica.held_for_switch or {}
-        replica.hold_until_ms = replica.now_ms + replica.settings.tick_ms
-    else:
-        _release_held(replica)
-
-
-def _release_held(replica: ReplicaState) -> None:
+def release_held(replica: ReplicaState) -> None:
     """Process the clients held for a switch. The other pending clients have already been sent to this leader."""
     held, replica.held_for_switch = replica.held_for_switch or {}, None
     for connection, request in held.items():
@@ -93,7 +84,7 @@ def retry_all(replica: ReplicaState, proposed: Set[ClientConnection]) -> None:
 def release_overdue(replica: ReplicaState) -> None:
     """Stop holding clients once the deadline has passed: serve them under the old leader, or close them."""
     if replica.held_for_switch and replica.role.is_serving and not should_hold(replica):
-        _release_held(replica)
+        release_held(replica)
         replica.held_for_switch = {}
     if replica.pending_connections and not replica.role.is_serving and not should_hold(replica):
         for connection in list(replica.pending_connections):

@@ -101,11 +101,6 @@ def new_session_id(replica: ReplicaState) -> int:
     return session_id
 
 
-def pack_create_session(timeout_ms: int, password: bytes) -> bytes:
-    """Encode the body of a forwarded createSession."""
-    return CREATE_SESSION_BODY.pack(timeout_ms, password)
-
-
 @compiled
 def admit(
     replica: ReplicaState, connection: ClientConnection, session_id: int, timeout_ms: int, password: bytes

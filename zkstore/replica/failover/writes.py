@@ -22,8 +22,7 @@ from zkstore.protocol.multi import decode_parts
 from zkstore.protocol.opcodes import KEEPER_WRITES, Opcode
 from zkstore.protocol.records import decode_operation
 from zkstore.replica.connection import ClientConnection
-from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, TxnPreparer
-from zkstore.replica.leading.writes import failed_multi
+from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, TxnPreparer, failed_multi
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState

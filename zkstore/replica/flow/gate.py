@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final, Protocol, final
 
@@ -14,6 +14,7 @@ from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.turns import Turns
 from zkstore.replica.flow.window import WriteWindow
+from zkstore.replica.role import Role
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.waiting import ConnectionState, Hold
 
@@ -32,14 +33,9 @@ class GateHost(Protocol):
     """The part of `ReplicaState` that the gate needs."""
 
     now_ms: int
+    role: Role
     tree: Tree
     ready: dict[ClientConnection, None]
-
-    def touch(self, session_id: int) -> bool:
-        """Renew the session's timeout. Return False if the session is no longer alive."""
-
-    def has_spare_memory(self) -> bool:
-        """Return whether connections may take memory that they could do without."""
 
 
 @dataclass(slots=True)
@@ -79,6 +75,7 @@ class Gate:
 
     __slots__ = (
         "_deferred_bytes_max",
+        "_has_spare_memory",
         "_jobs",
         "_replica",
         "_turns",
@@ -88,7 +85,15 @@ class Gate:
         "output_bytes_max",
     )
 
-    def __init__(self, replica: GateHost, turns: Turns, window: WriteWindow, settings: ReplicaSettings) -> None:
+    def __init__(
+        self,
+        replica: GateHost,
+        turns: Turns,
+        window: WriteWindow,
+        settings: ReplicaSettings,
+        has_spare: Callable[[], bool],
+    ) -> None:
+        self._has_spare_memory = has_spare
         self._replica = replica
         self._turns = turns
         self._window = window
@@ -191,7 +196,7 @@ class Gate:
             most = limits.UNBLOCKING_BYTES_MAX  # The client may not read before it has sent everything.
         else:
             most = limits.READ_AHEAD_BYTES_MAX if self._waited_ms(connection) >= _BRIEF_MS else 0
-        return connection.flow.held_bytes < most and self._replica.has_spare_memory()
+        return connection.flow.held_bytes < most and self._has_spare_memory()
 
     def _waited_ms(self, connection: ClientConnection) -> int:
         return self._replica.now_ms - self.held[connection].requests[0].arrived_ms
@@ -210,7 +215,7 @@ class Gate:
             if not connection.flow.is_paused:
                 continue
             replica.ready[connection] = None
-            if connection.out or self._reads_ahead(connection) or not replica.touch(connection.session_id):
+            if connection.out or self._reads_ahead(connection) or not replica.role.touch(connection.session_id):
                 continue
             waited_ms = min(self._waited_ms(connection), replica.now_ms - held.pinged_ms)
             if waited_ms >= connection.timeout_ms // _PINGS_PER_TIMEOUT and replica.now_ms <= connection.lease_ms:

@@ -12,7 +12,6 @@ from zkstore.replica.flow.gate import Gate, GateHost
 from zkstore.replica.flow.limiter import Limiter
 from zkstore.replica.flow.turns import Turns
 from zkstore.replica.flow.window import WriteWindow
-from zkstore.replica.role import Role
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.stats import Stats
 
@@ -23,7 +22,6 @@ class FlowHost(GateHost, Protocol):
     gate: Gate
     limiter: Limiter
     pending_count: int
-    role: Role
     settings: ReplicaSettings
     stats: Stats
     turns: Turns

@@ -1,13 +1,11 @@
 """The leader's half of the state machine: it turns requests into txns, and batches them into segments.
 
-leader         the role, which joins the parts below
-writes         turns a write into a proposal
+leader         the role, which turns clients' and learners' writes into proposals
 prepare        validates a request and builds its txn
 proposal_queue assigns zxids, and seals segments
 syncs          makes syncs wait for proposals and for a quorum
 sessions       opens and resumes sessions
 closing        closes and expires them
-learners       serves the requests that learners forward
 reconfig       changes the membership
 reaping        deletes empty containers and expired TTL znodes
 origins        logs where clients write from

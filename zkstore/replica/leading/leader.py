@@ -1,4 +1,4 @@
-"""The leader's role, which joins the parts of this package and runs their timers.
+"""The leader's role: it turns the writes of all clients into proposals, and runs the timers of this package.
 
 The write path, with the caller of each step:
 
@@ -8,40 +8,72 @@ The write path, with the caller of each step:
     server       abort_proposals()    fails all proposals if the disk was full and no peer has seen them
 
 There is only one write path. A standalone server is a leader whose quorum is itself, so a txn is committed once it is
-on the local disk.
+on the local disk. A failed request also becomes a proposal and takes a zxid, which keeps its reply in order.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import final
+from typing import Final, cast, final
 
-from zkstore.model.acl import OPEN_ACL, READ_ACL
+from zkstore.errors import (
+    MarshallingError,
+    PeerMessageError,
+    QuotaExceededError,
+    RequestError,
+    SystemFailureError,
+    TruncatedRecordError,
+)
+from zkstore.model import acl as acls
+from zkstore.model.acl import OPEN_ACL, READ_ACL, SUPER, Identity
 from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.quota_paths import QUOTA_ROOT
-from zkstore.model.txns import CreateSessionTxn, ReconfigTxn, Txn
+from zkstore.model.txns import ERROR, CloseSessionTxn, CreateSessionTxn, ErrorTxn, ReconfigTxn, Txn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.messages import LinkMessage
-from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import ConnectRequest, SetAclRequest
+from zkstore.protocol.messages import (
+    FORWARD_LOCAL,
+    REVALIDATED,
+    Forward,
+    Forwards,
+    LinkMessage,
+    Pong,
+    Revalidate,
+    Revalidated,
+    SyncRequest,
+)
+from zkstore.protocol.multi import Op, decode_parts
+from zkstore.protocol.opcodes import WRITES, Opcode
+from zkstore.protocol.records import ConnectRequest, Operation, ReconfigRequest, SetAclRequest, decode_operation
 from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import RELEASE_0_6
+from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
+from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.downgrade import Downgrade
-from zkstore.replica.leading.learners import LearnerRequests
 from zkstore.replica.leading.memory_limit import MemoryLimit
-from zkstore.replica.leading.prepare import RequestContext
+from zkstore.replica.leading.prepare import MultiFailedError, RequestContext, failed_multi
 from zkstore.replica.leading.proposal_queue import ProposalQueue
 from zkstore.replica.leading.reaping import Reaper
 from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.leading.sessions import LeaderSessions
 from zkstore.replica.leading.syncs import LeaderSyncs
-from zkstore.replica.leading.writes import LeaderWrites
-from zkstore.replica.proposal import Proposal, Requester
-from zkstore.replica.role import Claim, OtherServers, unclaimed
+from zkstore.replica.outcomes import changes_by_operation
+from zkstore.replica.proposal import OPERATION_BYTES, REQUEST_HEAD_BYTES, Proposal, RemoteRequester, Requester
+from zkstore.replica.role import UNKNOWN_TXN, Claim, OtherServers, unclaimed
 from zkstore.replica.settings import OWN_WRITE_RETRY_MS
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import PendingSync
+
+# Enum members are slow to look up in Python 3.11, so the hot path uses module constants.
+_CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
+_CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
+_RECONFIG: Final = int(Opcode.RECONFIG)
+_MULTI: Final = int(Opcode.MULTI)
+_DELETE: Final = int(Opcode.DELETE)
+# At this multiple of the outstanding limit, writes whose ACLs expand greatly are refused.
+_OVERLOAD_FACTOR: Final = 4
+_SHORT_ACL_BYTES: Final = 512  # An ACL may always expand by this much.
 
 
 @compiled
@@ -50,8 +82,8 @@ class LeaderRole:
     """The role of the leader of `epoch`. A standalone server needs no epochs, and uses 0."""
 
     __slots__ = (
-        "_downgrade", "_learners", "_must_close_root", "_reaper", "_reconfig_retry_ms", "_replica",
-        "_syncs", "_writes", "queue", "sessions",
+        "_downgrade", "_ensemble", "_must_close_root", "_reaper", "_reconfig_retry_ms", "_replica",
+        "_syncs", "queue", "sessions",
     )  # fmt: skip
 
     is_serving = True
@@ -62,11 +94,10 @@ class LeaderRole:
     ) -> None:
         """All segments that this server has received must already be committed."""
         self._replica = replica
+        self._ensemble = ensemble
         self.queue = ProposalQueue(replica, epoch, reconfiguration, MemoryLimit(replica, ensemble), self._start_job)
         self._syncs = LeaderSyncs(replica, ensemble, self.queue)
         self.sessions = LeaderSessions(replica, self.queue, self._syncs)
-        self._writes = LeaderWrites(replica, self.queue, self.sessions)
-        self._learners = LearnerRequests(replica, ensemble, self.queue, self._syncs, self.sessions, self._writes)
         self._reconfig_retry_ms = 0
         self._reaper = Reaper(replica, self._reap, self._start_job)
         self._propose_members(reconfiguration.store_initial_members(self.queue.proposed_zxid + 1, replica.time_ms))
@@ -91,23 +122,134 @@ class LeaderRole:
 
     @compiled
     def propose_request(self, requester: Requester, xid: i64, opcode: i64, body: Reader) -> Proposal:
-        """Validate a write, and queue its txn or its failure."""
-        return self._writes.propose_request(requester, xid, opcode, body)
+        """Validate a write against the outstanding changes, assign its zxid and queue it. A failure takes a zxid too.
+
+        A local session is upgraded first if the request needs that. A closeSession may get its zxid later.
+        """
+        replica, session_id = self._replica, requester.session_id
+        is_local: bool = requester.is_local
+        proposal = Proposal(UNKNOWN_TXN, requester, xid, opcode, replica.now_ms, body.end - body.offset)
+        if isinstance(requester, ClientConnection):
+            replica.keep_alive.keep_request(proposal, requester, body)
+        if opcode == _CLOSE_SESSION:
+            self.sessions.closer.close(session_id, proposal)
+            return proposal
+        if is_local and isinstance(requester, ClientConnection):
+            self.sessions.upgrade_for(requester, opcode, body)
+            is_local = requester.is_local
+        if replica.audit is not None:
+            proposal.request = body.rest()
+        zxid = self.queue.proposed_zxid + 1
+        context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, is_local)
+        start: i64 = body.offset
+        try:
+            proposal.txn = self._prepare(requester, proposal, context, body)
+        except (MultiFailedError, RequestError, TruncatedRecordError) as error:
+            proposal.request = proposal.request or body.data[start : min(body.end, start + REQUEST_HEAD_BYTES)]
+            self._fail(proposal, context, error)
+        proposal.size += OPERATION_BYTES * len(proposal.operations)
+        self.queue.propose(proposal)
+        return proposal
+
+    @compiled
+    def _prepare(self, requester: Requester, proposal: Proposal, context: RequestContext, body: Reader) -> Txn:
+        """Decode a write and turn it into a txn. One that may grow the tree is refused if memory is too low."""
+        opcode, replica = proposal.opcode, self._replica
+        if opcode == _RECONFIG:
+            return self.queue.reconfiguration.prepare(context, ReconfigRequest.decode(body), self.queue.prepare)
+        requests = request = costs = None
+        if opcode == _MULTI:
+            proposal.operations, requests = decode_parts(body, is_read=False)
+        else:
+            request = decode_operation(opcode, body)
+        reserve = self.queue.memory_limit.reserve
+        is_flooded = replica.window.size_bytes > _OVERLOAD_FACTOR * replica.window.bytes_max
+        if opcode != _DELETE and (is_flooded or reserve is not None):
+            parts = (
+                list(map(Op, proposal.operations, requests))
+                if requests is not None
+                else [Op(opcode, cast("Operation", request))]
+            )
+            acl_sizes = self.queue.prepare.acl_sizes([op.request for op in parts], context.identities)
+            # Backpressure goes by request size, and cannot see how far an ACL expands by `auth` or by inheritance.
+            if is_flooded and sum(acl_sizes) > 2 * proposal.size + _SHORT_ACL_BYTES:
+                raise SystemFailureError
+            if reserve is not None:
+                costs = reserve.check_costs(requester, parts, acl_sizes)
+        prepare = self.queue.prepare
+        if requests is None:
+            txn = prepare.single(context, opcode, request)
+        else:
+            txn = prepare.multi(context, proposal.operations, requests)
+        if context.acl_bytes:
+            proposal.size += acls.MEMORY_PER_BYTE * context.acl_bytes
+        if context.outcomes:
+            proposal.outcomes = context.outcomes
+            proposal.size += OPERATION_BYTES * context.removed_count + context.removed_bytes
+        if reserve is not None and costs is not None:
+            reserve.charge(requester, changes_by_operation(parts, txn, context.outcomes), costs)
+        return txn
+
+    @compiled
+    def _fail(
+        self, proposal: Proposal, context: RequestContext, error: MultiFailedError | RequestError | TruncatedRecordError
+    ) -> None:
+        """Give a proposal an error txn, and the reply for its client."""
+        if isinstance(error, MultiFailedError):
+            cause = error.cause
+            proposal.failure = 0, failed_multi(len(proposal.operations), error)
+        else:
+            cause = error if isinstance(error, RequestError) else MarshallingError()
+            proposal.failure = cause.code, b""
+        proposal.txn = ErrorTxn(ERROR, context.session_id, context.cxid, context.time_ms, cause.code)
+        if isinstance(cause, QuotaExceededError) and cause.path is not None:
+            self._replica.stats.note_quota(cause.path)
 
     def propose_own(self, opcode: int, body: bytes) -> None:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
-        self._writes.propose_own(opcode, body)
+        session_id = new_session_id(self._replica)  # No session has it. It lets the log attribute the write.
+        requester = RemoteRequester(0, self._replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
+        self.queue.log_origin(session_id, requester.identities, 0)
+        self.propose_request(requester, 0, opcode, Reader(body)).connection = None
+
+    def abort_proposals(self) -> None:
+        """Fail all outstanding proposals because the disk was full, and send their clients errors.
+
+        Sessions that were about to expire get another timeout. Clients that were connecting have to retry.
+        """
+        replica = self._replica
+        lost = self.queue.withdraw_all()
+        self.sessions.opening.clear()
+        if replica.audit is not None:
+            replica.audit(lost, has_failed=True)
+        for proposal in lost:
+            self._abort(proposal)
+        self.sessions.closer.abort(self._abort)
+        replica.syncs.complete_all()
+        self._must_close_root = replica.settings.close_root
+        self._reconfig_retry_ms = replica.now_ms + OWN_WRITE_RETRY_MS
+
+    def _abort(self, proposal: Proposal) -> None:
+        replica, txn, connection = self._replica, proposal.txn, proposal.connection
+        if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
+            replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.running_ms())
+            if txn.session_id in replica.by_session:
+                # Its requests since then were dropped without a reply, so the client has to reconnect.
+                replica.by_session[txn.session_id].end("its session could not be closed, because the disk is full")
+        if isinstance(txn, CreateSessionTxn):
+            replica.tracker.remove(txn.session_id)
+        if not isinstance(connection, ClientConnection):
+            return  # The requester is a learner, whose link is being closed, or there is none.
+        if isinstance(txn, CreateSessionTxn | CloseSessionTxn):
+            connection.end("the disk is full: no session can be opened or closed")
+        else:
+            reply_to_syncs(replica, connection)
+            reply_to_write(replica, connection, proposal, replica.tree.zxid, SystemFailureError.code, b"")
 
     @compiled
     def next_segment(self) -> Segment | None:
         """Seal the queued proposals. See `ProposalQueue.next_segment`."""
         return self.queue.next_segment()
-
-    def abort_proposals(self) -> None:
-        """Fail all outstanding proposals because the disk was full, and send their clients errors."""
-        self._writes.abort_all()
-        self._must_close_root = self._replica.settings.close_root
-        self._reconfig_retry_ms = self._replica.now_ms + OWN_WRITE_RETRY_MS
 
     def unfinished(self) -> list[Proposal]:
         """Return the proposals that await their commit, their segment, or room to close a session."""
@@ -125,10 +267,72 @@ class LeaderRole:
         """Release the requests that waited for this leadership check or an earlier one."""
         self._syncs.on_confirmed(ticket)
 
+    # --- what learners send: writes, syncs, resumed sessions and signs of life ----------------------
+
     @compiled
     def on_message(self, link: int, server_id: int, message: LinkMessage) -> None:
         """Handle a message from a learner. Raise PeerMessageError if no learner should send it."""
-        self._learners.on_message(link, server_id, message)
+        if isinstance(message, Forwards):
+            for forward in message.forwards:
+                self._take_forward(link, server_id, forward)
+        elif isinstance(message, Forward):
+            self._take_forward(link, server_id, message)
+        elif isinstance(message, Pong):
+            self.queue.memory_limit.on_report(server_id, is_tight=message.is_at_memory_limit)
+            self.on_memory_changed()
+            for session_id in message.touched:
+                # Accept this from any server, because `owners` may be stale: a Revalidate from the server that the
+                # client left can arrive after the one from its current server.
+                self._replica.role.touch(session_id)  # It also tells the voters, which a server without leases cannot.
+        elif isinstance(message, SyncRequest):
+            self._syncs.sync_learner(link, message)
+        elif isinstance(message, Revalidate):
+            self._replica.stats.sessions_revalidated += 1
+            self._revalidate(link, server_id, message)
+        else:
+            raise PeerMessageError(f"a leader does not accept {type(message).__name__}")
+
+    def _revalidate(self, link: int, server_id: int, message: Revalidate) -> None:
+        session_id = message.session_id
+
+        def tell(granted_ms: int) -> None:
+            """Reply to the learner. A timeout of 0 is a refusal."""
+            if granted_ms and session_id in self._replica.by_session:
+                self._replica.by_session[session_id].end(f"its session has moved to server {server_id}")
+            if granted_ms:
+                identities = tuple(Identity(*identity) for identity in message.identities)
+                self.queue.log_origin(session_id, identities, message.port)
+            zxid = self.sessions.mark_move(session_id) if granted_ms else 0
+            is_understood = zxid and self._ensemble.speaks(server_id, RELEASE_0_6)
+            self._ensemble.relay(
+                link, Revalidated(REVALIDATED, message.ticket, granted_ms, zxid if is_understood else None)
+            )
+
+        self.sessions.revalidate(session_id, message.password, message.timeout_ms, server_id, tell)
+
+    @compiled
+    def _take_forward(self, link: int, server_id: int, forward: Forward) -> None:
+        """Propose a write that a learner has forwarded. Raise PeerMessageError if no learner should send it."""
+        kind, ticket, session_id, xid, opcode, body, identities, port = forward
+        origin = self.queue.origins.logged.get(session_id)
+        if origin is None or origin != (identities, port):
+            origin = tuple([Identity(*identity) for identity in identities]), port
+            self.queue.log_origin(session_id, origin[0], port)
+        is_local = kind == FORWARD_LOCAL
+        remote = RemoteRequester(link, server_id, ticket, session_id, origin[0], is_local)
+        self.queue.has_remote = True
+        if is_local and opcode == _CLOSE_SESSION:
+            raise PeerMessageError("the end of a session that only the learner knows")
+        if opcode == _CREATE_SESSION:
+            self.sessions.open_remote(remote, body)
+        elif opcode not in WRITES:
+            raise PeerMessageError(f"opcode {opcode} is not a write that a learner would forward")
+        else:
+            code: i64 = 0 if is_local else self.sessions.check_forwarded(session_id, server_id)
+            if code:
+                self.queue.propose_error(remote, xid, opcode, code, len(body))
+            else:
+                self.propose_request(remote, xid, opcode, Reader(body))
 
     # --- sessions ---------------------------------------------------------------------------------
 

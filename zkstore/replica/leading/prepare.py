@@ -58,6 +58,7 @@ from zkstore.model.txns import (
 )
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import sized
+from zkstore.protocol.multi import TERMINATOR, encode_error
 from zkstore.protocol.opcodes import KEEPER_WRITES, CreateMode, Opcode
 from zkstore.protocol.records import (
     CheckStatRequest,
@@ -137,6 +138,12 @@ class MultiFailedError(Exception):
         super().__init__(f"operation {index} failed: {cause}")
         self.index = index
         self.cause = cause
+
+
+def failed_multi(count: int, failed: MultiFailedError) -> bytes:
+    """Encode the response to a failed multi: 0 for earlier operations, the error's code, and -2 for later ones."""
+    codes = [0] * failed.index + [failed.cause.code] + [-2] * (count - failed.index - 1)
+    return b"".join(map(encode_error, codes)) + TERMINATOR
 
 
 @compiled
