@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from zkstore.common import system
+from zkstore.common.log_throttle import LogThrottle
 from zkstore.net.listeners import Encryption, Listener, unmapped
-from zkstore.net.log_throttle import LogThrottle
 
 logger = logging.getLogger(__name__)
 

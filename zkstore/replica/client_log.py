@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, Protocol, TypeAlias
 
 from zkstore import errors
+from zkstore.common.log_throttle import LogThrottle
 from zkstore.model import client_limits, origins
 from zkstore.model.acl import Identity
 from zkstore.model.escaping import shorten
@@ -40,7 +40,6 @@ CAUSES: Final[dict[int, str]] = {
 Departure: TypeAlias = tuple[tuple[str, int], int, int, int]
 """A client's host and port, its timeout, when it was last answered, and when its connection ended."""
 
-_LINES_MAX: Final = 5
 _EXPIRY_WINDOW_MS: Final = 10_000
 _WINDOW_MS: Final = 60_000
 _PATHS_MAX: Final = 3
@@ -55,15 +54,6 @@ class _Host(Protocol):
     local_sessions: LocalSessions
 
 
-@dataclass(slots=True)
-class _Window:
-    """The cases of one cause since its last summary."""
-
-    end_ms: int
-    named: set[object] = field(default_factory=set)
-    unnamed: int = 0
-
-
 class ClientLog:
     """The lines that wait for the server's log.
 
@@ -76,26 +66,17 @@ class ClientLog:
         self.departed: dict[int, Departure] = {}
         self.expiring: dict[int, tuple[tuple[Identity, ...], int]] = {}
         self._replica = replica
-        self._windows: dict[str, _Window] = {}
+        self._throttle = LogThrottle()
         self._lines: list[str] = []
 
     def admits(self, cause: str, client: object, window_ms: int = _WINDOW_MS) -> bool:
         """Return whether a case gets a line of its own. Otherwise it counts for the line "N more `cause`"."""
-        if (window := self._windows.get(cause)) is None:
-            window = self._windows[cause] = _Window(self._replica.now_ms + window_ms)
-        if client in window.named or len(window.named) >= _LINES_MAX:
-            window.unnamed += 1
-            return False
-        window.named.add(client)
-        return True
+        return self._throttle.should_log(cause, self._replica.now_ms, client, window_ms)
 
     def take_lines(self) -> list[str]:
         """Return the lines that are due."""
         replica, lines, self._lines = self._replica, self._lines, []
-        for cause, window in list(self._windows.items()):
-            if replica.now_ms >= window.end_ms:
-                del self._windows[cause]
-                lines += [f"{window.unnamed} more {cause}"] if window.unnamed else []
+        lines += [f"{count} more {cause}" for cause, count in self._throttle.due(replica.now_ms)]
         sessions, local = replica.tree.sessions, replica.local_sessions
         if len(self.departed) + len(self.expiring) > 2 * (len(sessions) + len(local)) + _SLACK:
             self.departed = {key: each for key, each in self.departed.items() if key in sessions or key in local}
@@ -106,21 +87,21 @@ class ClientLog:
         """Note a request that has failed for one of the `CAUSES`."""
         if self.admits(f"requests got {CAUSES[code]}", (connection.peer[0], opcode, path)):
             what = f"{operation_name(opcode)} {shorten(path or '')}".rstrip()
-            self._lines.append(f"{what} from {_client(connection)} gets {CAUSES[code]}")
+            self._lines.append(f"{what} from {name_of(connection)} gets {CAUSES[code]}")
 
     def on_timeout_changed(self, connection: ClientConnection, asked_ms: int, granted_ms: int) -> None:
         """Note a client that gets another session timeout than it has asked for."""
         setting = "maxSessionTimeout" if granted_ms < asked_ms else "minSessionTimeout"
         gets = f"{granted_ms} ms ({setting})"
         if self.admits(f"clients asked for another session timeout, and got {gets}", (connection.peer[0], asked_ms)):
-            self._lines.append(f"{_client(connection)} asks for a session timeout of {asked_ms} ms, and gets {gets}")
+            self._lines.append(f"{name_of(connection)} asks for a session timeout of {asked_ms} ms, and gets {gets}")
 
     def on_not_resumed(self, connection: ClientConnection, session_id: int) -> None:
         """Note a client that is told that its session has expired."""
         if self.admits("clients could not resume their sessions", session_id):
             is_alive = session_id in self._replica.tree.sessions or session_id in self._replica.local_sessions
             why = "the password is wrong, or it is ending" if is_alive else "it has expired, or is unknown here"
-            self._lines.append(f"{_client(connection)} cannot resume session {hex_text(session_id)}: {why}")
+            self._lines.append(f"{name_of(connection)} cannot resume session {hex_text(session_id)}: {why}")
 
     def on_expired(self, session_id: int, ephemerals: Collection[bytes]) -> None:
         """Note a session that its client has not closed. Call this before its connection is ended."""
@@ -159,6 +140,7 @@ class ClientLog:
         return False
 
 
-def _client(connection: ClientConnection) -> str:
+def name_of(connection: ClientConnection) -> str:
+    """Return a client's address and session, for the log."""
     host, port = connection.peer
     return f"{host}:{port}" + (f" (session {hex_text(connection.session_id)})" if connection.session_id else "")

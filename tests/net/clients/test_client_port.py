@@ -454,7 +454,8 @@ def test_repeated_handshake_failures_are_logged_once_a_second(
         "a frame of 1 bytes is too short for a request",
     ]
     world.pass_time(1_500)
-    assert caplog.messages[2].startswith("2 more connections without a session closed: the client has seen zxid 0x63")
+    (summary,) = world.replica.client_log.take_lines()
+    assert summary.startswith("2 more connections without a session closed: the client has seen zxid 0x63")
 
 
 class ExhaustedListener(socket.socket):

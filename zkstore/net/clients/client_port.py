@@ -31,9 +31,9 @@ import trio
 
 from zkstore import limits
 from zkstore.common import failpoints, system
+from zkstore.common.log_throttle import LINE_EVERY_MS, LogThrottle
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
-from zkstore.model.integers import hex_text
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.net import tcp_state
 from zkstore.net.acceptor import Acceptor
@@ -56,9 +56,9 @@ from zkstore.net.clients.timeouts import DRAIN_MS, Timeouts
 from zkstore.net.clients.traffic import Traffic
 from zkstore.net.listeners import Encryption, Listener
 from zkstore.net.local_sockets import is_loopback
-from zkstore.net.log_throttle import LogThrottle
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.net.tls.revocations import REVOKED, Revocations
+from zkstore.replica.client_log import name_of
 from zkstore.replica.clients import pending_connections
 from zkstore.replica.clients.authentication import add_identities
 from zkstore.replica.connection import ClientConnection
@@ -118,7 +118,7 @@ class ClientPort:
     """
 
     __slots__ = (
-        "_acceptor", "_active", "_admission", "_batching", "_by_connection", "_certificates", "_clock", "_close_log",
+        "_acceptor", "_active", "_admission", "_batching", "_by_connection", "_certificates", "_clock",
         "_epoll", "_events_max", "_had_only_reads", "_handshakes", "_is_asleep", "_is_sampling", "_loop",
         "_next_sweep_ms", "_refusal_log", "_replica", "_settings", "_sleeps", "_sleeps_left", "_sources", "_timeouts",
         "_turns", "_wakeup", "client_certificates", "clients", "traffic",
@@ -158,7 +158,6 @@ class ClientPort:
         self._events_max: i64 = EVENTS_MAX
         self._next_sweep_ms = 0
         self._refusal_log = LogThrottle()
-        self._close_log = LogThrottle()
         self.traffic = Traffic(replica)
         self._timeouts = Timeouts(replica, settings.handshake_timeout_ms, self.traffic, self._drop, self._log_end)
         self._handshakes = HandshakeQueue(replica, self.traffic, self._resume_handshake, self._lose)
@@ -605,15 +604,13 @@ class ClientPort:
         self.settle()
 
     def _log_end(self, connection: ClientConnection, reason: str) -> None:
-        if not connection.session_id and not self._close_log.should_log(reason, self._replica.now_ms):
-            return  # Connections without a session that close for the same reason are logged in summary.
-        if connection.session_id and not self._replica.client_log.admits(
-            f"connections closed: {reason}", connection.peer, _CLOSE_WINDOW_MS
-        ):
-            return
-        host, port = connection.peer
-        session = f" (session {hex_text(connection.session_id)})" if connection.session_id else ""
-        logger.info("connection from %s:%d%s closed: %s", host, port, session, reason)
+        log = self._replica.client_log
+        if connection.session_id:
+            is_logged = log.admits(f"connections closed: {reason}", connection.peer, _CLOSE_WINDOW_MS)
+        else:  # Connections without a session that close for the same reason are logged in summary.
+            is_logged = log.admits(f"connections without a session closed: {reason}", None, LINE_EVERY_MS)
+        if is_logged:
+            logger.info("connection from %s closed: %s", name_of(connection), reason)
 
     # --- time -----------------------------------------------------------------------------------
 
@@ -630,8 +627,6 @@ class ClientPort:
         self._next_sweep_ms = now_ms + _SWEEP_MS
         for reason, count in self._refusal_log.due(now_ms):
             logger.warning("%d more connections refused: %s", count, reason)
-        for reason, count in self._close_log.due(now_ms):
-            logger.info("%d more connections without a session closed: %s", count, reason)
         self._acceptor.tick(now_ms)
         self._admission.tick(now_ms)
         sweep = self._timeouts.sweep(list(self.clients.values()))

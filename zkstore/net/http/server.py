@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from zkstore.common.log_throttle import LogThrottle
 from zkstore.net import locality
 from zkstore.net.http import guard, owner_link
 from zkstore.net.http.connection import Caller, ConnectionLimits, HttpConnection
@@ -21,7 +22,6 @@ from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.slots import Slot, Slots
 from zkstore.net.listeners import Encryption, Listener, unmapped
-from zkstore.net.log_throttle import LogThrottle
 from zkstore.net.tls.certificates import Certificates
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.net.tls.revocations import Revocations

@@ -7,7 +7,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.net.log_throttle import LINE_EVERY_MS, LogThrottle
+from zkstore.common.log_throttle import LINE_EVERY_MS, LogThrottle
 
 
 def test_one_of_many_lines_alike_is_written_and_the_others_are_counted() -> None:
