@@ -32,7 +32,7 @@ REQUESTS: dict[str, Callable[[Client, bytes], object]] = {
     "remove": lambda client, path: client.send.remove_watches(path, WatchKind.ANY),
     "sync": lambda client, path: client.send.sync(),
     "close": lambda client, path: client.send.close(),
-    "expire": lambda client, path: client.world.leading.close_session(client.session_id),
+    "expire": lambda client, path: client.world.leading.sessions.closer.close(client.session_id),
 }
 Step = tuple[str, int, bytes]
 

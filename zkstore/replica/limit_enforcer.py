@@ -122,7 +122,7 @@ class LimitEnforcer:
                 if session_id in replica.by_session:
                     replica.by_session[session_id].end("an operator has ended its session")
             elif isinstance(role, LeaderRole):
-                role.close_session(session_id)
+                role.sessions.closer.close(session_id)  # as if it had expired
         return limit.path in self._seen_alive
 
     def _delete(self, path: bytes) -> None:

@@ -52,6 +52,7 @@ class Stats:
         a client expects.
     """
 
+    # `reset` keeps the first three.
     digests_compared: int = 0
     digests_differing: int = 0
     old_servers: int = 0
@@ -191,15 +192,6 @@ class Stats:
         """Count a watch event that is sent to `watchers` clients."""
         self.watchers_notified[event_type].add(watchers)
         self.event_bytes += watchers * frame_bytes
-
-    def note_ensemble_name(self, *, is_compared: bool, is_wrong: bool) -> None:
-        """Count one check of the ensemble name that a client expects."""
-        if not is_compared:
-            self.ensemble_auth_skips += 1
-        elif is_wrong:
-            self.ensemble_auth_failures += 1
-        else:
-            self.ensemble_auth_successes += 1
 
 
 use_compiled(__name__)

@@ -9,7 +9,7 @@ from tests.replica.client import Ops
 from tools.harness.raw_client import create, get_data, request, set_data
 from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import Opcode
-from zkstore.replica.load import namespaces
+from zkstore.replica.load import accounting
 
 
 def ask(world: World, caller: Caller, request: bytes) -> None:
@@ -93,8 +93,8 @@ def test_a_read_of_a_very_long_path_counts_with_its_data(world: World) -> None:
 
 def test_only_a_hundred_first_parts_are_distinguished(world: World) -> None:
     caller = world.join()
-    for number in range(namespaces.NAMESPACES_MAX + 5):
+    for number in range(accounting.NAMESPACES_MAX + 5):
         ask(world, caller, create(number, b"/%d" % number, b""))
     written = world.replica.load.namespaces.written_bytes
-    assert len(written) == namespaces.NAMESPACES_MAX + 1
-    assert written[namespaces.OTHERS].count == 5
+    assert len(written) == accounting.NAMESPACES_MAX + 1
+    assert written[accounting.OTHERS].count == 5

@@ -322,7 +322,7 @@ def test_the_newest_go_first_also_in_a_tree_that_was_loaded_in_order_of_paths(wo
     paths = fill(client)
     loaded = Tree.load(sorted(tree.records.items()), dict(tree.sessions), tree.zxid, tree.digest)
     restarted = World(loaded, close_session_ephemerals_max=TXN_PATHS_MAX)
-    restarted.leading.close_session(client.session_id)
+    restarted.leading.sessions.closer.close(client.session_id)
     finish(restarted)
     assert [path for each in restarted.segments for txn in segment.txns(each) for path in paths_of(txn)] == paths[::-1]
 

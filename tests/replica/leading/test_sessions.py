@@ -133,7 +133,7 @@ def test_ephemerals_stay_when_their_session_only_deletes_their_neighbours(client
 
 def test_a_session_may_be_ended_by_the_server(client: Client) -> None:
     client.create(b"/e", flags=1)
-    client.world.leading.close_session(client.session_id)
+    client.world.leading.sessions.closer.close(client.session_id)
     client.world.run_disk()
     assert client.is_ended
     assert b"/e" not in client.world.tree.records
@@ -142,8 +142,8 @@ def test_a_session_may_be_ended_by_the_server(client: Client) -> None:
 def test_ending_a_session_twice_is_harmless(client: Client) -> None:
     client.create(b"/e", flags=1)
     client.send.close()
-    client.world.leading.close_session(client.session_id)
-    client.world.leading.close_session(0x1234)
+    client.world.leading.sessions.closer.close(client.session_id)
+    client.world.leading.sessions.closer.close(0x1234)
     client.world.run_disk()
     assert len(client.replies()) == 1
     assert not client.world.tree.sessions

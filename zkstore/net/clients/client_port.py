@@ -257,7 +257,7 @@ class ClientPort:
                 if is_sampling:
                     self.traffic.sample(arrived)
                 # A held connection is flushed at the end of the turn, in which it may well be served.
-                self._flush_all([connection for connection, _ in arrived if connection.flow.hold is None])
+                self._flush_all(_not_held(arrived))
             for client in closed:
                 self._handle_eof(client)
             if others:
@@ -651,6 +651,16 @@ class ClientPort:
             self._is_asleep = False
             self._wakeup.close()
         self._epoll.close()
+
+
+@compiled
+def _not_held(arrived: Arrivals) -> list[ClientConnection]:
+    found = []
+    connection: ClientConnection  # A comprehension's variable cannot have a type, and so would be slower.
+    for connection, _ in arrived:
+        if connection.flow.hold is None:
+            found.append(connection)
+    return found
 
 
 use_compiled(__name__)

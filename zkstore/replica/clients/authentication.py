@@ -118,10 +118,12 @@ def _verify_owner(settings: ReplicaSettings, token: bytes | None, address: str) 
 def _check_ensemble_name(replica: ReplicaState, connection: ClientConnection, xid: int, name: bytes) -> None:
     """Check the ensemble name that the client expects. This adds no identity; it only detects a misdirected client."""
     names = replica.settings.ensemble_names
-    is_compared = bool(name and names)
-    is_wrong = is_compared and name.decode("utf-8", "replace") not in names
-    replica.stats.note_ensemble_name(is_compared=is_compared, is_wrong=is_wrong)
-    if is_wrong:
+    if not (name and names):
+        replica.stats.ensemble_auth_skips += 1
+    elif name.decode("utf-8", "replace") in names:
+        replica.stats.ensemble_auth_successes += 1
+    else:
+        replica.stats.ensemble_auth_failures += 1
         # Close without a reply, which would stop the client from trying other servers.
         connection.end(f"the client expects an ensemble named {quoted(name)}")
         return

@@ -89,9 +89,8 @@ def _receive(replica: ReplicaState, connection: ClientConnection, data: bytes) -
             data, connection.inbox = connection.inbox, b""
         if not _touch(replica, connection, data):
             return  # The session is closing, so further requests are dropped without a reply.
-        offset: i64 = (
-            _serve_frames(replica, connection, data, 0, len(data), None) if connection.flow.hold is None else 0
-        )
+        is_held: bool = connection.flow.hold is not None
+        offset: i64 = 0 if is_held else _serve_frames(replica, connection, data, 0, len(data), None)
         if offset < len(data) and connection.state is _SERVING:
             _keep(replica, connection, data[offset:])
     except ProtocolError as error:

@@ -359,10 +359,6 @@ class LeaderRole:
         """Resume a session for a client of this server."""
         self.sessions.resume(connection, request, timeout_ms)
 
-    def close_session(self, session_id: int) -> None:
-        """Close a session as if it had expired."""
-        self.sessions.closer.close(session_id)
-
     def on_session_opened(self, session_id: int, timeout_ms: int, proposal: Proposal) -> None:
         """Start tracking the session and record its owner, unless its close has already been proposed."""
         self.sessions.on_opened(session_id, timeout_ms, proposal)

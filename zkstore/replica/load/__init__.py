@@ -3,7 +3,6 @@
 accounting   counts clients exactly and paths by sampling, and keeps the last seconds and each minute of the last hour
 sampling     decides which requests to look at, and finds their paths
 patterns     folds paths that differ only in ids into one pattern
-namespaces   adds the samples up by top-level znode, for metrics
 tables       the bounded tables of one period
 slow_log     the slow requests, and where their time went
 """

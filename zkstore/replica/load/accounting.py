@@ -6,19 +6,21 @@ connection that ends is read at once. Paths are estimated from samples of the re
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from heapq import nlargest
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, final
 
+from zkstore.common.summary import Summary
+from zkstore.model.record import image_end
 from zkstore.model.tree import Tree
 from zkstore.model.watches import Watches
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import WRITES
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.turns import Turns
-from zkstore.replica.load.namespaces import Namespaces
-from zkstore.replica.load.patterns import Patterns, shortened
+from zkstore.replica.load.patterns import PATH_BYTES_MAX, Patterns, shortened
 from zkstore.replica.load.sampling import Part, Sampler, parts_of
 from zkstore.replica.load.slow_log import SlowLog, SlowRequest, describe
 from zkstore.replica.load.tables import COLUMNS, NO_USAGE, SHORT_SESSIONS, Client, Period, Target, Usage, identity_text
@@ -30,6 +32,9 @@ PERIOD_MS: Final = 2_000
 RECENT_MS: Final = 10_000
 MINUTE_MS: Final = 60_000
 MINUTES: Final = 60
+NAMESPACES_MAX: Final = 100
+OTHERS: Final = "/"
+"""The label for all namespaces after the first hundred. No znode can have this name."""
 
 _CONNECTIONS_PER_MS: Final = 3  # With very many connections, periods are longer, so that reading them costs little.
 _CONNECTIONS_PER_SLICE: Final = 128
@@ -60,6 +65,35 @@ class Minute(NamedTuple):
 
     period: Period
     slowest: list[SlowRequest]
+
+
+class Namespaces:
+    """The sampled bytes of reads and writes by namespace, which is a path's first name, for ZooKeeper's metrics."""
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        """Discard all counts, for the `srst` command."""
+        self.read_bytes: dict[str, Summary] = {}
+        self.written_bytes: dict[str, Summary] = {}
+        self._remainder = 0.5  # Summaries count whole operations, so fractions carry over to the next sample.
+
+    def add(self, opcode: int, path: bytes, times: float, size: int, sent: int, records: Mapping[bytes, bytes]) -> None:
+        """Count an operation of a request with `opcode`. `size` and `sent` are its parts of the request and reply."""
+        whole, self._remainder = divmod(self._remainder + times, 1)
+        if not whole:
+            return
+        if opcode in WRITES:
+            by_name = self.written_bytes
+        elif len(path) > PATH_BYTES_MAX:  # It was cut, so its znode cannot be looked up.
+            by_name, size = self.read_bytes, size + sent
+        else:
+            by_name, size = self.read_bytes, len(path) + (image_end(records[path]) if path in records else 0)
+        name = path.removesuffix(b"*")[1:].partition(b"/")[0].decode("utf-8", "replace")
+        if name not in by_name and len(by_name) >= NAMESPACES_MAX:
+            name = OTHERS
+        by_name.setdefault(name, Summary()).add(size, int(whole))
 
 
 @compiled

@@ -477,7 +477,7 @@ def _expire(service: Service, session_id: int) -> None:
         if session_id in replica.by_session:
             replica.by_session[session_id].end("the session expired")
     elif isinstance(role, LeaderRole) and session_id in replica.tree.sessions:
-        role.close_session(session_id)
+        role.sessions.closer.close(session_id)
     else:
         raise KeyError(f"no session {hex_text(session_id)} here that this server could end")
     service.host.batching.seal()
