@@ -228,15 +228,15 @@ def test_requests_that_take_long_end_the_turn(port: tuple[World, Join], step_ns:
     world, join = port
     heavy, light = join(), join()
     first, _ = [client.connection for client in world.port.clients.values()]
-    before = first.received
+    before = first.stats.received
     heavy.sendall(get_data(1, b"/") * 1_000)
     light.sendall(get_data(1, b"/"))
     world.timer.step_ns = step_ns
     world.port.turn(may_wait=False)
-    assert first.received - before in counts
+    assert first.stats.received - before in counts
     assert count_readable([light]) == 1
     world.turn()
-    assert first.received - before == 1_000
+    assert first.stats.received - before == 1_000
 
 
 def test_a_turn_serves_as_many_sockets_as_fit_at_the_speed_of_the_one_before(port: tuple[World, Join]) -> None:
