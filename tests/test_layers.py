@@ -44,6 +44,22 @@ def test_every_package_belongs_to_a_layer() -> None:
     assert packages - {"testing"} <= ranked
 
 
+def test_only_consensus_changes_the_state_of_a_peer() -> None:
+    core = ast.parse((PACKAGE / "consensus/core.py").read_text())
+    methods = [node for node in ast.walk(core) if isinstance(node, ast.FunctionDef)]
+    changers = {"effects", "leave", *(method.name for method in methods if ast.unparse(method.returns) == "None")}
+    places = []
+    for path, module in parsed(PACKAGE):
+        source = (ROOT / path).read_text()
+        if "consensus" in path.parts or not re.search(r"peer\.state|PeerState|Voters", source):
+            continue
+        for node in ast.walk(module):
+            is_change = isinstance(node, ast.Attribute) and (isinstance(node.ctx, ast.Store) or node.attr in changers)
+            if is_change and re.search(r"\bstate\b", ast.unparse(node.value)):
+                places.append(f"{path}:{node.lineno}")
+    assert not places, "add an event to Peer"
+
+
 def test_no_file_imports_a_test_file() -> None:
     imports = re.compile(r"^ *(?:from|import) (?:tests\b|\.)[\w., ]*(?:\([^)]*)?\btest_", re.MULTILINE)
     importers = [path for path in (ROOT / "tests").rglob("*.py") if imports.search(path.read_text())]

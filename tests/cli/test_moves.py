@@ -74,7 +74,7 @@ def test_lead_says_why_it_refuses(ensemble: Ensemble, capsys: Capture) -> None:
     port = admin_ports.port_of(next(each for each in local_servers.running() if each.data_dir == leader.data_dir))
     assert port is not None
     follower.stop()
-    wait_until(lambda: leader.run(lambda service: len(service.member.peer.learners())) == 1)
+    wait_until(lambda: leader.run(lambda service: len(service.member.peer.state.learners())) == 1)
     for words, reason in (
         (["9", leader.address], "there is no server 9; the voters are 1, 2, 3"),
         ([str(number), f"http://{port.address}"], "not allowed"),

@@ -13,6 +13,7 @@ from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership, parse
 from zkstore.consensus.peer import Peer
 from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.state import PeerState
 from zkstore.model import zxid as zxids
 from zkstore.model.txns import ERROR, ErrorTxn
 from zkstore.protocol import message_codec, messages, segment
@@ -160,7 +161,7 @@ class Node:
         self.notes: list[str] = []
         self.stops: list[fx.Stop] = []
         self.confirmed = 0
-        self.peer = Peer(self.settings, self.config, state, self.disk, self.world.now_ms)
+        self.peer = Peer(PeerState(self.settings, self.config, state, self.disk, self.world.now_ms))
         self.is_up = True
         self.peer.start()
         self.world.take(self)
@@ -168,27 +169,27 @@ class Node:
     def propose(self, count: int = 1, **options: object) -> Segment:
         """Propose the next segment as the leader."""
         peer = self.peer
-        point = peer.core.end
+        point = peer.state.end
         first = point[0] + 1
-        if peer.epoch and zxids.epoch_of(point[0]) != peer.epoch:
-            first = zxids.make(peer.epoch, 1)
+        if peer.state.epoch and zxids.epoch_of(point[0]) != peer.state.epoch:
+            first = zxids.make(peer.state.epoch, 1)
         made = make_segment(point, first, count, digest_zxid=self.applied)
         self.learned.append(made.last_zxid)
-        peer.now_ms = self.world.now_ms
+        peer.set_time(self.world.now_ms)
         peer.propose(made, **options)
         self.world.take(self)
         return made
 
     def call(self, name: str, *arguments: object) -> None:
         """Call the named event method."""
-        self.peer.now_ms = self.world.now_ms
+        self.peer.set_time(self.world.now_ms)
         getattr(self.peer, name)(*arguments)
         self.world.take(self)
 
     def hold_disk(self) -> None:
         """Stop the disk, and let the server wait for it, as it does until a disk counts as late."""
         self.is_slow = True
-        self.settings = self.peer.core.settings = self.settings._replace(runs_ahead_of_disk=False)
+        self.settings = self.peer.state.settings = self.settings._replace(runs_ahead_of_disk=False)
 
     def step_disk(self, count: int = 1) -> None:
         """Complete the next queued disk operations."""
@@ -333,14 +334,14 @@ class World:
 
     def take(self, node: Node) -> None:
         """Execute a peer's effects."""
-        while node.is_up and (node.peer.core.effects or (node.pending_disk and not node.is_slow)):
-            effects, node.peer.core.effects = node.peer.core.effects, []
+        while node.is_up and (node.peer.state.effects or (node.pending_disk and not node.is_slow)):
+            effects, node.peer.state.effects = node.peer.state.effects, []
             for effect in effects:
                 self.carry_out(node, effect)
             if not node.is_slow and node.pending_disk:  # `step_disk` would come back here, once for each write.
                 done = node.pending_disk.popleft()
                 node.disk.carry_out(done)
-                node.peer.now_ms = self.now_ms
+                node.peer.set_time(self.now_ms)
                 node.peer.on_disk_done(done)
 
     def carry_out(self, node: Node, effect: Effect) -> None:
@@ -405,9 +406,9 @@ class World:
 
     def leader(self) -> Node:
         """The one established leader of the highest epoch."""
-        leading = [node for node in self.nodes.values() if node.is_up and node.peer.role == messages.LEADING]
+        leading = [node for node in self.nodes.values() if node.is_up and node.peer.state.role == messages.LEADING]
         assert leading, "nobody leads"
-        return max(leading, key=lambda node: node.peer.epoch)
+        return max(leading, key=lambda node: node.peer.state.epoch)
 
     def check_agreement(self) -> None:
         """Assert that all running servers serve, with the same log and commit point, and that none has stopped."""
@@ -415,7 +416,7 @@ class World:
         for node in self.nodes.values():
             if node.is_up:
                 assert not node.stops, node.stops
-                assert node.peer.role != messages.LOOKING, f"server {node.server_id} looks"
+                assert node.peer.state.role != messages.LOOKING, f"server {node.server_id} looks"
                 assert node.applied == leader.applied, f"server {node.server_id}"
                 assert node.disk.end == leader.disk.end, f"server {node.server_id}"
 

@@ -48,7 +48,7 @@ def crash(world: World, *server_ids: int) -> None:
 
 
 def leaders(world: World) -> list[int]:
-    return [node.server_id for node in world.nodes.values() if node.is_up and node.peer.role == LEADING]
+    return [node.server_id for node in world.nodes.values() if node.is_up and node.peer.state.role == LEADING]
 
 
 # --- founding -------------------------------------------------------------------------------------
@@ -127,7 +127,7 @@ def test_data_begins_an_ensemble_without_any_founder(restored: tuple[int, ...]) 
     for server_id in restored:
         world[server_id].disk.start = (5, 77)
     world.start(1, 2)
-    world[1].peer.core.abilities = world[2].peer.core.abilities = dict.fromkeys((1, 2), DEFAULT_SUPPORT)
+    world[1].peer.state.abilities = world[2].peer.state.abilities = dict.fromkeys((1, 2), DEFAULT_SUPPORT)
     world.run(6_000)
     world.check_agreement()
     assert world[2].disk.end == (5, 77)
@@ -181,11 +181,11 @@ def test_a_wiped_server_is_synchronised_and_votes_after_the_next_commit() -> Non
     world.start(1)
     world.run(200)
     assert fx.ProposeNoop() in world[3].story, "on an idle leader, something is to be proposed"
-    [learner] = [learner for learner in world[3].peer.learners() if learner.server_id == 1]
+    [learner] = [learner for learner in world[3].peer.state.learners() if learner.server_id == 1]
     assert learner.is_up_to_date and not learner.is_enrolled
     world.leader().propose()
     world.run()
-    assert world[1].disk.enrolment == ENROLLED and world[1].peer.core.is_enrolled
+    assert world[1].disk.enrolment == ENROLLED and world[1].peer.state.is_enrolled
     crash(world, 2)
     world.leader().propose()
     world.run()
@@ -264,12 +264,12 @@ def test_new_servers_begin_nothing_beside_an_ensemble_that_has_yet_to_let_them_i
     world = make_world(1, 2, 3, 4, 5)
     world.start(3, 4, 5)
     for server_id in (3, 4, 5):
-        world[server_id].peer.core.established_peers = {1, 2}
+        world[server_id].peer.state.established_peers = {1, 2}
     world.run(LONG_MS)
     assert leaders(world) == []
     assert any("because servers 1, 2 already have one" in str(one) for one in world[5].story)
     for server_id in (3, 4, 5):
-        world[server_id].peer.core.established_peers = set()
+        world[server_id].peer.state.established_peers = set()
     world.run(LONG_MS)
     assert leaders(world) == [5], "the old ones are gone"
 

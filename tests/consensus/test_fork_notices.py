@@ -79,7 +79,7 @@ class Meeting(World):
             self._shake_hands()
             self.run(100, 100)
             for node in self.nodes.values():
-                if node.is_up and node.peer.forks.gives_way_to is not None:
+                if node.is_up and node.peer.state.forked.gives_way_to is not None:
                     self.given_way.append(node.server_id)
                     self.crash(node.server_id)
                     node.disk, node.settings = Disk(), node.settings._replace(is_founder=False)
@@ -92,27 +92,27 @@ class Meeting(World):
                 each for each in running if each is not node and World._reaches(self, node.server_id, each.server_id)
             ]
             foreign = {each.server_id for each in others if self._are_foreign(node.server_id, each.server_id)}
-            node.peer.core.established_peers = foreign
-            node.peer.possible_peers = {each.server_id for each in others} - foreign
-            node.peer.core.abilities = {each.server_id: each.settings.ability for each in others}
+            node.peer.state.established_peers = foreign
+            node.peer.set_peers(possible={each.server_id for each in others} - foreign, established=set())
+            node.peer.set_abilities({each.server_id: each.settings.ability for each in others})
             node.peer.set_foreign_peers(foreign)
             for each in foreign:
-                node.call("on_foreign_lineage", each, self[each].peer.lineage_for_foreign(node.server_id))
+                node.call("on_foreign_lineage", each, self[each].peer.state.lineage_for_foreign(node.server_id))
             stored = self[OLD].config if holds(node, self.data) else members(*self.nodes, version=make(1, 0))
-            if node.applied and stored.version > node.peer.config.version:
+            if node.applied and stored.version > node.peer.state.config.version:
                 node.call("config_committed", stored)
 
     def write(self) -> None:
         """Propose a client's write at the leader of the new ensemble, if there is one."""
         for node in self.new:
             if node.is_up and node.peer.can_propose and not holds(node, self.data):
-                end = node.peer.core.end
-                made = a_segment(end, max(end[0] + 1, make(node.peer.epoch, 1)), WRITE)
+                end = node.peer.state.end
+                made = a_segment(end, max(end[0] + 1, make(node.peer.state.epoch, 1)), WRITE)
                 self.written.append((made.last_zxid, made.crc))
                 self._propose(node, made)
 
     def serving(self) -> list[Node]:
-        return [node for node in self.nodes.values() if node.is_up and node.peer.role != LOOKING]
+        return [node for node in self.nodes.values() if node.is_up and node.peer.state.role != LOOKING]
 
     def all_serve_the_data(self) -> bool:
         return len(self.serving()) == len(self.nodes) and all(holds(node, self.data) for node in self.serving())
@@ -139,10 +139,10 @@ def test_the_next_epoch_is_above_all_that_clients_of_the_empty_ensemble_have_see
     for _ in range(6):
         world.leader().call("hand_over")
         world.go(1_000)
-    empty_epoch = world.leader().peer.epoch
+    empty_epoch = world.leader().peer.state.epoch
     world.start(OLD)
     world.go(10_000)
-    assert world.all_serve_the_data() and world.leader().peer.epoch > empty_epoch > 5
+    assert world.all_serve_the_data() and world.leader().peer.state.epoch > empty_epoch > 5
 
 
 @pytest.mark.parametrize("past", PASTS)

@@ -15,11 +15,11 @@ SYNC_MS, TICK_MS = 10_000, 2_000
 
 
 def roles(world: World) -> list[int]:
-    return [node.peer.role for node in world.nodes.values()]
+    return [node.peer.state.role for node in world.nodes.values()]
 
 
 def in_sync(world: World) -> set[int]:
-    return {learner.server_id for learner in world.leader().peer.learners() if learner.is_up_to_date}
+    return {learner.server_id for learner in world.leader().peer.state.learners() if learner.is_up_to_date}
 
 
 def stall_leader(world: World, leader: int = 3) -> None:
@@ -27,7 +27,7 @@ def stall_leader(world: World, leader: int = 3) -> None:
     world.held = [messages.Ack]
     world[leader].propose()
     world.run(SYNC_MS)
-    assert world[leader].peer.role == LEADING
+    assert world[leader].peer.state.role == LEADING
     world.run(TICK_MS + 100)
     world.held = []
     assert "nothing was committed" in warnings(world[leader])[0]
@@ -38,13 +38,13 @@ def test_a_follower_whose_disk_hangs_counts_as_missing_until_it_has_caught_up() 
     world[1].is_slow = True
     world[3].propose()
     world.run(SYNC_MS - 100)
-    assert (in_sync(world), world[1].peer.stall()) == ({1, 2}, None)
+    assert (in_sync(world), world[1].peer.state.stall()) == ({1, 2}, None)
     world.run(2 * SYNC_MS)
-    assert (in_sync(world), world[1].peer.role) == ({2}, LOOKING)
-    assert world[1].peer.stall() == (StallKind.DISK, 3 * SYNC_MS - 100)
-    assert len(warnings(world[1])) == 1 and not world[1].peer.expects_leader
+    assert (in_sync(world), world[1].peer.state.role) == ({2}, LOOKING)
+    assert world[1].peer.state.stall() == (StallKind.DISK, 3 * SYNC_MS - 100)
+    assert len(warnings(world[1])) == 1 and not world[1].peer.state.expects_leader
     recover(world, world[1])
-    assert (in_sync(world), world[1].peer.stall()) == ({1, 2}, None)
+    assert (in_sync(world), world[1].peer.state.stall()) == ({1, 2}, None)
 
 
 def test_a_follower_that_stores_too_slowly_is_dropped_and_the_leader_says_so() -> None:
@@ -53,7 +53,7 @@ def test_a_follower_that_stores_too_slowly_is_dropped_and_the_leader_says_so() -
     for _ in range(14):
         write(world, 1_000)
         world[1].step_disk()
-    assert (in_sync(world), world[1].peer.role) == ({2}, LOOKING)
+    assert (in_sync(world), world[1].peer.state.role) == ({2}, LOOKING)
     assert "server 1 is 12000 ms behind" in warnings(world[3])[0]
     recover(world, world[1])
 
@@ -61,9 +61,9 @@ def test_a_follower_that_stores_too_slowly_is_dropped_and_the_leader_says_so() -
 def test_a_leader_that_commits_nothing_steps_down_and_others_are_preferred_from_then_on() -> None:
     world = ensemble()
     stall_leader(world)
-    assert world[3].peer.stall().kind is StallKind.NO_COMMITS
+    assert world[3].peer.state.stall().kind is StallKind.NO_COMMITS
     world.run(500)
-    assert (roles(world), world[3].peer.stall()) == ([FOLLOWING, LEADING, FOLLOWING], None)
+    assert (roles(world), world[3].peer.state.stall()) == ([FOLLOWING, LEADING, FOLLOWING], None)
     world.crash(2)
     world.run(500)
     assert world.leader() is world[1]
@@ -95,7 +95,7 @@ def test_a_message_that_takes_longer_than_the_timeout_ends_no_link() -> None:
         for server_id, link in [end for end in world.ends if end[0] != 3]:
             world[server_id].call("on_partial_message", link)
         world.run(1_000)
-    assert (world.leader().peer.epoch, in_sync(world)) == (1, {1, 2})
+    assert (world.leader().peer.state.epoch, in_sync(world)) == (1, {1, 2})
 
 
 @pytest.mark.parametrize(("stuck", "leader"), [([{1}], 3), ([{1}, {1}], 3), ([{1}, {2}], 2), ([{1, 2}], 2)])

@@ -18,7 +18,7 @@ def ms_to_replace_leader(world: World) -> int:
     world.deliver()
     world.mute(old.server_id)
     while any(
-        node.peer.role == LOOKING or node.peer.epoch == old.peer.epoch
+        node.peer.state.role == LOOKING or node.peer.state.epoch == old.peer.state.epoch
         for node in world.nodes.values()
         if node is not old
     ):
@@ -71,4 +71,4 @@ def test_the_first_election_ends_if_each_write_fits_the_limits(init_limit: int, 
             node.step_disk()
     world.run(100)
     world.check_agreement()
-    assert world.leader().peer.epoch == 2
+    assert world.leader().peer.state.epoch == 2

@@ -72,7 +72,7 @@ class Host(harness.Node):
         self.is_up = True
         self.member = Member(self.settings, self.config, state, self.disk, replica, tail)
         self.peer = self.member.peer
-        self.peer.core.abilities = self.world.abilities
+        self.peer.set_abilities(self.world.abilities)
         self.call("start")
 
     @property

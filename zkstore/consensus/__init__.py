@@ -5,7 +5,7 @@ out. The owner, which is the server or the simulator, provides the clock, the ne
 
 `zkstore manual consensus` describes the protocol: what is on disk before each message, and where it departs from Zab.
 
-Start with `effects`. Then read `peer`, the interface, `roles`, `core`, the state that outlives roles, and `election`.
+Start with `effects`. Then read `peer`, which takes the events, its `state` with the shared `core`, and `election`.
 The two sides of an epoch are in `leading` and `learning`. Members and their votes are in `membership`, `quorums`,
 `reconfiguration` and `enrolment`. `lineage` and `forks` keep out histories that went on elsewhere. `progress` and
 `suspicion` replace servers that are useless or silent, by the `evidence`, and `reasons` lists why a role can end.

@@ -40,12 +40,11 @@ from zkstore.consensus.effects import (
 from zkstore.consensus.evidence import Evidence
 from zkstore.consensus.forks import EPOCH_GAP_MAX, ForkedPeers
 from zkstore.consensus.log_reader import BEGINNING, LogPosition, SegmentChain
-from zkstore.consensus.membership import Membership, PeerAddress
+from zkstore.consensus.membership import Membership
 from zkstore.consensus.progress import StallKind
 from zkstore.consensus.reasons import Reason, Verdict
 from zkstore.consensus.settings import LATE_DISK_MS, DurableState, PeerSettings
-from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
-from zkstore.model.zxid import counter_of, epoch_of
+from zkstore.model.zxid import counter_of
 from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import new_tuple
 from zkstore.protocol.messages import ENROLLED, FRESH, LEARNING, Lineage, LinkMessage
@@ -73,11 +72,11 @@ class Core:
         given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
         leaving, verdict: Those of the `Reason` to end the role after the current event. `leaving` is None without one.
         first_choice: The server to vote for first in the next election.
-        znode_count: The size of the tree, set by the owner. It decides whether a learner gets txns or a snapshot.
-        is_memory_tight: Whether the server is at its memory limit, set by the owner. It then keeps no backlog.
+        znode_count: The size of the tree. It decides whether a learner gets txns or a snapshot.
+        is_memory_tight: Whether the server is at its memory limit. It then keeps no backlog.
         slow_disk_handovers: How often this server has handed over its leadership because of its disk.
-        established_peers: The other servers that belong to an ensemble, set by the owner. They prevent founding one.
-        abilities: The protocol versions of the other servers by id, set by the owner.
+        established_peers: The other servers that belong to an ensemble. They prevent founding one.
+        abilities: The protocol versions of the other servers by id.
         epoch_starts: The lineage of the log, including the disk queue.
         forked: The servers whose history has forked from this one.
         highest_promise: The next epoch that this server leads has to be above this one, which others may have used.
@@ -507,18 +506,6 @@ class Core:
         ):
             self.local_members = None
 
-    def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
-        """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
-        if not self.config.version:
-            self.config = with_addresses(self.config, self.server_id, addresses)
-        mine = self.config.by_id.get(self.server_id)
-        if self.local_members is None and mine is not None and not has_routable_address(mine):
-            self.local_members = self.config  # Peers can now reach this server, so its line must be corrected.
-        if self.local_members is not None:
-            self.local_members = with_addresses(self.local_members, self.server_id, addresses)
-            if self.config.version and self.config.has_same_members(self.local_members):
-                self.local_members = None
-
     def version_with(self, server_id: int) -> int:
         """Return the highest protocol version that both this server and the given one are known to speak."""
         own_versions, ability = self.settings.ability.versions, self.abilities.get(server_id)
@@ -549,10 +536,6 @@ class Core:
     def local_members_crc(self) -> int:
         """The CRC of the locally configured members, for a Join; 0 if there are none."""
         return self.local_members.members_crc if self.local_members is not None else 0
-
-    def epoch_of_log(self) -> int:
-        """Return the epoch of the last segment on disk."""
-        return epoch_of(self.durable[0])
 
 
 use_compiled(__name__)

@@ -1,379 +1,328 @@
 """One server's consensus state machine, like ZooKeeper's QuorumPeer. It elects a leader, then leads or follows.
 
-This is the package's interface. Events are method calls, and the owner takes the `effects` after each one. Behind it,
-`core` has the state that all roles share, and `roles` changes between them.
+    looking     wait until the disk queue is empty, then run an election
+    leading     `leading.leader.Leader`, on the elected server
+    following   `learning.learner.Learner`, on all other servers, including observers
+
+Each event goes to the current role, and `_advance` then changes the role if needed. A role ends as soon as anything
+puts it in doubt, and the server starts looking again. Only what a role wrote to disk outlives it. While a slow disk
+keeps a server from voting, or the server abstains, it follows any leader that the others establish.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence, Set
-from typing import Final, NamedTuple, final
+from typing import final
 
-from zkstore.common.summary import Summary
-from zkstore.consensus import lineage, local_config
-from zkstore.consensus.core import Core
-from zkstore.consensus.effects import DiskEffect, Effect, RowSlices
+from zkstore import limits
+from zkstore.consensus.effects import DiskEffect, Effect, Gossip, Look, Notify, RowSlices
+from zkstore.consensus.election import FastLeaderElection
 from zkstore.consensus.fork_notices import ForkNotices
-from zkstore.consensus.forks import ForkedPeer, ForkedPeers
+from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.leading.learner_handler import Claims
-from zkstore.consensus.learning.catch_up import Received
-from zkstore.consensus.local_config import Addresses
-from zkstore.consensus.log_reader import SegmentChain
-from zkstore.consensus.membership import Membership, ServerLine
-from zkstore.consensus.progress import CatchUp, Stall, StallKind
-from zkstore.consensus.reasons import Reason
-from zkstore.consensus.roles import Roles
-from zkstore.consensus.settings import DurableState, PeerSettings
+from zkstore.consensus.learning.learner import Learner
+from zkstore.consensus.membership import Membership, PeerAddress
+from zkstore.consensus.progress import Abstention
+from zkstore.consensus.reasons import Reason, Verdict
+from zkstore.consensus.settings import RETRY_MS, SLOW_DISK_MS
+from zkstore.consensus.state import PeerState
+from zkstore.consensus.suspicion import Suspicion
+from zkstore.consensus.wildcard_hosts import has_routable_address, with_addresses
+from zkstore.model.zxid import epoch_of
 from zkstore.native import compiled, use_compiled
-from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING, LOST, OBSERVING, Lineage, LinkMessage, Vote
+from zkstore.protocol.messages import (
+    LEADING,
+    LOOKING,
+    REFUSAL,
+    Join,
+    LeaseMessage,
+    Lineage,
+    LinkMessage,
+    Refusal,
+    Vote,
+)
 from zkstore.protocol.segment import Segment
-
-_HANDSHAKE_STARTS_MAX: Final = 24
-
-
-class LearnerStatus(NamedTuple):
-    """A leader's view of one learner.
-
-    A learner that is not enrolled may have lost its promises and does not count (see `enrolment`). `local_members_crc`
-    comes from its Join, `acks_ms` holds its acknowledgement latencies, and `latency_ms` is the current one.
-    `ping_wait_ms` is the age of the oldest Ping that it has not echoed.
-    """
-
-    server_id: int
-    link: int
-    votes: bool
-    is_up_to_date: bool
-    acked_zxid: int
-    silent_ms: int
-    is_enrolled: bool = True
-    local_members_crc: int = 0
-    acks_ms: Summary | None = None
-    latency_ms: int = 0
-    ping_wait_ms: int = 0
+from zkstore.protocol.versions import VersionSupport
 
 
 @compiled
 @final
 class Peer:
-    """One server's election and the role that follows it. All calls are cheap, and none blocks.
+    """The package's interface. Events are method calls, which never block, and `state` is there to be read.
 
-    The owner sets `now_ms` from the running clock before each call, and calls `tick` by `next_due_ms`. The state
+    The owner calls `set_time` before each event, `take_effects` after it, and `tick` by `next_due_ms`. The state
     machine must start with the log after `DurableState.committed_zxid` already learned, because no effect reports it.
 
     Outgoing links get negative numbers, counting down. Links passed to `on_accepted` need unique positive numbers.
-
-    Attributes:
-        core: The state that outlives roles. The owner reads it, and sets only the attributes that say so.
-        time_ms: The wall clock, set by the owner before `tick`.
-        possible_peers: The servers that have neither failed a dial nor been refused, set by the owner.
     """
 
-    __slots__ = ("_fork_notices", "_roles", "core", "possible_peers", "settings", "time_ms")
+    __slots__ = (
+        "_abstention", "_announced_ms", "_config_changes", "_election", "_failures", "_first_choice", "_fork_notices",
+        "_gone", "_has_left_epoch_0", "_is_started", "_last_leader", "_new_leader", "_next_link", "_possible_peers",
+        "_retry_at_ms", "_started_ms", "_suspicion", "_waiting", "state",
+    )  # fmt: skip
 
-    def __init__(
-        self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, now_ms: int
-    ) -> None:
-        self.settings = settings
-        self.time_ms = 0
-        self.possible_peers: Set[int] = frozenset()
-        self.core = Core(settings, config, state, history, now_ms)
-        self._roles = Roles(self.core)
-        self._fork_notices = ForkNotices(self.core, self._roles)
-
-    # --- state ------------------------------------------------------------------------------------
+    def __init__(self, state: PeerState) -> None:
+        self.state = state
+        self._election = FastLeaderElection(state.server_id, state.settings.election)
+        self._election.configure(state.config)
+        self._config_changes = 0
+        self._is_started = False
+        self._has_left_epoch_0 = False
+        self._next_link = -1
+        self._waiting: dict[int, tuple[int, Join | None]] = {}
+        self._possible_peers: Set[int] = frozenset()
+        self._failures = 0
+        self._retry_at_ms = self._started_ms = state.now_ms
+        self._first_choice: int | None = None
+        self._last_leader: int | None = None
+        self._gone: frozenset[int] = frozenset()
+        self._new_leader: Vote | None = None  # the announcement of a leader that this server does not follow yet
+        self._announced_ms: dict[int, int] = {}  # when each member that is not in sync last got the leader's vote
+        self._abstention = Abstention(state.settings)
+        self._suspicion = Suspicion(state, self._election)
+        self._fork_notices = ForkNotices(state, self._election)
 
     @compiled
     def take_effects(self) -> Sequence[Effect]:
         """Remove and return the pending effects, in order."""
-        effects = self.core.effects
+        effects = self.state.effects
         if not effects:
             return ()
-        self.core.effects = []
+        self.state.effects = []
         return effects
-
-    @property
-    def now_ms(self) -> int:
-        """The current time, set by the owner."""
-        return self.core.now_ms
-
-    @now_ms.setter
-    def now_ms(self, now_ms: int) -> None:
-        self.set_time(now_ms)
-
-    @compiled
-    def set_time(self, now_ms: int) -> None:
-        """Set `now_ms`. Every turn does that, and a setter cannot be compiled."""
-        self.core.now_ms = now_ms
-
-    @property
-    @compiled
-    def role(self) -> int:
-        """LEADING, FOLLOWING or OBSERVING once `Lead` or `Follow` has been emitted, and LOOKING otherwise."""
-        if not self._roles.is_established:
-            return LOOKING
-        if self._roles.leader is not None:
-            return LEADING
-        return FOLLOWING if self.core.is_voter(self.settings.server_id) else OBSERVING
-
-    @property
-    def is_catching_up(self) -> bool:
-        """Whether this server is catching up with a leader. Meanwhile `config` may be long out of date."""
-        return self._roles.is_catching_up
-
-    @property
-    def epoch(self) -> int:
-        """The current leader's epoch if it is known, else the last adopted epoch."""
-        return self._roles.epoch
-
-    @property
-    def leader_id(self) -> int | None:
-        """The server that this one follows or is trying to follow, or its own id if it leads."""
-        return self._roles.leader_id
-
-    @property
-    def has_lost_data(self) -> bool:
-        """Whether this server's data was corrupt and set aside, and has not been replaced yet."""
-        return self.core.enrolment == LOST
-
-    @property
-    def logged_zxid(self) -> int:
-        """The end of the log on disk."""
-        return self.core.durable[0]
-
-    @property
-    def committed_starts(self) -> lineage.EpochStarts:
-        """The part of the log's lineage that can no longer change. The owner stores it for `lineage.recover`."""
-        return lineage.up_to(self.core.epoch_starts, min(self.core.committed_zxid, self.logged_zxid))
-
-    @property
-    def forked_peers(self) -> Mapping[int, ForkedPeer]:
-        """The servers whose history has forked from this one, by id."""
-        return self.core.forked.by_id
-
-    @property
-    def forks(self) -> ForkedPeers:
-        """All that this server knows of forks. The owner sets its `source`."""
-        return self.core.forked
-
-    @property
-    def config(self) -> Membership:
-        """The configuration that is known to be committed."""
-        return self.core.config
-
-    @property
-    def leaderless_ms(self) -> int:
-        """How long this server has not heard from a leader, or as the leader from a quorum, as of the last tick."""
-        return self.now_ms - self.core.evidence.led_ms
-
-    @property
-    def is_left_behind(self) -> bool:
-        """Whether this server's last leader has gone on without it, while it could not vote."""
-        return self._roles.is_left_behind
-
-    @property
-    def is_lagging(self) -> bool:
-        """Whether this server has lost its role because it has fallen behind."""
-        return self.core.last_stall is not None and self.core.last_stall[0] is StallKind.LAG
-
-    @property
-    def pending_config(self) -> Membership | None:
-        """The configuration that is logged but not known to be committed, if any."""
-        return self.core.pending[1] if self.core.pending else None
-
-    @property
-    def required_version(self) -> int:
-        """The version that a joining server must speak: the ensemble's, or the one that it is switching to."""
-        return max(config.ensemble_version for config in (self.config, self.pending_config) if config is not None)
-
-    @property
-    def addresses(self) -> Addresses:
-        """The addresses at which this server dials its peers."""
-        return local_config.addresses(self.core.local_members, self.config, self.pending_config)
-
-    @property
-    def own_line(self) -> ServerLine | None:
-        """The `server.N` line that determines where this server listens, or None if it is not a member."""
-        return local_config.line_of(self.settings.server_id, self.core.local_members, self.config)
-
-    @property
-    @compiled
-    def can_propose(self) -> bool:
-        """Whether `propose` may be called now."""
-        return self._roles.leader is not None and not self.core.is_stopped and self._roles.leader.can_propose
-
-    @property
-    def is_read_only(self) -> bool:
-        """Whether this server leads but cannot propose, because its disk has no space to record the epoch."""
-        return self._roles.leader is not None and self._roles.leader.is_read_only
-
-    @property
-    def in_flight_count(self) -> int:
-        """Segments proposed and not yet applied."""
-        return len(self._roles.leader.broadcast.in_flight) if self._roles.leader is not None else 0
-
-    def stall(self) -> Stall | None:
-        """Return the lack of progress that keeps this server from doing its part, if any."""
-        core = self.core
-        if core.is_disk_hung:
-            return Stall(StallKind.DISK, core.disk_wait_ms)
-        return None if core.last_stall is None else Stall(core.last_stall[0], core.now_ms - core.last_stall[1])
-
-    def caught_up(self) -> Received | None:
-        """Return what this server has needed to catch up, if it is a learner."""
-        return None if self._roles.learner is None else self._roles.learner.caught_up()
-
-    def catch_up(self) -> CatchUp | None:
-        """Return how far this server has got, if it is catching up with a leader."""
-        return None if self._roles.learner is None else self._roles.learner.catch_up()
-
-    @property
-    def commit_age_ms(self) -> int | None:
-        """How long ago this server has last committed a txn, or None unless it leads."""
-        return None if self._roles.leader is None else self._roles.leader.commit_age_ms
-
-    @property
-    def needed_zxid(self) -> int | None:
-        """The zxid after which a learner needs this server's log, or None. The owner should not purge that part."""
-        return None if self._roles.leader is None else self._roles.leader.needed_zxid
-
-    @property
-    def is_handing_over(self) -> bool:
-        """Whether this server leads, and has stopped proposing for a handover."""
-        return self._roles.leader is not None and self._roles.leader.is_handing_over
-
-    @property
-    def takes_part(self) -> bool:
-        """Whether this server takes part in consensus: it is not shutting down, and its disk accepts writes."""
-        return self._roles.takes_part
-
-    @property
-    def expects_leader(self) -> bool:
-        """Whether this server could follow a new leader at once."""
-        return self._roles.expects_leader
 
     @property
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called, or None if no timer is running."""
-        return self._roles.next_due_ms
+        state, role = self.state, self.state.leader or self.state.learner
+        is_settled = state.is_established and state.is_disk_idle and state.committed_zxid >= state.end[0]
+        is_led = state.settings.is_standalone or state.now_ms - state.evidence.led_ms < state.settings.suspicion_ms
+        retries = role is None and not (state.is_electing or state.forked.must_wait or self._is_out)
+        dues = (
+            None if is_settled and is_led else state.now_ms + state.settings.poll_ms,
+            self._election.next_due_ms if state.is_electing else None,
+            self._retry_at_ms if retries else None,
+            role.next_due_ms if role is not None else None,
+            self._suspicion.due_ms(state.learner),
+        )
+        return min((due for due in dues if due is not None), default=None)
 
-    def learners(self) -> list[LearnerStatus]:
-        """Return the status of each learner, or an empty list if this server does not lead."""
-        if self._roles.leader is None:
-            return []
-        return [
-            LearnerStatus(
-                handle.server_id,
-                handle.link,
-                self.core.is_voter(handle.server_id),
-                handle.is_up_to_date,
-                handle.acked_zxid,
-                self.now_ms - self.core.evidence.link_heard_ms[handle.link],
-                handle.is_enrolled,
-                handle.join.local_members_crc if handle.join is not None else 0,
-                handle.acks_ms,
-                handle.latency_ms(self.now_ms),
-                self.now_ms - handle.pings_ms[0][1] if handle.pings_ms else 0,
-            )
-            for handle in self._roles.leader.handlers()
-        ]
+    @property
+    def _is_out(self) -> bool:
+        """Whether this server will certainly not lead soon."""
+        return self.state.is_disk_hung or self._abstention.lasts(self.state.now_ms)
 
-    # --- network, disk and clock events -----------------------------------------------------------
+    # --- facts that only the owner knows ------------------------------------------------------------
 
-    def start(self) -> None:
-        """Validate the state read from disk, and start looking for a leader."""
-        self._roles.start()
+    @compiled
+    def set_time(self, now_ms: int) -> None:
+        """Set the running clock. Call this before each event."""
+        self.state.now_ms = now_ms
 
-    def tick(self) -> None:
-        """Run the timers that are due at `now_ms`."""
-        core = self.core
-        if core.is_stopped or not self._roles.is_started:
-            return
-        if self._roles.is_established:
-            core.forked.served_ms = self.time_ms
-        else:
-            self._roles.force_local_members()
-        self._fork_notices.tick(self.possible_peers)
-        core.report_committed()  # The disk may have become late.
-        self._roles.tick(self.possible_peers)
+    def set_tree_size(self, znode_count: int, *, is_memory_tight: bool) -> None:
+        """Record the size of the tree, and whether the server is at its memory limit."""
+        self.state.znode_count, self.state.is_memory_tight = znode_count, is_memory_tight
 
-    def on_paused(self, paused_ms: int) -> None:
-        """Report that the clock has just stopped for this long. The other servers' clocks have not."""
-        if (role := self._roles.leader or self._roles.learner) is not None:
-            self._roles.suspicion.note_contact(role)
-        if self._roles.leader is not None:
-            self._roles.leader.heartbeats.due_ms = self.now_ms
-        self.core.evidence.on_paused(paused_ms, self.now_ms)
+    def set_abilities(self, abilities: Mapping[int, VersionSupport]) -> None:
+        """Read the other servers' protocol versions from this mapping, which the owner keeps up to date."""
+        self.state.abilities = abilities
+
+    def set_peers(self, *, possible: Set[int], established: Set[int]) -> None:
+        """Record the servers that have neither failed a dial nor been refused, and those that belong to an ensemble."""
+        self._possible_peers, self.state.established_peers = possible, established
+
+    def set_diff_source(self, source: tuple[str, ...]) -> None:
+        """Record how an operator reads this server's data. Forked servers quote it in their advice."""
+        self.state.forked.source = source
+
+    def set_own_addresses(self, addresses: tuple[PeerAddress, ...]) -> None:
+        """Record the addresses at which peers reach this server, where its own `server.N` line lacks them."""
+        state = self.state
+        if not state.config.version:
+            state.config = with_addresses(state.config, state.server_id, addresses)
+        mine = state.config.by_id.get(state.server_id)
+        if state.local_members is None and mine is not None and not has_routable_address(mine):
+            state.local_members = state.config  # Peers can now reach this server, so its line must be corrected.
+        if state.local_members is not None:
+            state.local_members = with_addresses(state.local_members, state.server_id, addresses)
+            if state.config.version and state.config.has_same_members(state.local_members):
+                state.local_members = None
 
     def set_foreign_peers(self, server_ids: Set[int]) -> None:
         """Record the servers that the handshake refuses, because they belong to another ensemble."""
-        core, named = self.core, self.core.local_members
-        is_alone = core.voters == {core.server_id}
-        core.forked.is_outnumbered = is_alone and named is not None and named.has_quorum(server_ids)
+        state, named = self.state, self.state.local_members
+        is_alone = state.voters == {state.server_id}
+        state.forked.is_outnumbered = is_alone and named is not None and named.has_quorum(server_ids)
 
-    def lineage_for_foreign(self, server_id: int) -> Lineage:
-        """Return the lineage for the handshake with a member of another ensemble."""
-        own = self.core.forked.addressed(self.core.lineage, server_id)
-        return own._replace(starts=own.starts[-_HANDSHAKE_STARTS_MAX:])
+    # --- network, disk and clock events -------------------------------------------------------------
+
+    def start(self) -> None:
+        """Validate the state read from disk, and start looking for a leader."""
+        state = self.state
+        self._is_started = True
+        self._started_ms = state.leaderless_since_ms = state.now_ms
+        if state.adopted_epoch > state.promised_epoch:
+            state.stop(
+                "I2", state.end[0], f"epoch {state.adopted_epoch} is adopted, but only {state.promised_epoch} promised"
+            )
+        elif state.committed_zxid > state.end[0]:
+            state.stop("I16", state.committed_zxid, f"the log ends at {state.end[0]:#x}, before what is committed")
+        state.effects.append(Look("the server is starting"))
+        self._advance()
+
+    def tick(self, time_ms: int = 0) -> None:
+        """Run the timers that are due. `time_ms` is the wall clock."""
+        state = self.state
+        if state.is_stopped or not self._is_started:
+            return
+        if state.is_established:
+            state.forked.served_ms = time_ms
+        else:
+            self._force_local_members()
+        self._fork_notices.tick(self._possible_peers)
+        state.report_committed()  # The disk may have become late.
+        if state.leader is not None:
+            state.leader.tick()
+            self._announce_leadership(state.leader)
+        elif state.learner is not None:
+            state.learner.tick()
+        elif state.is_electing:
+            self._election.tick(state.now_ms, self._awaited_voters())
+        self._suspicion.check(state.leader or state.learner, self._new_leader)
+        for link, (since_ms, _) in list(self._waiting.items()):
+            if state.now_ms - since_ms >= state.settings.init_ms or self._is_out:
+                del self._waiting[link]
+                state.close_link(link, f"server {state.server_id} has no leader yet")
+        self._advance()
+
+    def on_paused(self, paused_ms: int) -> None:
+        """Report that the clock has just stopped for this long. The other servers' clocks have not."""
+        if (role := self.state.leader or self.state.learner) is not None:
+            self._suspicion.note_contact(role)
+        if self.state.leader is not None:
+            self.state.leader.heartbeats.due_ms = self.state.now_ms
+        self.state.evidence.on_paused(paused_ms, self.state.now_ms)
 
     def on_foreign_lineage(self, server_id: int, other: Lineage) -> None:
         """Take the lineage from such a handshake. It decides nothing, but shows what each side holds alone."""
-        core, own = self.core, self.lineage_for_foreign(server_id)
-        core.forked.compare(server_id, own, other, core.now_ms, leads=False, is_foreign=True)
-        core.count_own_writes()
+        state, own = self.state, self.state.lineage_for_foreign(server_id)
+        state.forked.compare(server_id, own, other, state.now_ms, leads=False, is_foreign=True)
+        state.count_own_writes()
 
     def on_vote(self, vote: Vote) -> None:
         """Process a vote from another server."""
-        core = self.core
-        if core.is_stopped:
+        state = self.state
+        if state.is_stopped:
             return
-        is_established = vote.state == LEADING and vote.sender == vote.leader != core.server_id and not vote.last_zxid
-        if self._fork_notices.is_of_fork(vote, leads=is_established):
-            self._roles.advance()
+        leads = vote.state == LEADING and vote.sender == vote.leader != state.server_id and not vote.last_zxid
+        if self._fork_notices.is_of_fork(vote, leads=leads):
+            self._advance()
             return
-        self._roles.on_vote(vote, leads=is_established)
+        if state.learner is not None:
+            state.learner.on_vote(vote, leads=leads)
+        if vote.sender == self._last_leader and vote.state == LOOKING and vote.adopted_epoch < 0:
+            state.evidence.failed_leader = vote.sender  # It abstains.
+        vote = vote._replace(lineage=None)
+        if leads and vote.adopted_epoch > state.epoch and state.is_voter(vote.sender):
+            self._new_leader = vote
+            self._abstention.end()
+        if leads and state.is_looking and not state.is_electing:
+            state.is_left_behind = vote.adopted_epoch == state.epoch
+        self._suspicion.on_vote(vote)
+        self._suspicion.check(state.leader or state.learner, self._new_leader)
+        is_in_doubt = state.is_established and self._suspicion.suspects(state.learner)
+        if is_in_doubt or (state.is_looking and not state.is_electing):
+            self._advance()
+            return  # The server does not reply, because its last vote is out of date.
+        wrong = self._election.receive_vote(vote, state.now_ms)
+        if wrong is not None:
+            state.log(wrong)
+        if not state.is_looking:
+            futile = self._election.failure_reason()
+            if futile is not None:
+                state.leave(Reason.ELECTION_FAILED, futile)
+        self._advance()
 
     def on_dialled(self, link: int, server_id: int) -> None:
         """Report that a `Dial` has succeeded. `server_id` is the server that responded."""
-        if self._roles.learner is not None and not self.core.is_stopped:
-            self._roles.learner.dialled(link, server_id)
-            self._roles.advance()
+        if self.state.learner is not None and not self.state.is_stopped:
+            self.state.learner.dialled(link, server_id)
+            self._advance()
 
     def on_accepted(self, link: int) -> None:
         """Report that another server has dialled this one."""
-        self._roles.on_accepted(link)
+        state = self.state
+        if state.is_stopped:
+            return
+        if state.leader is not None:
+            state.leader.accept(link)
+        elif state.learner is not None:
+            self._refuse_learner(link)
+        elif len(self._waiting) < limits.WAITING_LINKS_MAX:
+            # The learner may have finished its election first. Keep the link until we know whether we lead.
+            self._waiting[link] = (state.now_ms, None)
+        else:
+            state.close_link(link, f"{limits.WAITING_LINKS_MAX} learners are already waiting")
+        self._advance()
 
     @compiled
     def on_message(self, link: int, message: LinkMessage) -> None:
         """Process a message from a link."""
-        self._roles.on_message(link, message)
+        state = self.state
+        leader: Leader | None = state.leader
+        learner: Learner | None = state.learner
+        if state.is_stopped:
+            return
+        if learner is not None:
+            learner.received(link, message)
+        elif leader is not None:
+            leader.received(link, message)
+        elif link in self._waiting:
+            since_ms, join = self._waiting[link]
+            if join is None and isinstance(message, Join):
+                self._waiting[link] = (since_ms, message)
+            else:
+                del self._waiting[link]
+                state.close_link(link, f"a learner sent {message!r:.60} before a leader was elected")
+        self._advance()
 
     def on_partial_message(self, link: int) -> None:
         """Report bytes that complete no message. On a slow link, a single one may take longer than any timeout."""
-        if (role := self._roles.leader or self._roles.learner) is not None:
+        if (role := self.state.leader or self.state.learner) is not None:
             role.on_partial_message(link)
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Supply, from memory, all rows of the snapshot that has begun on the link."""
-        if self._roles.learner is not None and not self.core.is_stopped:
-            self._roles.learner.on_snapshot_rows(link, slices)
-            self._roles.advance()
+        if self.state.learner is not None and not self.state.is_stopped:
+            self.state.learner.on_snapshot_rows(link, slices)
+            self._advance()
 
     def on_link_broken(self, link: int) -> None:
         """Report that a link has broken, or that a `Dial` has failed."""
-        self._roles.on_link_broken(link)
+        if self.state.is_stopped:
+            return
+        self._waiting.pop(link, None)
+        if self.state.learner is not None:
+            self.state.learner.on_link_broken(link)
+        elif self.state.leader is not None:
+            self.state.leader.on_link_broken(link)
+        self._advance()
 
     @compiled
     def on_disk_done(self, effect: DiskEffect) -> None:
         """Report that the oldest outstanding disk effect is durable."""
-        core = self.core
-        if core.is_stopped:
+        state = self.state
+        leader: Leader | None = state.leader
+        learner: Learner | None = state.learner
+        if state.is_stopped:
             return
-        core.finish(effect)
-        if self._roles.leader is not None:
-            self._roles.leader.done(effect)
-        elif self._roles.learner is not None:
-            self._roles.learner.done(effect)
-        self._roles.advance()
+        state.finish(effect)
+        if leader is not None:
+            leader.done(effect)
+        elif learner is not None:
+            learner.done(effect)
+        self._advance()
 
     def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         """Report that a disk effect has failed. Neither it nor any later one has reached the disk, or will.
@@ -381,62 +330,69 @@ class Peer:
         The role ends, and the server does not lead, follow or vote until `on_disk_ok`. The exception is a sole voter
         whose disk is merely full: it keeps leading, and once its epoch is on disk, each proposal tries the disk again.
         """
-        core = self.core
-        if core.is_stopped:
+        state = self.state
+        if state.is_stopped:
             return
-        core.fail(effect)
+        state.fail(effect)
         reason = Reason.DISK_FULL if is_full else Reason.DISK_ERROR
-        leader = self._roles.leader
+        leader = state.leader
         if is_full and leader is not None and leader.discard_in_flight(reason.text.format(text)):
-            self._roles.is_disk_ok = not leader.is_read_only
-            self._roles.advance()
+            state.is_disk_ok = not leader.is_read_only
+            self._advance()
             return
-        self._roles.is_disk_ok = False
-        if self._roles.is_looking:
-            self._roles.is_electing = False
-            core.log(reason.text.format(text))
-        core.leave(reason, text)
-        self._roles.advance()
+        state.is_disk_ok = False
+        if state.is_looking:
+            state.is_electing = False
+            state.log(reason.text.format(text))
+        state.leave(reason, text)
+        self._advance()
 
     def on_disk_ok(self) -> None:
         """Report that the disk accepts writes again. Failed effects that hold applied txns are requested again."""
-        core = self.core
-        if core.is_stopped or self._roles.is_disk_ok:
+        state = self.state
+        if state.is_stopped or state.is_disk_ok:
             return
-        if core.history.end != core.durable:
-            end = core.history.end
-            core.stop(
+        if state.history.end != state.durable:
+            end = state.history.end
+            state.stop(
                 "I16",
                 end[0],
-                f"after a failure the log ends at {end[0]:#x}; it was reported up to {core.durable[0]:#x}",
+                f"after a failure the log ends at {end[0]:#x}; it was reported up to {state.durable[0]:#x}",
             )
             return
-        self._roles.is_disk_ok = True
-        core.retry()
-        if self._roles.leader is not None:
-            self._roles.leader.disk_ok()
-        self._roles.advance()
+        state.is_disk_ok = True
+        state.retry()
+        if state.leader is not None:
+            state.leader.disk_ok()
+        self._advance()
 
     def on_snapshot_sent(self, link: int, zxid: int, crc: int) -> None:
         """Report that a `SendSnapshot` is complete. It held the tree at the log position (`zxid`, `crc`)."""
-        if self._roles.leader is not None and not self.core.is_stopped:
-            self._roles.leader.snapshot_sent(link, zxid, crc)
-            self._roles.advance()
+        if self.state.leader is not None and not self.state.is_stopped:
+            self.state.leader.snapshot_sent(link, zxid, crc)
+            self._advance()
 
-    # --- calls from the state machine -------------------------------------------------------------
+    # --- calls from the state machine ---------------------------------------------------------------
 
     def config_logged(self, membership: Membership, zxid: int) -> None:
         """Report a reconfiguration in a learned segment, or in the log's tail at startup.
 
         Quorums of both configurations are needed from now on. Do not call this for segments passed to `propose`.
         """
-        self.core.config_logged(membership, zxid)
-        self._roles.advance()
+        self.state.config_logged(membership, zxid)
+        self._advance()
 
     def config_committed(self, membership: Membership) -> None:
         """Report a reconfiguration that was applied, or that arrived in a snapshot."""
-        self.core.config_committed(membership)
-        self._roles.advance()
+        self.state.config_committed(membership)
+        self._advance()
+
+    @property
+    @compiled
+    def can_propose(self) -> bool:
+        """Whether `propose` may be called now."""
+        leader: Leader | None = self.state.leader
+        return leader is not None and not self.state.is_stopped and leader.can_propose
 
     @compiled
     def propose(
@@ -449,33 +405,36 @@ class Peer:
                 link, so a ticket from a server's earlier link must not be claimed on a later one.
             new_config: The resulting configuration, if the segment's only txn is a reconfiguration.
         """
-        assert self._roles.leader is not None, "only a leader proposes"
-        self._roles.leader.propose(segment, claims, new_config)
+        leader: Leader | None = self.state.leader
+        assert leader is not None, "only a leader proposes"
+        leader.propose(segment, claims, new_config)
         if new_config is not None:
-            self._roles.advance()
+            self._advance()
 
     def confirm(self) -> int:
         """Ask a quorum to confirm leadership (R17). Success is a `Confirmed` with this ticket or a later one."""
-        assert self._roles.leader is not None and self._roles.leader.is_established, "only a leader is confirmed"
-        ticket = self._roles.leader.heartbeats.confirm()
-        self._roles.advance()
+        assert self.state.leader is not None and self.state.leader.is_established, "only a leader is confirmed"
+        ticket = self.state.leader.heartbeats.confirm()
+        self._advance()
         return ticket
 
     @property
     @compiled
     def has_unsent_check(self) -> bool:
         """Whether a call of `confirm` needs one of `send_check` in the next millisecond."""
+        leader: Leader | None = self.state.leader
         return (
-            self._roles.leader is not None
-            and self._roles.leader.heartbeats.has_unsent_check
-            and not self.core.is_stopped
+            leader is not None
+            and leader.heartbeats.has_unsent_check
+            and not self.state.is_stopped
         )
 
     @compiled
     def send_check(self) -> None:
         """Ask the quorum for the confirmations that have waited to share a Ping."""
-        if self._roles.leader is not None and not self.core.is_stopped:
-            self._roles.leader.heartbeats.send_check()
+        leader: Leader | None = self.state.leader
+        if leader is not None and not self.state.is_stopped:
+            leader.heartbeats.send_check()
 
     def hand_over(self, *, retires: bool = False) -> None:
         """Transfer leadership if this server leads. A `Look` effect signals completion.
@@ -483,24 +442,235 @@ class Peer:
         Pass `retires` before a graceful shutdown. The server then stays out of elections, where the others would count
         its vote and wait for it after it has gone.
         """
-        self._roles.is_retired = self._roles.is_retired or retires
-        if self._roles.leader is not None and not self.core.is_stopped:
-            self._roles.leader.hand_over()
-            self._roles.advance()
+        self.state.is_retired = self.state.is_retired or retires
+        if self.state.leader is not None and not self.state.is_stopped:
+            self.state.leader.hand_over()
+            self._advance()
 
     def offer_leadership(self, server_id: int) -> None:
         """If this server leads, hand over to that follower, provided that it has all txns within a moment."""
-        if self._roles.leader is not None and not self.core.is_stopped:
-            self._roles.leader.offer_leadership(server_id)
-            self._roles.advance()
+        if self.state.leader is not None and not self.state.is_stopped:
+            self.state.leader.offer_leadership(server_id)
+            self._advance()
 
     @compiled
     def relay(self, link: int, message: LinkMessage) -> None:
         """Send a message from the state machine on a link from `Relay` or `Follow`. Drop it if the link is closed."""
-        if self._roles.leader is not None:
-            self._roles.leader.relay(link, message)
-        elif self._roles.learner is not None:
-            self._roles.learner.relay(link, message)
+        leader: Leader | None = self.state.leader
+        learner: Learner | None = self.state.learner
+        if leader is not None:
+            leader.relay(link, message)
+        elif learner is not None:
+            learner.relay(link, message)
+
+    def notify(self, server_id: int, message: LeaseMessage) -> None:
+        """Send a message from the state machine by gossip."""
+        self.state.effects.append(Notify(server_id, message))
+
+    # --- role changes -----------------------------------------------------------------------------
+
+    @compiled
+    def _advance(self) -> None:
+        """Make the role changes that follow from the event just processed."""
+        state = self.state
+        forked = state.forked
+        must_wait = (forked.by_id or forked.is_outnumbered) and forked.must_wait  # Every write passes here.
+        if must_wait and (state.is_electing or not state.is_looking):
+            state.leave(Reason.FORKED)
+        if state.is_established and state.leaving is None and state.config_changes == self._config_changes:
+            # This is by far the most common case. At most there are votes to send.
+            if self._election.gossip:
+                self._flush_gossip()
+        else:
+            self._change_role()
+
+    def _change_role(self) -> None:
+        state = self.state
+        while not state.is_stopped and self._is_started:
+            if state.leaving is not None:
+                self._end_role(state.leaving)
+            elif state.forked.must_wait:
+                break
+            elif state.is_looking and self._abstention.lasts(state.now_ms):
+                if self._abstention.should_announce(state.now_ms):
+                    for member in sorted((state.config.by_id.keys() | state.voters) - {state.server_id}):
+                        self._election.abstain(member, self._election.round + 1)
+                break
+            elif state.is_looking and not state.is_electing:
+                is_ready = state.is_disk_ok and state.is_disk_idle and not state.is_retired
+                if is_ready and state.now_ms >= self._retry_at_ms:
+                    self._elect()
+                elif self._new_leader is not None and self._can_join_ahead_of_disk():
+                    self._election.follow(self._new_leader)
+                    self._take_role(self._new_leader.leader, "this server's disk was too slow to vote")
+                else:
+                    break
+            elif state.is_electing and self._election.decision is not None:
+                self._take_role(self._election.decision.leader, self._election.decision.reason)
+            else:
+                break
+        if state.config_changes != self._config_changes:
+            self._config_changes = state.config_changes
+            self._election.configure(state.config, state.pending_config)
+        if not state.is_established and not state.is_stopped:
+            role = state.leader or state.learner
+            if role is not None and role.is_established:
+                state.is_established = state.forked.has_leader = True
+                state.forked.follows = state.leader is None
+                self._failures, state.last_stall, self._last_leader = 0, None, state.leader_id
+                if state.evidence.failed_leader == state.leader_id:
+                    state.evidence.failed_leader = None
+                self._abstention.end()
+                self._election.establish(role.epoch)
+        self._flush_gossip()
+
+    def _can_join_ahead_of_disk(self) -> bool:
+        """Return whether to follow a leader although the disk is busy. See `learning.learner`."""
+        state = self.state
+        is_slow = state.settings.runs_ahead_of_disk and not state.is_disk_idle and state.disk_latency_ms >= SLOW_DISK_MS
+        return is_slow and state.expects_leader and state.is_enrolled and not state.is_replacing_log
+
+    def _force_local_members(self) -> None:
+        """Force the locally configured members if they omit voters without which no quorum is possible.
+
+        The omitted voters must have been unreachable for `init_ms`. A leader among them calls well within that time.
+        """
+        state, wanted = self.state, self.state.local_members
+        if state.is_catching_up:
+            return  # Old txns may name members that are gone, but the leader that sends them is reachable.
+        if wanted is None or not state.config.version or state.has_quorum(set(wanted.by_id)):
+            return
+        is_early = state.now_ms - state.leaderless_since_ms < state.settings.init_ms
+        if is_early or state.established_peers & (state.voters - wanted.by_id.keys()):
+            return
+        state.force_members(wanted)
+        state.forked.by_id.clear()  # This server may be one of the survivors that it has waited for.
+        self._config_changes = state.config_changes
+        self._election.configure(state.config)
+        state.is_electing = False
+        if not state.is_looking:
+            state.leave(Reason.MEMBERS_FORCED)
+
+    def _flush_gossip(self) -> None:
+        state, gossip = self.state, self._election.gossip
+        if gossip:
+            own = state.lineage if state.settings.ability.takes_lineages else None
+            state.effects += [
+                Gossip(to, vote._replace(lineage=own and state.forked.addressed(own, to))) for to, vote in gossip
+            ]
+            gossip.clear()
+
+    def _elect(self) -> None:
+        """Start an election. The disk is idle, so the vote describes the durable log."""
+        state = self.state
+        epoch = epoch_of(state.durable[0])
+        if epoch > state.promised_epoch:
+            state.stop(
+                "I2", state.durable[0], f"the log is of epoch {epoch}, but only {state.promised_epoch} is promised"
+            )
+        elif epoch > state.adopted_epoch:
+            # A synchronisation was interrupted. Its segments came in order, so they are a prefix of that epoch.
+            state.adopt(epoch)
+        else:
+            state.is_electing = True
+            # A slow server or a failed leader understates its log, so that it loses against an equal one. If a shorter
+            # log wins that way, discovery fails, and the next election has the true zxid.
+            is_weak = state.disk_latency_ms >= SLOW_DISK_MS or state.evidence.failed_leader == state.server_id
+            understates = is_weak and self._first_choice is None and not self._failures
+            zxid = max(0, state.durable[0] - 1) if understates else state.durable[0]
+            self._election.start(
+                state.now_ms,
+                state.adopted_epoch,
+                zxid,
+                may_stand=not state.waits_to_join,
+                first_choice=self._first_choice,
+                gone=self._gone,
+            )
+
+    def _standalone_epoch(self) -> int:
+        """Return the epoch for a standalone server: 0 until the data has had an epoch or its zxids have run out."""
+        state = self.state
+        needs_none = state.promised_epoch == 0 and state.ensemble_id is None and not self._has_left_epoch_0
+        return 0 if needs_none else state.promised_epoch + 1
+
+    def _take_role(self, leader: int, reason: str) -> None:
+        state = self.state
+        state.is_electing, state.is_left_behind, self._new_leader = False, False, None
+        waiting, self._waiting = self._waiting, {}
+        if state.settings.is_standalone:
+            state.log("running standalone")
+            state.leader = Leader(state)
+            state.leader.begin_standalone(self._standalone_epoch())
+        elif leader == state.server_id:
+            state.log(f"this server was elected leader: {reason}")
+            state.leader = Leader(state, is_successor=self._first_choice == leader, is_first_try=not self._failures)
+            state.leader.begin()
+            for link, (_, join) in waiting.items():
+                state.leader.accept(link)
+                if join is not None:
+                    state.leader.received(link, join)
+        else:
+            state.log(f"server {leader} was elected leader: {reason}")
+            # One tick is usually enough to connect. Overloaded machines need longer, so double it on each failure.
+            dial_ms = min(state.settings.tick_ms << min(self._failures, 10), state.settings.dial_ms_max)
+            state.learner = Learner(state, leader, self._next_link, dial_ms)
+            state.learner.begin()
+            for link in waiting:
+                self._refuse_learner(link)
+
+    def _refuse_learner(self, link: int) -> None:
+        """Refuse a learner, because this server follows another leader."""
+        reason = f"server {self.state.server_id} follows server {self.state.leader_id}"
+        self.state.send(link, Refusal(REFUSAL, reason))
+        self.state.close_link(link, reason)
+
+    def _end_role(self, reason: str) -> None:
+        state = self.state
+        state.leaving = None
+        has_failed = state.leader is not None and state.leader.has_failed
+        if state.is_established:
+            state.leaderless_since_ms = state.now_ms
+        self._first_choice, state.first_choice = state.first_choice, None
+        self._gone = frozenset({state.learner.leader} if state.learner and Verdict.GONE in state.verdict else ())
+        if state.leader is not None:
+            self._has_left_epoch_0 = self._has_left_epoch_0 or (state.leader.is_standalone and not state.leader.epoch)
+            state.leader.end(reason)
+        elif state.learner is not None:
+            self._next_link = state.learner.next_link
+            state.learner.end()
+            if Verdict.FAILED in state.verdict:
+                state.evidence.failed_leader = state.learner.leader
+        if not state.is_looking:
+            state.effects.append(Look(reason))
+            # Retry at once after the first failure. Back off after repeated ones, such as refusals by a leader.
+            self._failures = 0 if state.is_established else self._failures + 1
+            pause_ms = RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
+            # Empty servers would elect one of themselves again and again, while the only one with data pauses.
+            is_needed = state.given_up_zxid >= 0 and not state.config.version
+            self._retry_at_ms = state.now_ms + min(pause_ms, RETRY_MS if is_needed else state.settings.tick_ms)
+        if has_failed:
+            self._abstention.begin(state.now_ms)
+            self._failures, state.evidence.failed_leader = 0, state.server_id
+        state.leader = state.learner = None
+        state.is_established = state.is_electing = state.forked.follows = False
+        state.count_own_writes()
+
+    def _announce_leadership(self, leader: Leader) -> None:
+        """Repeat the vote to the members that are not in sync. One that lags, or has forced members, never asks."""
+        state, announced_ms = self.state, self._announced_ms
+        if state.is_established and state.leaving is None:
+            absent = state.config.by_id.keys() - {each.server_id for each in leader.handlers() if each.is_up_to_date}
+            since_ms = state.now_ms - state.settings.tick_ms
+            due = {each for each in absent if announced_ms.get(each, since_ms) <= since_ms}
+            announced_ms.update(dict.fromkeys(due, state.now_ms))
+            self._election.repeat_vote(due)
+
+    def _awaited_voters(self) -> Set[int]:
+        """Return the voters to wait for in the first tick. One of them may have gone on without this server."""
+        state = self.state
+        if not state.config.version or state.now_ms - self._started_ms >= state.settings.tick_ms:
+            return frozenset()
+        return (state.voters & self._possible_peers) - state.forked.by_id.keys()
 
 
 use_compiled(__name__)

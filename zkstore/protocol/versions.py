@@ -1,7 +1,7 @@
 """Version negotiation between servers, which lets different releases run in one ensemble.
 
 A release speaks every version from `least` to `most`, and two servers use the highest that both speak. So a message or
-field of a later version goes only to a server that speaks it (`Peer.version_with`). Before version 7, each had a flag.
+field of a later version goes only to a server that speaks it (`Core.version_with`). Before version 7, each had a flag.
 
 A txn kind or disk format of a later version is written only after the whole ensemble has switched to that version
 (`Membership.ensemble_version`). Until then, every server can roll back to its previous release.

@@ -44,6 +44,7 @@ from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
 from zkstore.consensus.settings import USUAL_PAUSE_MS, DurableState, PeerSettings
+from zkstore.consensus.state import PeerState
 from zkstore.errors import ConfigError, DamageError, FormatTooNewError, InvariantError, PeerMessageError
 from zkstore.model.downgrade_request import ORDER
 from zkstore.model.sessions import first_session_id
@@ -110,7 +111,7 @@ class Member:
         """
         self.replica = replica
         self.members = (members_in(replica.tree) if names_members and state.ensemble_id else None) or members
-        self.peer = Peer(settings, self.members, state, history, replica.running_ms())
+        self.peer = Peer(PeerState(settings, self.members, state, history, replica.running_ms()))
         self._contact = QuorumContact(self.peer, replica)
         self.effects: list[Effect] = []
         self.send_now: Callable[[Send], None] | None = None
@@ -148,7 +149,7 @@ class Member:
         """
         replica = self.replica
         self.members = members
-        self.peer = Peer(settings, members, state, history, replica.running_ms())
+        self.peer = Peer(PeerState(settings, members, state, history, replica.running_ms()))
         self._contact = QuorumContact(self.peer, replica)
         self._names_members = True
         self._changes.clear()
@@ -174,7 +175,7 @@ class Member:
 
         One ordinary interval still counts, so that timeouts also end on a machine that is always late.
         """
-        replica, paused_ms = self.replica, max(0, gap_ms - self.peer.settings.poll_ms)
+        replica, paused_ms = self.replica, max(0, gap_ms - self.peer.state.settings.poll_ms)
         if min(gap_ms, replica.now_ms - self._skipped_until_ms) > USUAL_PAUSE_MS:
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
         self._skipped_until_ms = replica.now_ms
@@ -197,10 +198,8 @@ class Member:
         """Run the timers. Call this about ten times per tickTime, or when a `TickSchedule` says so."""
         replica = self.replica
         self._skipped_until_ms = replica.now_ms
-        self.peer.core.znode_count = len(replica.tree.records)
-        self.peer.core.is_memory_tight = replica.is_memory_tight
-        self.peer.time_ms = replica.time_ms
-        self.peer.tick()
+        self.peer.set_tree_size(len(replica.tree.records), is_memory_tight=replica.is_memory_tight)
+        self.peer.tick(replica.time_ms)
         self._run_effects()
         if not self.is_stopped:
             if self._recorded_version.version > self.members.ensemble_version:
@@ -218,7 +217,7 @@ class Member:
         if ORDER not in replica.tree.records or not replica.role.is_serving or replica.now_ms < self._end_downgrade_ms:
             return
         others = self.members.by_id.keys() - {replica.settings.server_id}
-        before, abilities = versions.SUPPORTED_BY_0_1.most, self.peer.core.abilities
+        before, abilities = versions.SUPPORTED_BY_0_1.most, self.peer.state.abilities
         if others and all(each in abilities and abilities[each].versions.most <= before for each in others):
             self._end_downgrade_ms = replica.now_ms + OWN_WRITE_RETRY_MS
             server_writes.write(replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)
@@ -283,7 +282,7 @@ class Member:
     def on_memory_changed(self) -> None:
         """React to a change of `Replica.is_memory_tight`."""
         role = self.replica.role
-        if isinstance(role, LeaderRole) or (isinstance(role, LearnerRole) and self.peer.role == FOLLOWING):
+        if isinstance(role, LeaderRole) or (isinstance(role, LearnerRole) and self.peer.state.role == FOLLOWING):
             role.on_memory_changed()
             self._run_effects()
 
@@ -332,7 +331,7 @@ class Member:
         if leading is None or not leading.unsealed_count:
             return False
         if not self.peer.can_propose:
-            if self.peer.is_read_only:
+            if self.peer.state.is_read_only:
                 leading.abort_proposals()
             return False
         segment = leading.next_segment()
@@ -355,10 +354,10 @@ class Member:
 
     def confirm_leadership(self) -> int:
         """Ask a quorum to confirm this leader, and return the check's ticket. Return 0 if standalone."""
-        if self.peer.settings.is_standalone:
+        if self.peer.state.settings.is_standalone:
             return 0
         # The replica hears of the role's end only after the effects before it, which may still start a check.
-        return self.peer.confirm() if self.peer.role == LEADING else _NEVER_CONFIRMED
+        return self.peer.confirm() if self.peer.state.role == LEADING else _NEVER_CONFIRMED
 
     def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
         """Return whether a quorum of `members` is in sync with this leader, not counting those in `without`."""
@@ -366,17 +365,17 @@ class Member:
 
     def synced_learners(self) -> set[int]:
         """Return the ids of the learners that are in sync and enrolled, so that their acks count if they are voters."""
-        learners = self.peer.learners()
+        learners = self.peer.state.learners()
         return {learner.server_id for learner in learners if learner.is_up_to_date and learner.is_enrolled}
 
     def speaks(self, server_id: int, version: int) -> bool:
         """Return whether that server and this one both speak a version of the protocol."""
-        return self.peer.core.version_with(server_id) >= version
+        return self.peer.state.version_with(server_id) >= version
 
     def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
-        here = {learner.server_id for learner in self.peer.learners() if learner.is_up_to_date}
-        return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.core.abilities.keys())
+        here = {learner.server_id for learner in self.peer.state.learners() if learner.is_up_to_date}
+        return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.state.abilities.keys())
 
     def old_servers(self) -> frozenset[int]:
         """Return the other members that would not take ClickHouse Keeper's writes as the leader.
@@ -384,7 +383,7 @@ class Member:
         A member that has not been heard since this server started counts as it last did. Without any record, all such
         voters count as old.
         """
-        abilities = self.peer.core.abilities
+        abilities = self.peer.state.abilities
         presumed = self.members.voters if self.were_old is None else self.were_old
         return frozenset(
             each
@@ -394,13 +393,17 @@ class Member:
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
         """Return the version that the ensemble could switch to now, or else its current version."""
-        own, now, before = self.peer.settings.ability, self.members.ensemble_version, versions.SUPPORTED_BY_0_1.most
+        own, now, before = (
+            self.peer.state.settings.ability,
+            self.members.ensemble_version,
+            versions.SUPPORTED_BY_0_1.most,
+        )
         own = own._replace(holds=own.holds or goes_back)
         if now <= before if own.holds else now >= min(own.versions.most, versions.ENSEMBLE_VERSION_MAX):
             return now
         if self.absent_members():
             return now
-        abilities = self.peer.core.abilities
+        abilities = self.peer.state.abilities
         others = [abilities[each] for each in self.members.by_id if each != self.replica.settings.server_id]
         return target_version(now, before, [own, *(each._replace(holds=each.holds or goes_back) for each in others)])
 
@@ -414,11 +417,13 @@ class Member:
 
     def configured_members(self) -> Membership | None:
         """Return the membership in this server's configuration if it is new and a quorum shares it, or else None."""
-        wanted = self.peer.core.local_members
+        wanted = self.peer.state.local_members
         if wanted is None or wanted.has_same_members(self.members):
             return None
         agreeing = {
-            learner.server_id for learner in self.peer.learners() if learner.local_members_crc == wanted.members_crc
+            learner.server_id
+            for learner in self.peer.state.learners()
+            if learner.local_members_crc == wanted.members_crc
         }
         agreeing = agreeing & self.synced_learners() | {self.replica.settings.server_id}
         return wanted if self.members.has_quorum(agreeing) else None
@@ -426,9 +431,9 @@ class Member:
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
         # Beside a voter that lives by the committed lines, this server's lines only spell the hosts differently.
-        crcs = {learner.local_members_crc for learner in self.peer.learners() if learner.votes}
+        crcs = {learner.local_members_crc for learner in self.peer.state.learners() if learner.votes}
         has_stayed = bool(crcs & {0, self.members.members_crc})
-        return not has_stayed and local_config.is_moving(self.peer.core.local_members, self.members)
+        return not has_stayed and local_config.is_moving(self.peer.state.local_members, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -493,7 +498,7 @@ class Member:
         """
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
-        if self.peer.logged_zxid < self.members.version:
+        if self.peer.state.logged_zxid < self.members.version:
             version = max(version, self._recorded_version.version)
         effect = SetEnsembleVersion(version, self.replica.tree.overflowed_zxid)
         if effect != self._recorded_version:
@@ -502,8 +507,8 @@ class Member:
 
     def _drop_incompatible_learners(self, version: int) -> None:
         """Disconnect the learners that do not support `version`. These can only be servers that are about to join."""
-        for learner in self.peer.learners():
-            ability = self.peer.core.abilities.get(learner.server_id)
+        for learner in self.peer.state.learners():
+            ability = self.peer.state.abilities.get(learner.server_id)
             if ability is not None and ability.versions.most < version:
                 why = f"it speaks {ability.versions}, and the ensemble switches to version {version}"
                 self.effects.append(CloseLink(learner.link, f"server {learner.server_id}: {why}"))
@@ -525,7 +530,7 @@ class Member:
             self._note_version()
 
     def _dropped(self, effect: Dropped) -> None:
-        if self._leading is not None and self.peer.role == LEADING:
+        if self._leading is not None and self.peer.state.role == LEADING:
             self._leading.abort_proposals()  # It is still the leader, so no other server has seen these proposals.
         else:
             self.replica.drop_after(effect.zxid)
@@ -554,22 +559,22 @@ class Member:
 
         It does so if the log held a reconfig that removes this server's vote. A `Look` effect then follows.
         """
-        if self.peer.role != LEADING:
+        if self.peer.state.role != LEADING:
             return
-        has_members = self._names_members and not self.peer.settings.is_standalone
-        self.members = self.peer.config  # Until a membership is committed, the peer may know a more complete one.
+        has_members = self._names_members and not self.peer.state.settings.is_standalone
+        self.members = self.peer.state.config  # Until a membership is committed, the peer may know a more complete one.
         self._contact.refresh()
         self.replica.keeper.set_leader(is_able=True)
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
 
     def _follow(self, effect: Follow) -> None:
-        ability = self.peer.core.abilities.get(effect.leader)  # An Apache leader has announced none.
+        ability = self.peer.state.abilities.get(effect.leader)  # An Apache leader has announced none.
         self.replica.keeper.set_leader(is_able=ability is not None and ability.takes_keeper_writes)
         self._contact.on_follow(effect.epoch)
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)
-        if self.replica.is_memory_tight and self.peer.role == FOLLOWING:
+        if self.replica.is_memory_tight and self.peer.state.role == FOLLOWING:
             learning.on_memory_changed()
 
     def _look(self, effect: Look) -> None:

@@ -13,7 +13,6 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from zkstore.consensus.effects import Notify
 from zkstore.consensus.peer import Peer
 from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, LeaseMessage, Touch, Touched
 from zkstore.protocol.versions import RELEASE_0_6
@@ -31,49 +30,50 @@ class QuorumContact:
     """Joins one replica's leases and failover to its peer. It is their `leases.host.Voters`."""
 
     def __init__(self, peer: Peer, replica: Replica) -> None:
-        self.peer = peer
+        self.state = peer.state
+        self._peer = peer
         self._replica = replica
         self._leases = Leases(replica, replica.expiry)  # Peers get its answers even while it is not in use.
-        self._voters = peer.core.voters
-        self._progress_ms = peer.now_ms  # when an election has last advanced, or the way to a quorum was open
-        self._cut_off_ms = 3 * peer.settings.suspicion_ms // 2  # It takes less to replace a silent leader.
+        self._voters = self.state.voters
+        self._progress_ms = self.state.now_ms  # when an election has last advanced, or the way to a quorum was open
+        self._cut_off_ms = 3 * self.state.settings.suspicion_ms // 2  # It takes less to replace a silent leader.
         self._followed_epoch = 0
 
     def refresh(self) -> None:
         """Follow changes of the members, of their releases and of their settings."""
-        peer, replica, leases = self.peer, self._replica, self._leases
-        replica.allows_leases = peer.settings.ability.keeps_connections and len(peer.config.by_id) > 1
-        if (replica.keep_alive is leases) != peer.core.keeps_connections:
+        state, replica, leases = self.state, self._replica, self._leases
+        replica.allows_leases = state.settings.ability.keeps_connections and len(state.config.by_id) > 1
+        if (replica.keep_alive is leases) != state.keeps_connections:
             replica.end_failover("a member does not keep connections through an election")
             replica.expiry.presume_all_active()
-            if peer.core.keeps_connections:
+            if state.keeps_connections:
                 replica.keep_alive = leases
                 leases.start()
             else:
                 replica.keep_alive = NoLeases(replica)
                 leases.stop()
-        if self._voters != peer.core.voters:  # A quorum of the new voters may have missed every report.
-            self._voters = peer.core.voters
+        if self._voters != state.voters:  # A quorum of the new voters may have missed every report.
+            self._voters = state.voters
             leases.expiry.presume_all_active()
 
     def on_look(self, reason: str) -> None:
         """End the replica's role. Its clients wait for the next one, unless this server is the one that fails."""
-        peer, replica = self.peer, self._replica
+        state, replica = self.state, self._replica
         self.refresh()
-        self._progress_ms = peer.now_ms
-        was_silent = peer.settings.suspicion_ms <= peer.leaderless_ms < peer.settings.sync_ms
+        self._progress_ms = state.now_ms
+        was_silent = state.settings.suspicion_ms <= state.leaderless_ms < state.settings.sync_ms
         if was_silent and isinstance(replica.role, LearnerRole):
             # Clients may hang at the silent leader. ZooKeeper restarts their timeouts only after syncLimit.
-            self._leases.expiry.restart_timeouts(replica.now_ms - peer.leaderless_ms + peer.settings.sync_ms)
-        replica.go_idle(reason, expects_leader=peer.expects_leader, keeps_connections=peer.core.keeps_connections)
+            self._leases.expiry.restart_timeouts(replica.now_ms - state.leaderless_ms + state.settings.sync_ms)
+        replica.go_idle(reason, expects_leader=state.expects_leader, keeps_connections=state.keeps_connections)
         self._leases.take_newcomers()  # They are pending connections, which the next role tries again.
-        if peer.is_lagging or peer.forks.must_wait:
+        if state.is_lagging or state.forked.must_wait:
             replica.end_failover(reason)
 
     def on_follow(self, epoch: int) -> None:
         """Prepare to follow."""
         self.refresh()
-        self._followed_epoch, self._progress_ms = epoch, self.peer.now_ms
+        self._followed_epoch, self._progress_ms = epoch, self.state.now_ms
 
     def on_paused(self) -> None:
         """Answer no client that may have left or expired in a pause of this process. Call this before any read."""
@@ -83,36 +83,36 @@ class QuorumContact:
 
     def _close_if_out_of_touch(self) -> None:
         """Close the connections after syncLimit without a quorum. Their clients may have gone on elsewhere."""
-        peer, replica = self.peer, self._replica
-        real_ms = peer.leaderless_ms + peer.core.evidence.paused_ms
-        if real_ms < peer.settings.sync_ms or replica.role.is_read_only:
+        state, replica = self.state, self._replica
+        real_ms = state.leaderless_ms + state.evidence.paused_ms
+        if real_ms < state.settings.sync_ms or replica.role.is_read_only:
             return
-        if not peer.core.has_quorum({peer.settings.server_id}):
+        if not state.has_quorum({state.settings.server_id}):
             replica.close_all(list(replica.by_session.values()), f"no quorum was heard for {real_ms} ms")
 
     def tick(self) -> None:
         """Run the timers."""
-        peer, replica, leases = self.peer, self._replica, self._leases
+        state, replica, leases = self.state, self._replica, self._leases
         self.refresh()
-        leases.expiry.forget_ended(replica.now_ms - peer.settings.sync_ms)
-        if peer.role != LOOKING:
+        leases.expiry.forget_ended(replica.now_ms - state.settings.sync_ms)
+        if state.role != LOOKING:
             self._close_if_out_of_touch()
         if replica.keep_alive is not leases:
             return
         leases.repeat(self)
-        limit_ms, unconfirmed_ms, silent_ms = peer.settings.suspicion_ms, leases.unconfirmed_ms, peer.leaderless_ms
+        limit_ms, unconfirmed_ms, silent_ms = state.settings.suspicion_ms, leases.unconfirmed_ms, state.leaderless_ms
         if unconfirmed_ms >= leases.expiry.grace_ms or silent_ms >= limit_ms:
             leases.send_away(thirds=1)
-        if peer.role == LEADING and max(unconfirmed_ms, silent_ms) >= limit_ms:
+        if state.role == LEADING and max(unconfirmed_ms, silent_ms) >= limit_ms:
             leases.expiry.restart_timeouts(replica.now_ms)  # Without a quorum, no client can get in.
-        if unconfirmed_ms >= limit_ms or (silent_ms >= self._cut_off_ms and peer.role != LOOKING):
+        if unconfirmed_ms >= limit_ms or (silent_ms >= self._cut_off_ms and state.role != LOOKING):
             for connection in list(replica.pending_connections):
                 connection.end("this server is cut off from the leader or the quorum")
-        if peer.role != LOOKING:
+        if state.role != LOOKING:
             leases.expiry.ask_for_promises(self)
         if replica.failover is not None:
             self._check_failover(replica.now_ms - replica.failover.since_ms)
-        elif peer.role != LOOKING and (replica.window.count or replica.syncs.waiting):
+        elif state.role != LOOKING and (replica.window.count or replica.syncs.waiting):
             self._check_writes()
 
     def _check_writes(self) -> None:
@@ -120,51 +120,51 @@ class QuorumContact:
 
         ZooKeeper's clients leave by themselves, from a third of their timeout on, because their pings wait in line.
         """
-        peer, now_ms = self.peer, self.peer.now_ms
-        stuck_ms = peer.leaderless_ms if peer.role == LEADING else now_ms - self._progress_ms
-        if peer.role != LEADING and stuck_ms >= peer.settings.ping_ms:
+        state, now_ms = self.state, self.state.now_ms
+        stuck_ms = state.leaderless_ms if state.role == LEADING else now_ms - self._progress_ms
+        if state.role != LEADING and stuck_ms >= state.settings.ping_ms:
             self.send_on_links(Touch(TOUCH, 0, 0, ()))  # It follows the writes, and its reply waits for no disk.
         if stuck_ms < self._cut_off_ms:
             return
         for connection in [each for each in self._replica.by_session.values() if each.waiting]:
             if isinstance(first := connection.waiting[0], Proposal | PendingSync):
-                limit_ms = max(self._cut_off_ms, min(connection.timeout_ms // 3, peer.settings.sync_ms))
+                limit_ms = max(self._cut_off_ms, min(connection.timeout_ms // 3, state.settings.sync_ms))
                 if min(stuck_ms, self._replica.now_ms - first.started_ms) >= limit_ms:
                     connection.end("its request has not reached the leader or a quorum from this server")
 
     def _check_failover(self, waited_ms: int) -> None:
-        peer, now_ms = self.peer, self.peer.now_ms
+        state, now_ms = self.state, self.state.now_ms
         # In these cases the other servers are serving.
-        is_behind = peer.is_left_behind or (peer.is_catching_up and peer.epoch == self._followed_epoch)
-        if (peer.leader_id is not None or peer.core.disk_queue_length) and not is_behind:
+        is_behind = state.is_left_behind or (state.is_catching_up and state.epoch == self._followed_epoch)
+        if (state.leader_id is not None or state.disk_queue_length) and not is_behind:
             self._progress_ms = now_ms
-        is_stuck = now_ms - self._progress_ms >= peer.settings.suspicion_ms
-        limit_ms = peer.settings.sync_ms + _WRITES_PER_ELECTION * peer.core.disk_latency_ms
-        if is_stuck or waited_ms >= limit_ms or not peer.expects_leader:
+        is_stuck = now_ms - self._progress_ms >= state.settings.suspicion_ms
+        limit_ms = state.settings.sync_ms + _WRITES_PER_ELECTION * state.disk_latency_ms
+        if is_stuck or waited_ms >= limit_ms or not state.expects_leader:
             self._replica.end_failover(f"this server has had no leader for {waited_ms} ms")
 
     # --- messages ---------------------------------------------------------------------------------
 
     def send_to_voters(self, message: LeaseMessage) -> None:
         """Send a message to all other voters by gossip."""
-        for server_id in sorted(self.peer.core.voters - {self.peer.settings.server_id}):
+        for server_id in sorted(self.state.voters - {self.state.settings.server_id}):
             self._notify(server_id, message)
 
     def _notify(self, server_id: int, message: LeaseMessage) -> None:
         if self._takes_part(server_id):
-            self.peer.core.effects.append(Notify(server_id, message))
+            self._peer.notify(server_id, message)
 
     def _takes_part(self, server_id: int) -> bool:
-        return self.peer.core.version_with(server_id) >= RELEASE_0_6 and server_id not in self.peer.forked_peers
+        return self.state.version_with(server_id) >= RELEASE_0_6 and server_id not in self.state.forked.by_id
 
     def send_on_links(self, message: Touch) -> None:
         """Send a message to the leader, or from the leader to its followers."""
-        peer, role = self.peer, self._replica.role
-        if isinstance(role, LearnerRole) and peer.leader_id is not None and self._takes_part(peer.leader_id):
-            peer.relay(role.link, message)
-        for learner in peer.learners():
+        state, role = self.state, self._replica.role
+        if isinstance(role, LearnerRole) and state.leader_id is not None and self._takes_part(state.leader_id):
+            self._peer.relay(role.link, message)
+        for learner in state.learners():
             if learner.votes and learner.is_up_to_date and self._takes_part(learner.server_id):
-                peer.relay(learner.link, message)
+                self._peer.relay(learner.link, message)
 
     def on_gossip(self, server_id: int, message: LeaseMessage) -> None:
         """Handle a message that has come by gossip."""
@@ -173,11 +173,11 @@ class QuorumContact:
 
     def on_link(self, link: int, server_id: int, message: Touch | Touched) -> None:
         """Handle a report that was repeated on a link, or its reply."""
-        peer, leases = self.peer, self._leases
+        state, leases = self.state, self._leases
         if isinstance(message, Touched):
-            self._progress_ms = peer.now_ms
-            leases.on_touched(self, server_id, message, is_of_quorum=server_id == peer.leader_id)
-        elif peer.role == LEADING:
-            leases.pass_on(self, message, partial(peer.relay, link))
+            self._progress_ms = state.now_ms
+            leases.on_touched(self, server_id, message, is_of_quorum=server_id == state.leader_id)
+        elif state.role == LEADING:
+            leases.pass_on(self, message, partial(self._peer.relay, link))
         else:
-            peer.relay(link, leases.answer(self, message))
+            self._peer.relay(link, leases.answer(self, message))

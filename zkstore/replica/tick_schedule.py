@@ -45,7 +45,7 @@ class TickSchedule:
             self._work, self._worked_ms = work, now_ms
         self.due_ms, wake_ms = self._due_after(self._interval_ms), self._due_after(self._sleep_ms)
         is_quiet = now_ms - self._worked_ms >= _QUIET_SLEEPS * self._sleep_ms
-        is_far = wake_ms - now_ms > max(self._interval_ms, self._member.peer.settings.poll_ms)
+        is_far = wake_ms - now_ms > max(self._interval_ms, self._member.peer.state.settings.poll_ms)
         self.is_asleep = is_quiet and is_far and self._may_sleep_until(wake_ms)
         if self.is_asleep:
             self.due_ms = wake_ms
@@ -66,7 +66,7 @@ class TickSchedule:
     def _due_after(self, delay_ms: int) -> int:
         peer = self._member.peer
         if (peer_ms := peer.next_due_ms) is not None:
-            delay_ms = min(delay_ms, max(peer_ms - peer.now_ms, _DELAY_MS_MIN))
+            delay_ms = min(delay_ms, max(peer_ms - peer.state.now_ms, _DELAY_MS_MIN))
         return self._replica.now_ms + delay_ms
 
     def _signs_of_work(self) -> tuple[int, ...]:

@@ -144,7 +144,7 @@ def _give_way(config: Config, service: Service) -> Config:
     logger.warning(
         "server %s has data of another ensemble, and no client has written to this one. So this server gives way, and"
         " takes over that data. Its sessions end. Its former history is in %s, which you may delete",
-        service.member.peer.forks.gives_way_to,
+        service.member.peer.state.forked.gives_way_to,
         history_archive.move(directory.locate(config.data_dir, config.data_log_dir)),
     )
     return replace(config, ensemble=replace(config.ensemble, is_founder=False))

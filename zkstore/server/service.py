@@ -95,7 +95,7 @@ class Service:
         self.replica = self._make_replica(config, auth, recovered)
         self.member = boot.make_member(config, store, recovered, self.replica)
         if config.ensemble is not None:
-            config = with_committed_addresses(config, config.ensemble.me, self.member.peer.own_line)
+            config = with_committed_addresses(config, config.ensemble.me, self.member.peer.state.own_line)
         self.ports = open_ports(config)
         plain, secure = self.ports.plain, self.ports.secure
         bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
@@ -177,7 +177,7 @@ class Service:
             self._machine,
             self.checkpoints,
             ensemble,
-            boot.open_peer_port(ensemble, self.member.peer.own_line or ensemble.me),
+            boot.open_peer_port(ensemble, self.member.peer.state.own_line or ensemble.me),
             dispatch=self._dispatch,
             on_client_move=self._move_clients,
             record=self.host.record,
@@ -267,7 +267,7 @@ class Service:
     async def _finish(self) -> None:
         """Finish all outstanding work, then prepare the clean-shutdown marker."""
         self.port.stop_accepting()
-        if self.member.peer.logged_zxid < self.replica.tree.zxid:
+        if self.member.peer.state.logged_zxid < self.replica.tree.zxid:
             self.port.close()  # The disk is late, and may take long. The clients are better off at another server.
         while True:
             self.port.settle()
@@ -308,7 +308,7 @@ class Service:
         """Run the periodic work of the member, its peers and the client port, which have no timers of their own."""
         self._load_monitor.tick()
         self.member.tick()
-        if self.member.peer.forks.gives_way_to is not None:
+        if self.member.peer.state.forked.gives_way_to is not None:
             self.has_given_way.set()
         self._limit_worker.enforcer.tick()
         self.peers.tick()

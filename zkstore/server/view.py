@@ -159,26 +159,26 @@ class ServerView:
     def _mode(self) -> str:
         if self._config.ensemble is None:
             return "standalone"
-        return "read-only" if self.is_read_only() else MODES[self.member.peer.role]
+        return "read-only" if self.is_read_only() else MODES[self.member.peer.state.role]
 
     def ensemble(self) -> EnsembleStats | None:
         """Return the ensemble's stats, or None if this server is standalone or has no leader."""
         if self._config.ensemble is None or self.is_read_only() or not self.is_serving():
             return None
         peer = self.member.peer
-        assert peer.leader_id is not None, "a serving member has a leader"
+        assert peer.state.leader_id is not None, "a serving member has a leader"
         return EnsembleStats(
             server_id=self._config.ensemble.server_id,
-            epoch=peer.epoch,
-            leader_id=peer.leader_id,
-            logged_zxid=peer.logged_zxid,
+            epoch=peer.state.epoch,
+            leader_id=peer.state.leader_id,
+            logged_zxid=peer.state.logged_zxid,
             pending_syncs=len(self._replica.syncs.waiting),
             proposal_bytes=(-1, -1, -1) if self.role_metrics is None else self.role_metrics.proposal_bytes,
             learners=tuple(
                 LearnerStats(
                     learner.server_id, learner.votes, learner.is_up_to_date, learner.acked_zxid, learner.silent_ms
                 )
-                for learner in peer.learners()
+                for learner in peer.state.learners()
             ),
             members=self.member.members,
         )
@@ -271,7 +271,7 @@ class ServerView:
             self.recovery_ms,
             self.recovered_txns,
             self.restore_ms,
-            *(learner.acks_ms for learner in self.member.peer.learners() if learner.acks_ms),
+            *(learner.acks_ms for learner in self.member.peer.state.learners() if learner.acks_ms),
         ):
             summary.reset()
         self._replica.stats.sent = -sum(connection.stats.sent for connection in self._replica.connections)

@@ -12,7 +12,7 @@ def ensemble(*voters: int, **settings: object) -> World:
     world = World(members(*(voters or (1, 2, 3))), **settings)
     world.start()
     for node in world.nodes.values():
-        node.peer.core.abilities = dict.fromkeys(world.nodes, DEFAULT_SUPPORT)
+        node.peer.set_abilities(dict.fromkeys(world.nodes, DEFAULT_SUPPORT))
     world.run(500)
     assert world.leader().server_id == max(world.nodes)
     return world

@@ -35,7 +35,7 @@ def test_the_others_go_on_when_the_leader_is_lost_and_it_comes_back_with_what_it
     world.crash(old.server_id)
     world.run(1_000)
     new = world.leader()
-    assert new is not old and new.peer.epoch == 2
+    assert new is not old and new.peer.state.epoch == 2
     new.propose()
     world.run()
     world.log.clear()
@@ -80,7 +80,7 @@ def test_a_server_with_an_empty_disk_serves_once_it_has_all_that_was_committed_w
     world.start(replaced.server_id)
     world.run(500)
     held = []
-    while replaced.peer.role == messages.LOOKING:
+    while replaced.peer.state.role == messages.LOOKING:
         held.append(replaced.disk.end[0])
         replaced.step_disk()
         world.run()
@@ -117,7 +117,7 @@ def test_observers_learn_what_is_committed_and_never_decide() -> None:
     leader.propose()
     world.run()
     world.check_agreement()
-    assert world[4].peer.role == messages.OBSERVING
+    assert world[4].peer.state.role == messages.OBSERVING
     voters = [n for n in (1, 2, 3) if n != leader.server_id]
     for voter in voters:
         world.crash(voter)
@@ -131,7 +131,7 @@ def test_a_standalone_server_leads_at_once_without_epochs() -> None:
     world = World(members(1), is_standalone=True)
     world.start()
     alone = world[1]
-    assert alone.peer.role == messages.LEADING and alone.peer.epoch == 0
+    assert alone.peer.state.role == messages.LEADING and alone.peer.state.epoch == 0
     for number in range(1, 4):
         alone.propose()
         assert alone.applied == number
@@ -142,7 +142,7 @@ def test_a_standalone_server_that_was_in_an_ensemble_leads_an_epoch() -> None:
     world = World(members(1))
     world[1].disk.promised = world[1].disk.adopted = 4
     world.start()
-    assert world[1].peer.role == messages.LEADING and world[1].peer.epoch == 5
+    assert world[1].peer.state.role == messages.LEADING and world[1].peer.state.epoch == 5
     world[1].propose()
     assert world[1].applied == 5 * EPOCH + 1
 
@@ -172,7 +172,7 @@ def test_a_leader_that_is_cut_off_steps_down_and_comes_back() -> None:
     assert new is not old
     new.propose()
     world.run(12_000)
-    assert old.peer.role == messages.LOOKING
+    assert old.peer.state.role == messages.LOOKING
     world.heal()
     world.run(5_000)
     world.check_agreement()
@@ -200,10 +200,10 @@ def test_histories_that_differ_at_one_zxid_are_never_mended() -> None:
         disk.segments = make_chain(EPOCH + 1, EPOCH + 2, tag=tag)
     world.start()
     world.run(3_000)
-    assert world[1].peer.role == messages.LOOKING
+    assert world[1].peer.state.role == messages.LOOKING
     assert world[1].disk.end[0] == EPOCH + 2, "nothing was cut"
     assert any("differ at zxid 0x100000002" in note for note in world.leader().notes)
-    assert world.leader().peer.epoch == 2, "the others are not disturbed"
+    assert world.leader().peer.state.epoch == 2, "the others are not disturbed"
 
 
 @pytest.mark.parametrize(
@@ -228,7 +228,7 @@ def test_a_stopped_server_ignores_all_events(server_id: int) -> None:
     world = started()
     node, leader = world[server_id], world.leader()
     assert leader is world[3]
-    node.peer.core.stop("I4", EPOCH, "a test")
+    node.peer.state.stop("I4", EPOCH, "a test")
     world.take(node)
     end, epochs = node.disk.end, (node.disk.promised, node.disk.adopted)
     link = next(link for me, link in world.ends if me == server_id)
@@ -248,7 +248,7 @@ def test_a_stopped_server_ignores_all_events(server_id: int) -> None:
     ):
         node.call(*event)
         assert not node.pending_disk
-    assert node.peer.core.is_stopped and not node.peer.can_propose
+    assert node.peer.state.is_stopped and not node.peer.can_propose
     assert [stop.invariant for stop in node.stops] == ["I4"]
     assert (node.disk.end, (node.disk.promised, node.disk.adopted)) == (end, epochs)
     assert not any(

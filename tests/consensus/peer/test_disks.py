@@ -20,9 +20,9 @@ def test_a_server_does_not_vote_until_disk_writes_of_its_earlier_role_are_done()
     assert len(follower.pending_disk) == 1 and follower.disk.end[0] == 0
     world.isolate(follower.server_id)
     world.run()
-    assert follower.peer.role == messages.LOOKING and not follower.peer._roles.is_electing
+    assert follower.peer.state.role == messages.LOOKING and not follower.peer.state.is_electing
     follower.step_disk()
-    assert follower.peer.logged_zxid == EPOCH + 1 and follower.peer._roles.is_electing
+    assert follower.peer.state.logged_zxid == EPOCH + 1 and follower.peer.state.is_electing
     world.heal()
     follower.is_slow = False
     world.run(5_000)
@@ -52,10 +52,10 @@ def test_a_leader_whose_disk_is_full_gives_up_and_comes_back_as_a_follower() -> 
     assert isinstance(lost, fx.Append) and lost.segment == first
     old.pending_disk.clear()
     old.call("on_disk_failed", lost, True, "no space left")
-    assert old.peer.role == messages.LOOKING and fx.Dropped(0) in old.story
+    assert old.peer.state.role == messages.LOOKING and fx.Dropped(0) in old.story
     assert fx.Look("the disk is full: no space left") in old.story
     world.run(2_000)
-    assert world.leader() is not old and not old.peer._roles.is_electing, "without a disk it does not even vote"
+    assert world.leader() is not old and not old.peer.state.is_electing, "without a disk it does not even vote"
     old.is_slow = False
     old.call("on_disk_ok")
     world.run(2_000)
@@ -71,7 +71,7 @@ def test_the_only_voter_leads_on_while_its_disk_is_full_and_its_observers_ask_an
     leader.propose()
     lost = leader.pending_disk.popleft()
     leader.call("on_disk_failed", lost, True, "no space left")
-    assert leader.peer.role == messages.LEADING and fx.Dropped(EPOCH + 1) in leader.story
+    assert leader.peer.state.role == messages.LEADING and fx.Dropped(EPOCH + 1) in leader.story
     leader.is_slow = False
     leader.propose(3)
     world.run(2_000)
@@ -92,10 +92,10 @@ def test_the_only_voter_lets_clients_read_before_its_full_disk_has_taken_the_epo
         leader.step_disk()
     for _ in range(2):  # The second time, the disk has accepted a probe and nothing else.
         leader.call("on_disk_failed", leader.pending_disk.popleft(), True, "no space left")
-        assert leader.peer.role == messages.LEADING
-        assert leader.peer.is_read_only and not leader.peer.can_propose and not leader.peer.takes_part
+        assert leader.peer.state.role == messages.LEADING
+        assert leader.peer.state.is_read_only and not leader.peer.can_propose and not leader.peer.state.takes_part
         world.run(60_000)
-        assert world[2].peer.role == messages.LOOKING and not leader.pending_disk
+        assert world[2].peer.state.role == messages.LOOKING and not leader.pending_disk
         leader.call("on_disk_ok")
     leader.is_slow = False
     leader.call("tick")
@@ -120,10 +120,10 @@ def test_the_only_voter_gives_up_if_somebody_else_has_what_its_full_disk_refused
     assert other.disk.end[0] == EPOCH + 3
     leader.step_disk()
     world.deliver()
-    assert leader.peer.config.voters == {leader.server_id}
+    assert leader.peer.state.config.voters == {leader.server_id}
     lost = leader.pending_disk.popleft()
     leader.call("on_disk_failed", lost, True, "no space left")
-    assert leader.peer.role == messages.LOOKING
+    assert leader.peer.state.role == messages.LOOKING
 
 
 def test_a_slow_disk_costs_the_only_voter_no_client() -> None:
@@ -132,7 +132,7 @@ def test_a_slow_disk_costs_the_only_voter_no_client() -> None:
     leader.is_slow = True
     leader.propose()
     world.run(60_000)
-    assert leader.peer.role == messages.LEADING
+    assert leader.peer.state.role == messages.LEADING
     leader.step_disk()
     assert leader.applied == EPOCH + 1
 
@@ -148,7 +148,7 @@ def test_a_disk_that_holds_something_else_after_a_failure_stops_the_server() -> 
     node.call("on_disk_ok")
     assert [stop.invariant for stop in node.stops] == ["I16"]
     node.call("tick")
-    assert not node.peer.core.effects, "nothing is done after a stop"
+    assert not node.peer.state.effects, "nothing is done after a stop"
 
 
 def test_a_disk_that_fails_while_nobody_leads_ends_the_election_here() -> None:
@@ -161,6 +161,6 @@ def test_a_disk_that_fails_while_nobody_leads_ends_the_election_here() -> None:
     effect = node.pending_disk.popleft()
     assert effect == fx.Adopt(2)
     node.call("on_disk_failed", effect, False, "input/output error")
-    assert node.notes[-1] == "disk error: input/output error" and not node.peer._roles.is_electing
+    assert node.notes[-1] == "disk error: input/output error" and not node.peer.state.is_electing
     node.call("on_disk_ok")
     assert node.pending_disk.popleft() == fx.Adopt(2)

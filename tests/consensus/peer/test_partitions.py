@@ -33,7 +33,7 @@ def test_servers_that_do_not_all_reach_each_other_elect_one_that_a_majority_reac
     world.start()
     world.run(10_000, 200)
     leader = world.leader().server_id
-    served = {node.server_id for node in world.nodes.values() if node.peer.role != messages.LOOKING}
+    served = {node.server_id for node in world.nodes.values() if node.peer.state.role != messages.LOOKING}
     assert served >= {server_id for pair in up if leader in pair for server_id in pair}
 
 

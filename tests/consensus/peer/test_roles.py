@@ -20,7 +20,7 @@ def test_a_learner_that_dials_before_the_leader_knows_waits_and_is_served() -> N
     vote = messages.Vote(messages.VOTE, 2, messages.LOOKING, 1, 3, 0, 0, 0)
     node.call("on_vote", vote)
     node.call("on_vote", vote._replace(sender=1))
-    assert node.peer.leader_id == 3 and node.disk.promised == 1
+    assert node.peer.state.leader_id == 3 and node.disk.promised == 1
 
 
 def test_an_early_learner_that_sends_more_or_waits_too_long_is_disconnected() -> None:
@@ -93,7 +93,7 @@ def test_an_ensemble_of_one_has_epochs_and_goes_on_when_somebody_joins() -> None
     world[1].call("on_accepted", 9)
     world[1].call("on_message", 9, messages.Join(messages.JOIN, messages.VERSION, 2, b"", 0, 0))
     world.run(200)
-    assert world[1].peer.role == messages.LEADING and world[1].peer.epoch == 1
+    assert world[1].peer.state.role == messages.LEADING and world[1].peer.state.epoch == 1
     world[1].propose()
     assert world[1].applied == EPOCH + 2
 
@@ -110,8 +110,11 @@ def test_a_reconfiguration_brings_a_server_in_and_the_leader_out() -> None:
     world.run(3_000)
     world.check_agreement()
     assert world.leader() is not old
-    assert all(node.peer.config == new for node in world.nodes.values())
-    assert old.peer.role == messages.OBSERVING and world[4].peer.role in (messages.FOLLOWING, messages.LEADING)
+    assert all(node.peer.state.config == new for node in world.nodes.values())
+    assert old.peer.state.role == messages.OBSERVING and world[4].peer.state.role in (
+        messages.FOLLOWING,
+        messages.LEADING,
+    )
 
 
 def test_the_status_of_learners_is_known_to_the_leader_only() -> None:
@@ -120,23 +123,27 @@ def test_the_status_of_learners_is_known_to_the_leader_only() -> None:
     leader.propose()
     world.run()
     others = [n for n in (1, 2, 3) if n != leader.server_id]
-    status = leader.peer.learners()
+    status = leader.peer.state.learners()
     assert sorted(one.server_id for one in status) == others
     assert all(one.votes and one.is_up_to_date and one.acked_zxid == EPOCH + 1 for one in status)
-    assert world[others[0]].peer.learners() == []
+    assert world[others[0]].peer.state.learners() == []
 
 
 def test_the_peer_reports_its_state_to_its_owner() -> None:
     world = started()
     peer = world.leader().peer
-    assert (peer.epoch, peer.core.promised_epoch, peer.core.adopted_epoch) == (1, 1, 1)
-    assert peer.core.ensemble_id == bytes([world.leader().server_id]) * 16
-    assert peer.leader_id == world.leader().server_id and peer.in_flight_count == 0 and peer.core.backlog_bytes == 0
-    assert peer.pending_config is None and peer.config == world.config and not peer.core.is_stopped
-    assert peer.core.committed_zxid == peer.logged_zxid == 0 and not peer.has_lost_data
+    assert (peer.state.epoch, peer.state.promised_epoch, peer.state.adopted_epoch) == (1, 1, 1)
+    assert peer.state.ensemble_id == bytes([world.leader().server_id]) * 16
+    assert (
+        peer.state.leader_id == world.leader().server_id
+        and not peer.state.leader.broadcast
+        and peer.state.backlog_bytes == 0
+    )
+    assert peer.state.pending_config is None and peer.state.config == world.config and not peer.state.is_stopped
+    assert peer.state.committed_zxid == peer.state.logged_zxid == 0 and not peer.state.has_lost_data
     assert peer.next_due_ms is not None and peer.next_due_ms - world.now_ms <= 1_000
     for node in world.nodes.values():
-        assert node.peer.leader_id == peer.leader_id
+        assert node.peer.state.leader_id == peer.state.leader_id
         assert node.peer.next_due_ms is not None
 
 
@@ -145,11 +152,11 @@ def test_a_leader_that_retires_is_succeeded_without_its_vote() -> None:
     world[3].peer.hand_over(retires=True)
     world.take(world[3])
     world.deliver()
-    assert world[1].peer.role == messages.LEADING, "no time has passed, and nobody has waited for the old one"
-    assert world[3].peer.role == messages.LOOKING and not world[3].peer._roles.is_electing
+    assert world[1].peer.state.role == messages.LEADING, "no time has passed, and nobody has waited for the old one"
+    assert world[3].peer.state.role == messages.LOOKING and not world[3].peer.state.is_electing
     world.run(10_000)
-    assert world[3].peer.role == messages.LOOKING
-    assert [world[n].peer.leader_id for n in (1, 2)] == [1, 1]
+    assert world[3].peer.state.role == messages.LOOKING
+    assert [world[n].peer.state.leader_id for n in (1, 2)] == [1, 1]
 
 
 def test_the_last_of_three_does_not_count_on_a_leader_that_has_retired() -> None:
@@ -159,10 +166,12 @@ def test_the_last_of_three_does_not_count_on_a_leader_that_has_retired() -> None
     world[3].peer.hand_over(retires=True)
     world.take(world[3])
     world.deliver()
-    assert world[2].peer.role == messages.LOOKING and world[2].peer.leader_id is None, "it looks, and wishes nothing"
+    assert world[2].peer.state.role == messages.LOOKING and world[2].peer.state.leader_id is None, (
+        "it looks, and wishes nothing"
+    )
     world.crash(3)
     world.run(1_000)
-    assert world[2].peer.leader_id is None
+    assert world[2].peer.state.leader_id is None
     world.start(1)
     world.run(1_000)
     assert world.leader().server_id in (1, 2)

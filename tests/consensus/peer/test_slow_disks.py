@@ -27,7 +27,7 @@ def test_a_server_whose_disk_stands_still_applies_each_write_at_once(sick_id: in
     sick.is_slow = True
     write(world, 100)
     for _ in range(3 * leader.settings.in_flight_segments_max):
-        assert leader.peer.can_propose and not leader.peer.in_flight_count
+        assert leader.peer.can_propose and not leader.peer.state.leader.broadcast
         zxid = leader.propose().last_zxid
         world.deliver()
         assert sick.applied == zxid and sick.disk.end[0] == 0
@@ -50,9 +50,9 @@ def test_a_leader_whose_disk_stands_still_hands_over_and_follows_without_it() ->
     write(world, 4_900)
     assert world.leader() is old
     write(world, 600)
-    assert world.leader() is world[1] and old.peer.role == messages.FOLLOWING
+    assert world.leader() is world[1] and old.peer.state.role == messages.FOLLOWING
     assert old.applied == world[1].applied and old.disk.end[0] == 0 and old.disk.promised == 1
-    assert old.peer.core.slow_disk_handovers == 1
+    assert old.peer.state.slow_disk_handovers == 1
     assert warnings(old) == [
         "this server hands over its leadership, because its disk is slow: a write takes 5150 ms or more, and its"
         " followers need 0 ms"
@@ -89,7 +89,7 @@ def test_applied_txns_that_a_full_disk_refuses_are_written_once_it_has_space() -
     queued, applied = list(sick.pending_disk), sick.applied
     sick.pending_disk.clear()
     sick.call("on_disk_failed", queued[0], True, "no space left")
-    assert sick.peer.role == messages.LOOKING and sick.applied == applied
+    assert sick.peer.state.role == messages.LOOKING and sick.applied == applied
     sick.call("on_disk_ok")
     assert list(sick.pending_disk) == queued
     recover(world, sick)
@@ -111,7 +111,7 @@ def test_a_leader_whose_every_write_is_slow_hands_over_and_its_successor_is_more
 def test_the_leader_stays_if_no_quorum_is_faster(slow_ids: tuple[int, ...], takes_ms: int) -> None:
     world = ensemble()
     write(world, 30_000, *(world[each] for each in slow_ids), takes_ms=takes_ms)
-    assert world.leader() is world[3] and world[3].peer.epoch == 1
+    assert world.leader() is world[3] and world[3].peer.state.epoch == 1
 
 
 def test_stalls_that_pass_cause_no_handover() -> None:
@@ -134,14 +134,14 @@ def test_a_leader_hands_over_at_once_if_no_more_txns_may_wait_for_its_disk() -> 
 def test_a_follower_leaves_if_no_more_txns_may_wait_for_its_disk(is_memory_tight: bool) -> None:
     world = ensemble(window_bytes=1 << 20 if is_memory_tight else 500)
     sick = world[1]
-    sick.is_slow, sick.peer.core.is_memory_tight = True, is_memory_tight
+    sick.is_slow, sick.peer.state.is_memory_tight = True, is_memory_tight
     write(world, 1_500)
-    assert sick.peer.role == messages.LOOKING and not sick.peer.expects_leader
+    assert sick.peer.state.role == messages.LOOKING and not sick.peer.state.expects_leader
     assert "this server leaves the ensemble" in warnings(sick)[0]
-    backlog_bytes = sick.peer.core.backlog_bytes
+    backlog_bytes = sick.peer.state.backlog_bytes
     world[3].call("hand_over")
     write(world, 1_000)
-    assert sick.peer.core.backlog_bytes == backlog_bytes
+    assert sick.peer.state.backlog_bytes == backlog_bytes
     recover(world, sick)
 
 
@@ -176,7 +176,7 @@ def test_an_elected_server_whose_disk_stands_still_makes_way() -> None:
     world[4].is_slow = True
     world.crash(5)
     world.run(1_000)
-    assert world.leader() is world[3] and world[4].peer.role == messages.FOLLOWING
+    assert world.leader() is world[3] and world[4].peer.state.role == messages.FOLLOWING
 
 
 def test_leadership_goes_to_the_follower_that_it_is_offered_to() -> None:
@@ -184,7 +184,7 @@ def test_leadership_goes_to_the_follower_that_it_is_offered_to() -> None:
     world[3].propose()
     world[3].call("offer_leadership", 2)
     world.run(100)
-    assert world.leader() is world[2] and not world[3].peer.core.slow_disk_handovers
+    assert world.leader() is world[2] and not world[3].peer.state.slow_disk_handovers
     world.check_agreement()
 
 
@@ -193,9 +193,9 @@ def test_a_leader_goes_on_if_the_follower_that_it_asked_does_not_catch_up() -> N
     world[2].is_slow = True
     world[3].propose()
     world[3].call("offer_leadership", 2)
-    assert world[3].peer.is_handing_over and not world[3].peer.can_propose
+    assert world[3].peer.state.is_handing_over and not world[3].peer.can_propose
     world.run(OFFER_MS)
-    assert world[3].peer.can_propose and world[3].peer.epoch == 1
+    assert world[3].peer.can_propose and world[3].peer.state.epoch == 1
 
 
 def test_a_learner_waits_for_a_log_that_is_slow_to_read_while_the_others_go_on(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -28,8 +28,8 @@ class FakeMember:
         )
         self.clock = SteppingClock(0)
         self.replica.turns = Turns(limits.TURN_NS, self.replica.window, self.clock)
-        core = SimpleNamespace(disk_queue_length=0, disk_latency_ms=0)
-        self.peer = SimpleNamespace(core=core, has_unsent_check=False)
+        state = SimpleNamespace(disk_queue_length=0, disk_latency_ms=0)
+        self.peer = SimpleNamespace(state=state, has_unsent_check=False)
         self.can_propose = True
         self.sealed: list[int] = []
         self.carried_out = 0
@@ -49,16 +49,16 @@ class FakeMember:
             self.sealed.append(role.unsealed_count)
             self.replica.pending_count += role.unsealed_count
             role.unsealed_count = 0
-            self.peer.core.disk_queue_length += 1
+            self.peer.state.disk_queue_length += 1
 
     def carry_out(self) -> None:
         self.carried_out += 1
 
     def store(self) -> None:
-        self.peer.core.disk_queue_length = 0
+        self.peer.state.disk_queue_length = 0
 
     def answer(self) -> None:
-        self.peer.core.disk_queue_length = self.replica.pending_count = 0
+        self.peer.state.disk_queue_length = self.replica.pending_count = 0
 
 
 @pytest.fixture
@@ -162,7 +162,7 @@ def test_two_groups_of_clients_that_take_turns_at_the_disk_become_one(leader: Fa
 def test_clients_with_large_values_share_a_sync_that_takes_longer_than_their_bytes(
     leader: FakeMember, disk_ms: int, size_bytes: int, sealed: list[int]
 ) -> None:
-    leader.peer.core.disk_latency_ms, leader.replica.window.size_bytes = disk_ms, size_bytes
+    leader.peer.state.disk_latency_ms, leader.replica.window.size_bytes = disk_ms, size_bytes
     leader.ask(2)
     leader.ask(3, 2 * MS)
     leader.answer()

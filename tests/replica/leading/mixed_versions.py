@@ -17,7 +17,7 @@ def restart(ensemble: Ensemble, server_id: int, ability: VersionSupport) -> None
     ensemble.start(server_id)
     said = {each.server_id: each.settings.ability for each in ensemble.nodes.values()}
     for each in ensemble.nodes.values():
-        each.peer.core.abilities = said
+        each.peer.set_abilities(said)
     ensemble.pass_time(3_000)
 
 
@@ -27,5 +27,5 @@ def versions_of(ensemble: Ensemble) -> set[int]:
     for node in ensemble.nodes.values():
         members = members_in(node.tree)
         assert members is not None
-        found |= {members.ensemble_version, node.peer.config.ensemble_version}
+        found |= {members.ensemble_version, node.peer.state.config.ensemble_version}
     return found

@@ -67,7 +67,7 @@ def test_once_it_is_done_all_disks_say_so_even_after_a_crash(ensemble: Ensemble)
     for server_id in (1, 2, 3):
         ensemble.crash(server_id)
     ensemble.start()
-    assert {node.peer.config.ensemble_version for node in ensemble.nodes.values()} == {5}
+    assert {node.peer.state.config.ensemble_version for node in ensemble.nodes.values()} == {5}
 
 
 def test_it_waits_for_a_member_that_is_away(ensemble: Ensemble) -> None:
@@ -77,9 +77,9 @@ def test_it_waits_for_a_member_that_is_away(ensemble: Ensemble) -> None:
     order = order_in(ensemble)
     assert order is not None and order.hindrances is not None
     assert f"server {away} is down, and has to take part" in order.hindrances[0]
-    assert ensemble.leader().peer.config.ensemble_version == 6
+    assert ensemble.leader().peer.state.config.ensemble_version == 6
     ensemble.start(away)
-    ensemble.nodes[away].peer.core.abilities = ensemble.leader().peer.core.abilities
+    ensemble.nodes[away].peer.set_abilities(ensemble.leader().peer.state.abilities)
     ensemble.pass_time(3_000)
     assert order_in(ensemble) == DowngradeRequest("alice", ())
     assert versions_of(ensemble) == {5}

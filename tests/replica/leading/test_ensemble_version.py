@@ -62,7 +62,7 @@ def test_servers_speak_version_7_in_pairs_and_can_go_back_to_6_at_any_time(ensem
     ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
     restart(ensemble, 3, NEW)
     assert versions_of(ensemble) == {6} and len(ensemble.followers()) == 2
-    assert [ensemble[1].peer.core.version_with(other) for other in (2, 3)] == [7, 6]
+    assert [ensemble[1].peer.state.version_with(other) for other in (2, 3)] == [7, 6]
 
 
 def test_the_version_drops_at_once_when_all_servers_ask_for_a_downgrade(ensemble: Ensemble) -> None:
@@ -87,14 +87,14 @@ def test_one_server_is_enough_to_keep_it_where_it_is(ensemble: Ensemble, last: V
     assert versions_of(ensemble) == {FIRST}
     ensemble.crash(3)
     ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
-    assert ensemble.leader().peer.config.ensemble_version == FIRST, "it may come back as it was"
+    assert ensemble.leader().peer.state.config.ensemble_version == FIRST, "it may come back as it was"
 
 
 def test_a_change_of_the_members_keeps_the_version(ensemble: Ensemble) -> None:
     for server_id in (1, 2, 3):
         restart(ensemble, server_id, NEW)
     ensemble.pass_time(2 * limits.VERSION_SWITCH_DELAY_MS)
-    before = ensemble.leader().peer.config
+    before = ensemble.leader().peer.state.config
     assert before.ensemble_version == 6
     client = ensemble.leader().client()
     lines = "\n".join(before.lines()).replace("server.1=h1:2888:3888:participant", "server.1=h1:2888:3888:observer")
@@ -102,7 +102,7 @@ def test_a_change_of_the_members_keeps_the_version(ensemble: Ensemble) -> None:
     ensemble.settle()
     assert client.replies()[0].code == 0
     ensemble.pass_time(3_000)
-    assert ensemble.leader().peer.config.observers == {1}
+    assert ensemble.leader().peer.state.config.observers == {1}
     assert versions_of(ensemble) == {6}
 
 

@@ -70,7 +70,7 @@ def test_the_first_leader_of_all_writes_down_the_members(ensemble: Ensemble) -> 
         assert found.voters == {1, 2, 3}
         assert found.version == 1 << 32
         assert node.tree.stat(CONFIG).mzxid == (1 << 32) + 1
-        assert node.member.members == node.peer.config == found
+        assert node.member.members == node.peer.state.config == found
     ensemble.crash(ensemble.leader().server_id)
     ensemble.pass_time(1_000)
     assert ensemble.leader().tree.stat(CONFIG).mzxid == (1 << 32) + 1
@@ -91,9 +91,9 @@ def test_a_server_joins_and_leaves(ensemble: Ensemble, where: str) -> None:
     assert (body.stat.mzxid, body.stat.version) == (reply.zxid, -1)
     assert client.events() == [(3, CONFIG)]
     assert client.get_data(CONFIG).body == reply.body
-    assert joiner.peer.config.voters == {1, 2, 3, 4}
+    assert joiner.peer.state.config.voters == {1, 2, 3, 4}
     assert reconfig(client, None, "4", version=reply.zxid).code == 0
-    assert ensemble.leader().peer.config.voters == {1, 2, 3}
+    assert ensemble.leader().peer.state.config.voters == {1, 2, 3}
     ensemble.settle()
     assert ensemble.leader().client().create(b"/a").code == 0
 
@@ -104,7 +104,7 @@ def test_one_voter_may_be_left_if_standalone_mode_is_disabled() -> None:
     leader = ensemble.leader()
     others = ",".join(str(node.server_id) for node in ensemble.followers())
     assert reconfig(leader.client(), None, others).code == 0
-    assert leader.peer.config.voters == {leader.server_id}
+    assert leader.peer.state.config.voters == {leader.server_id}
 
 
 def test_an_ensemble_of_one_grows() -> None:
@@ -123,7 +123,7 @@ def test_an_ensemble_of_one_grows() -> None:
             assert reconfig(client, line(server_id)).code == NO_QUORUM, "an observer acknowledges nothing yet"
             assert reconfig(client, None, "2").code == 0
             assert reconfig(client, line(server_id)).code == 0
-    assert ensemble.leader().peer.config.voters == {1, 2, 3}
+    assert ensemble.leader().peer.state.config.voters == {1, 2, 3}
     ensemble.crash(1)
     ensemble.pass_time(3_000)
     assert ensemble.leader().client().create(b"/a").code == 0
@@ -153,8 +153,8 @@ def test_all_members_are_replaced_at_once(ensemble: Ensemble) -> None:
     assert reply.code == 0
     ensemble.pass_time(3_000)
     leader = ensemble.leader()
-    assert leader.peer.config.voters == {1, 2, 4}
-    assert leader.peer.config.observers == {3}
+    assert leader.peer.state.config.voters == {1, 2, 4}
+    assert leader.peer.state.config.observers == {3}
     assert leader.client().create(b"/a").code == 0
     ensemble.settle()
     ensemble.check()
@@ -206,7 +206,7 @@ def test_a_server_that_missed_the_replacement_of_the_others_forms_a_quorum_with_
     ensemble.start(absent)
     ensemble.pass_time(5_000)
     assert ensemble.leader().server_id == 4
-    assert ensemble[absent].peer.config.voters == {absent, 4, 5}
+    assert ensemble[absent].peer.state.config.voters == {absent, 4, 5}
     assert ensemble.leader().client().create(b"/a").code == 0
     ensemble.check()
 
@@ -277,12 +277,12 @@ def test_a_change_that_only_a_lost_leader_had_is_forgotten(ensemble: Ensemble) -
     ensemble.isolate(old.server_id)
     client.request(Opcode.RECONFIG, request(None, "1"))
     ensemble.turn()
-    assert old.peer.pending_config is not None
+    assert old.peer.state.pending_config is not None
     ensemble.pass_time(12_000)
     ensemble.heal()
     ensemble.pass_time(5_000)
-    assert old.peer.pending_config is None
-    assert old.peer.config.voters == {1, 2, 3}
+    assert old.peer.state.pending_config is None
+    assert old.peer.state.config.voters == {1, 2, 3}
     assert reconfig(ensemble.leader().client(), None, "9").code == 0
     ensemble.check()
 
@@ -294,16 +294,16 @@ def test_a_change_in_the_logs_tail_counts_when_a_server_starts_again(ensemble: E
     ensemble.held += [Ack]
     client.request(Opcode.RECONFIG, request(None, str(other.server_id)))
     ensemble.turn()
-    assert follower.peer.pending_config is not None
+    assert follower.peer.state.pending_config is not None
     ensemble.crash(leader.server_id)
     ensemble.crash(follower.server_id)
     ensemble.held.clear()
     follower.boot()
-    assert follower.peer.pending_config is not None
-    assert follower.peer.pending_config.voters == {leader.server_id, follower.server_id}
+    assert follower.peer.state.pending_config is not None
+    assert follower.peer.state.pending_config.voters == {leader.server_id, follower.server_id}
     ensemble.start(leader.server_id)
     ensemble.pass_time(2_000)
-    assert ensemble.leader().peer.config.voters == {leader.server_id, follower.server_id}
+    assert ensemble.leader().peer.state.config.voters == {leader.server_id, follower.server_id}
     ensemble.check()
 
 
@@ -335,6 +335,6 @@ def test_a_leader_that_a_change_in_its_log_removes_hands_over_before_it_serves(e
     ensemble.pass_time(3_000)
     assert any("this server was elected leader" in note for note in ensemble[3].notes)
     assert new_client.connect_response().session_id == 0
-    assert ensemble.leader().peer.config.voters == {1, 2}
+    assert ensemble.leader().peer.state.config.voters == {1, 2}
     assert ensemble.leader().client().create(b"/a").code == 0
     ensemble.check()

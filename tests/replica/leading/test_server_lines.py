@@ -41,7 +41,7 @@ def restart(ensemble: Ensemble, server_id: int, lines: Membership) -> None:
 
 
 def members_of(ensemble: Ensemble) -> set[int]:
-    return set(ensemble.leader().peer.config.voters)
+    return set(ensemble.leader().peer.state.config.voters)
 
 
 def test_new_lines_count_once_a_majority_was_started_with_them(ensemble: Ensemble) -> None:
@@ -59,7 +59,7 @@ def test_new_lines_count_once_a_majority_was_started_with_them(ensemble: Ensembl
         found = members_in(node.tree)
         assert found is not None
         assert found.has_same_members(FIVE)
-        assert found == node.peer.config
+        assert found == node.peer.state.config
     assert ensemble.leader().client().create(b"/a").code == 0
     told = [notice for node in ensemble.nodes.values() for notice in node.replica.notices]
     assert sum("the members change to those of the server lines: server.1=" in notice for notice in told) == 1
@@ -126,10 +126,10 @@ def test_a_new_disk_is_filled_in_one_go_though_all_members_of_the_past_are_gone(
     ensemble.join(node)
     ensemble.run(500)
     known = set()
-    while node.peer.role == LOOKING:
+    while node.peer.state.role == LOOKING:
         node.step_disk()
         ensemble.run(1_000)
-        known.add(node.peer.config.voters)
+        known.add(node.peer.state.config.voters)
     assert known == {frozenset({1, 2, 3}), frozenset({4, 5, 6})}
     assert node.notes[0] == f"server {ensemble.leader().server_id} was elected leader: it is already leading"
     assert [note.partition("; ")[2] for note in node.notes[1:]] == [f"about {n} s are left" for n in (35, 25, 15, 5)]
@@ -192,13 +192,13 @@ def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_foun
         ensemble[server_id].settings = ensemble[server_id].settings._replace(local_members=harness.members(1, 2))
         ensemble.start(server_id)
     ensemble.pass_time(15_000)
-    assert not any(node.peer.role == LEADING for node in ensemble.nodes.values() if node.is_up)
+    assert not any(node.peer.state.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.core.established_peers = {4}
+        ensemble[server_id].peer.state.established_peers = {4}
     ensemble.pass_time(15_000)
-    assert not any(node.peer.role == LEADING for node in ensemble.nodes.values() if node.is_up)
+    assert not any(node.peer.state.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.core.established_peers = set()
+        ensemble[server_id].peer.state.established_peers = set()
     ensemble.pass_time(5_000)
     assert members_of(ensemble) == {1, 2}
     assert ensemble.leader().client().get_data(b"/a").code == 0
@@ -223,7 +223,7 @@ def test_a_copy_needs_none_of_the_servers_that_it_was_made_of(
     ensemble.settle()
     copy = start_anew(ensemble, elsewhere(*voters), **data_of)
     for server_id in voters:  # The handshakes tell new servers who has an ensemble already.
-        copy[server_id].peer.core.established_peers = {int(name[1:]) for name in data_of} - {server_id}
+        copy[server_id].peer.state.established_peers = {int(name[1:]) for name in data_of} - {server_id}
     copy.pass_time(copy[voters[0]].settings.init_ms + 5_000)
     assert members_of(copy) == set(voters)
     found = members_in(copy.leader().tree)

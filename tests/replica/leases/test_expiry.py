@@ -16,7 +16,7 @@ def test_recovery_shortens_a_presumption_and_never_prolongs_it(told_ms: int, lef
     settings = Mock(tick_ms=2_000, session_timeout_ms_max=40_000)
     tree = Mock(sessions={7: SessionRecord(4_000, b"")})
     replica = Mock(now_ms=0, time_ms=0, settings=settings, tree=tree)
-    expiry, voters = Expiry(replica), Mock(peer=Mock(core=Mock(voters={2})))
+    expiry, voters = Expiry(replica), Mock(state=Mock(voters={2}))
     replica.now_ms = 3_000
     expiry.ask_for_promises(voters)
     (check,) = voters.send_to_voters.call_args.args

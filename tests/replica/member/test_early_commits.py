@@ -15,7 +15,7 @@ def ensemble() -> Ensemble:
     """An ensemble whose followers have joined as servers that take LeaderAcks."""
     ensemble = Ensemble(1, 2, 3)
     for node in ensemble.nodes.values():
-        node.peer.core.abilities = dict.fromkeys(ensemble.nodes, DEFAULT_SUPPORT)
+        node.peer.set_abilities(dict.fromkeys(ensemble.nodes, DEFAULT_SUPPORT))
     ensemble.isolate(ensemble.leader().server_id)
     ensemble.heal()
     ensemble.pass_time(5_000)

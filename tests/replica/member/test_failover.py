@@ -141,7 +141,7 @@ def test_a_leader_that_hands_over_keeps_its_clients_and_so_does_every_other_serv
         ensemble.leader().call("hand_over")
         ensemble.pass_time(300)
     assert sorted(reply.stat.version for client in clients for reply in client.replies()) == list(range(1, 21))
-    assert ensemble.leader().peer.epoch == 6
+    assert ensemble.leader().peer.state.epoch == 6
 
 
 def test_without_a_leader_only_pings_get_replies_and_after_a_tick_the_connection_ends() -> None:

@@ -68,14 +68,14 @@ def test_what_only_a_lost_leader_had_never_happened(ensemble: Ensemble) -> None:
 
 
 def test_the_zxids_of_a_new_epoch_begin_anew(ensemble: Ensemble) -> None:
-    epoch = ensemble.leader().peer.epoch
+    epoch = ensemble.leader().peer.state.epoch
     ensemble.crash(ensemble.leader().server_id)
     ensemble.pass_time(1_000)
     leader = ensemble.leader()
-    assert leader.peer.epoch > epoch
+    assert leader.peer.state.epoch > epoch
     client = leader.client()
-    assert leader.tree.zxid == (leader.peer.epoch << 32) + 1
-    assert client.create(b"/a").zxid == (leader.peer.epoch << 32) + 2
+    assert leader.tree.zxid == (leader.peer.state.epoch << 32) + 1
+    assert client.create(b"/a").zxid == (leader.peer.state.epoch << 32) + 2
 
 
 def test_a_server_without_a_quorum_serves_only_four_letter_words(ensemble: Ensemble) -> None:
@@ -240,7 +240,7 @@ def test_a_leader_survives_a_check_that_begins_just_as_it_steps_down() -> None:
     leader = ensemble.leader()
     late = leader.raw_client()
     late.send_connect(session_id=7, password=bytes(16))
-    leader.peer.core.abilities = dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT._replace(keeps_connections=False))
+    leader.peer.set_abilities(dict.fromkeys((1, 2, 3), DEFAULT_SUPPORT._replace(keeps_connections=False)))
     leader.call("hand_over")
     ensemble.pass_time(1_000)
     assert late.is_ended and ensemble.leader() is not leader
@@ -254,7 +254,7 @@ def test_a_brief_pause_of_all_servers_unseats_no_leader_however_short_the_tick_i
         ensemble.crash(node.server_id)
         ensemble.start(node.server_id)
     ensemble.run(2_000)
-    epoch = ensemble.leader().peer.epoch
+    epoch = ensemble.leader().peer.state.epoch
     for step_ms in range(50, 300, 50):
         ensemble.run(step_ms)
         ensemble.now_ms += 490
@@ -262,4 +262,4 @@ def test_a_brief_pause_of_all_servers_unseats_no_leader_however_short_the_tick_i
             node.call("tick")
             ensemble.deliver()
     ensemble.run(1_000)
-    assert ensemble.leader().peer.epoch == epoch
+    assert ensemble.leader().peer.state.epoch == epoch

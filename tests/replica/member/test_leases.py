@@ -57,7 +57,9 @@ def test_after_the_loss_of_the_leader_a_session_has_its_timeout_and_after_its_si
     client = ensemble[server_id].client(timeout_ms=TIMEOUT_MS)
     ensemble.pass_time(3_000)
     fault(ensemble, LEADER)
-    waited_ms = ms_until(ensemble, lambda: ensemble[OTHER].peer.epoch > 1 and ensemble[OTHER].replica.role.is_serving)
+    waited_ms = ms_until(
+        ensemble, lambda: ensemble[OTHER].peer.state.epoch > 1 and ensemble[OTHER].replica.role.is_serving
+    )
     if hands_over:
         ensemble[OTHER].call("offer_leadership", FOLLOWER)
     waited_ms += ms_until(ensemble, lambda: is_gone(ensemble, client))
@@ -187,7 +189,7 @@ def test_a_client_stays_while_its_server_reaches_the_leader_or_a_quorum(unreacha
     client = ensemble[FOLLOWER].client(timeout_ms=2 * TICK_MS)
     ensemble.mute(FOLLOWER, *unreachable)
     assert ms_until(ensemble, lambda: client.is_ended or is_gone(ensemble, client), client, limit_ms=9_000) == 9_000
-    assert ensemble.leader() is ensemble[5] and ensemble[FOLLOWER].peer.role == FOLLOWING
+    assert ensemble.leader() is ensemble[5] and ensemble[FOLLOWER].peer.state.role == FOLLOWING
 
 
 @pytest.mark.parametrize("outage_ms", [5_000, 9_000, 20_000])
@@ -231,7 +233,7 @@ def test_a_server_that_was_cut_off_does_not_report_clients_that_have_long_left(e
 def test_the_next_leader_knows_of_a_client_whose_server_reports_without_leases(ensemble: Ensemble) -> None:
     client = ensemble[FOLLOWER].client(timeout_ms=TIMEOUT_MS)
     ensemble.pass_time(5_000)
-    link = next(each.link for each in ensemble[LEADER].peer.learners() if each.server_id == FOLLOWER)
+    link = next(each.link for each in ensemble[LEADER].peer.state.learners() if each.server_id == FOLLOWER)
     ensemble[LEADER].replica.role.on_message(link, FOLLOWER, Pong(PONG, 0, 0, (client.session_id,)))
     ensemble.turn()
     ensemble.crash(LEADER)

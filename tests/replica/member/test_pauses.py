@@ -26,7 +26,7 @@ def test_pauses_of_the_whole_machine_cost_no_leader_and_no_session(three: Ensemb
             node.call("tick")
             three.deliver()
     three.pass_time(TICK_MS)
-    assert three.leader().peer.epoch == 1 and client.session_id in three[LEADER].tree.sessions
+    assert three.leader().peer.state.epoch == 1 and client.session_id in three[LEADER].tree.sessions
     three.pass_time(3 * TICK_MS)
     assert not three[LEADER].tree.sessions
 
@@ -37,7 +37,7 @@ def test_a_machine_that_is_always_late_keeps_its_clients_and_still_gives_up_a_si
     assert client.session_id in three[FOLLOWER].replica.by_session
     three[LEADER].is_up = False
     three.run(4 * SYNC_MS, step_ms=600)
-    assert three[FOLLOWER].peer.leader_id != LEADER
+    assert three[FOLLOWER].peer.state.leader_id != LEADER
 
 
 def test_a_leader_pings_as_soon_as_it_wakes_up(three: Ensemble) -> None:
@@ -45,7 +45,7 @@ def test_a_leader_pings_as_soon_as_it_wakes_up(three: Ensemble) -> None:
     three.now_ms += 1_500
     three[LEADER].call("tick")
     three.run(50)
-    assert [each.ping_wait_ms for each in three[LEADER].peer.learners()] == [50, 50]
+    assert [each.ping_wait_ms for each in three[LEADER].peer.state.learners()] == [50, 50]
 
 
 @pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])

@@ -45,7 +45,7 @@ def test_a_learner_that_sends_an_invalid_message_is_disconnected(ensemble: Ensem
         Forward(FORWARD, 1, client.session_id, 1, Opcode.GET_DATA, b"", ()),
         Forward(FORWARD, 1, 77, 1, Opcode.CREATE_SESSION, b"short", ()),
     ):
-        link = next(one.link for one in leader.peer.learners())
+        link = next(one.link for one in leader.peer.state.learners())
         leader.story.clear()
         leader.call("on_message", link, message)
         assert [effect.link for effect in leader.story if isinstance(effect, CloseLink)] == [link]

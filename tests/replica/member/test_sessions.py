@@ -117,7 +117,7 @@ def test_a_session_that_ends_before_the_leader_has_applied_that_it_exists_is_ove
     client = follower.client()
     client.close()
     late = Forward(FORWARD, 9, client.session_id, 1, Opcode.CREATE, b"", ())
-    link = next(one.link for one in leader.peer.learners() if one.server_id == follower.server_id)
+    link = next(one.link for one in leader.peer.state.learners() if one.server_id == follower.server_id)
     leader.call("on_message", link, late)
     leader.is_slow = False
     ensemble.take(leader)

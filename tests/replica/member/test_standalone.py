@@ -61,7 +61,7 @@ def test_a_standalone_server_is_a_member_without_a_network() -> None:
     assert client.create(b"/a", b"x").zxid == 2
     assert client.sync().code == 0
     assert client.get_data(b"/a").data == b"x"
-    assert standalone.member.peer.epoch == 0
+    assert standalone.member.peer.state.epoch == 0
     assert not standalone.member.propose_next()
     standalone.member.tick()
     assert standalone.take() == []
@@ -106,8 +106,8 @@ def test_a_standalone_server_whose_data_knows_epochs_begins_a_new_one() -> None:
     client = standalone.client()
     assert client.create(b"/a").zxid == zxids.make(6, 2)
     assert client.sync().code == 0
-    assert standalone.member.peer.core.promised_epoch == standalone.member.peer.core.adopted_epoch == 6
-    assert standalone.member.peer.core.ensemble_id is None, "there are no others to be told apart"
+    assert standalone.member.peer.state.promised_epoch == standalone.member.peer.state.adopted_epoch == 6
+    assert standalone.member.peer.state.ensemble_id is None, "there are no others to be told apart"
     assert members_in(standalone.replica.tree) is None
 
 

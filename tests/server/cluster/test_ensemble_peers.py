@@ -89,7 +89,7 @@ async def running(configs: dict[int, Config]) -> AsyncIterator[dict[int, Service
 
 
 def leader_of(services: dict[int, Service]) -> Service:
-    [leader] = [service for service in services.values() if service.member.peer.role == LEADING]
+    [leader] = [service for service in services.values() if service.member.peer.state.role == LEADING]
     return leader
 
 
@@ -150,7 +150,9 @@ async def test_a_server_whose_disk_is_full_stands_aside_until_there_is_space(
             monkeypatch.setattr(store.log, "set_epochs", refuse)
             await client.say(create(1, b"/a"))
             await until(lambda: not full.replica.role.is_serving)
-        await until(lambda: any(each.member.peer.role == LEADING for each in services.values() if each is not full))
+        await until(
+            lambda: any(each.member.peer.state.role == LEADING for each in services.values() if each is not full)
+        )
         await until(lambda: other.replica.role.is_serving)
         async with client_of(other) as client:
             assert (await client.ask(create(1, b"/b"))).code == 0
@@ -182,7 +184,7 @@ async def test_the_only_voter_serves_reads_when_it_is_started_on_a_full_disk(
             assert (await client.ask(create(2, b"/b"))).code == -1
             assert "writes are refused until there is space; reads are still served" in caplog.text
             full.undo()
-            await until(lambda: services[1].member.peer.core.adopted_epoch == 2)
+            await until(lambda: services[1].member.peer.state.adopted_epoch == 2)
             assert (await client.ask(create(3, b"/b"))).code == 0
             await client.close()
 
@@ -276,7 +278,7 @@ async def test_the_data_of_a_standalone_server_can_start_an_ensemble(
         store.recover()
         store.close()
     async with running(configs) as services:
-        assert leader_of(services).member.peer.epoch > 1
+        assert leader_of(services).member.peer.state.epoch > 1
         async with client_of(leader_of(services)) as client:
             assert (await client.ask(get_data(1, b"/old"))).code == 0
 
@@ -290,8 +292,8 @@ async def test_the_last_one_to_stop_waits_for_nobody_to_take_over(
         leader = leader_of(services)
         for follower in followers_of(services):
             follower.stop()
-        await until(lambda: not leader.member.peer.learners())
-        assert leader.member.peer.role == LEADING
+        await until(lambda: not leader.member.peer.state.learners())
+        assert leader.member.peer.state.role == LEADING
 
 
 async def test_the_log_names_the_servers_that_are_awaited(
@@ -334,7 +336,7 @@ async def test_a_server_that_is_syncing_with_a_leader_says_so(
         await trio.sleep_forever()
 
     async with running({n: configs[n] for n in (1, 2)}) as two:
-        leader = leader_of(two).member.peer.settings.server_id
+        leader = leader_of(two).member.peer.state.settings.server_id
         monkeypatch.setattr(ensemble_peers, "_NO_LEADER_WARNING_MS", math.inf)
         monkeypatch.setattr(SnapshotSender, "send", take_long)
         monkeypatch.setattr(CatchUpLog, "end_at_or_before", lambda self, zxid: None)
@@ -342,7 +344,7 @@ async def test_a_server_that_is_syncing_with_a_leader_says_so(
             await nursery.start(third.run)
             others = third.peers
             assert isinstance(others, EnsemblePeers)
-            await until(lambda: third.member.peer.leader_id == leader and others.links.reaches(leader))
+            await until(lambda: third.member.peer.state.leader_id == leader and others.links.reaches(leader))
             others._warn_at_ms = 0
             await until(
                 lambda: f"yet: server {leader} was elected leader, but has not synced this server yet" in caplog.text

@@ -11,6 +11,7 @@ import pytest
 
 from zkstore.consensus.membership import Membership, PeerAddress, ServerLine, parse
 from zkstore.consensus.peer import Peer
+from zkstore.consensus.state import PeerState
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks
@@ -54,9 +55,9 @@ class FakeLinks:
 class FakePeer:
     """A fake consensus peer that reports the membership."""
 
-    own_line = Peer.own_line
-    addresses = Peer.addresses
-    settings = SimpleNamespace(server_id=1)
+    own_line = PeerState.own_line
+    addresses = PeerState.addresses
+    server_id = 1
     ensemble_id: bytes | None = None
     adopted_epoch = 0
     has_lost_data = False
@@ -65,8 +66,11 @@ class FakePeer:
     is_catching_up = False
 
     def __init__(self, config: Membership, pending: Membership | None, **facts: Any) -> None:
-        self.config, self.pending_config, self.core = config, pending, self
+        self.config, self.pending_config, self.state = config, pending, self
         vars(self).update(facts)
+
+    def set_peers(self, *, possible, established):
+        self.established_peers = established
 
 
 def make(
@@ -91,7 +95,7 @@ def test_current_and_proposed_members_are_dialled() -> None:
 
 def test_a_port_moves_to_a_new_name_only_once_that_is_looked_up() -> None:
     peer_addresses, peer, links = make()
-    peer.config = parse("server.1=h1:2888:3888;new:2181\nserver.2=h2:2888:3888;2181")
+    peer.state.config = parse("server.1=h1:2888:3888;new:2181\nserver.2=h2:2888:3888;2181")
     peer_addresses.refresh()
     assert links.clients == []
     RESOLVER.hosts.resolved("new", ["10.0.0.9"])
@@ -134,12 +138,12 @@ def test_old_memberships_move_no_port_while_the_server_syncs_with_a_leader(
 ) -> None:
     peer_addresses, peer, links = make()
     before = links.members
-    peer.is_catching_up, peer.config = True, parse("server.2=old:2888:3888;2181\nversion=100000000")
+    peer.state.is_catching_up, peer.state.config = True, parse("server.2=old:2888:3888;2181\nversion=100000000")
     peer_addresses.refresh()
     assert (links.members, links.agreed, caplog.messages) == (before, [], [])
-    peer.is_catching_up, peer.config = False, replace(OLD, version=0x200000000)
+    peer.state.is_catching_up, peer.state.config = False, replace(OLD, version=0x200000000)
     peer_addresses.refresh()
-    assert (links.members, links.agreed, caplog.messages) == (before, [peer.config], [])
+    assert (links.members, links.agreed, caplog.messages) == (before, [peer.state.config], [])
 
 
 @pytest.mark.parametrize(("version", "since"), [(1 << 32, "any more"), (0, "yet")])
@@ -147,7 +151,7 @@ def test_a_server_that_is_no_member_says_what_becomes_of_it(
     version: int, since: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     peer_addresses, peer, _ = make(replace(OLD, version=version))
-    peer.config = parse("server.2=h2:2888:3888;2181")
+    peer.state.config = parse("server.2=h2:2888:3888;2181")
     peer_addresses.refresh()
     peer_addresses.refresh()
     assert [record.levelno for record in caplog.records] == [logging.WARNING]
@@ -156,7 +160,7 @@ def test_a_server_that_is_no_member_says_what_becomes_of_it(
 
 def test_consensus_learns_which_servers_already_belong_to_an_ensemble() -> None:
     _, peer, _ = make()
-    assert peer.core.established_peers == {3}
+    assert peer.state.established_peers == {3}
 
 
 def test_a_peer_port_that_moves_is_listened_at(
@@ -166,7 +170,7 @@ def test_a_peer_port_that_moves_is_listened_at(
     listeners: list[Listener] = []
     monkeypatch.setattr(boot, "open_peer_port", lambda config, me, old: listeners)
     peer_addresses, peer, links = make()
-    peer.config = parse("server.1=h1:2999:3888;2181\nserver.2=h2:2888:3888;2181")
+    peer.state.config = parse("server.1=h1:2999:3888;2181\nserver.2=h2:2888:3888;2181")
     peer_addresses.refresh()
     assert links.listeners is listeners and links.admission.addresses == (("h1", 2999),)
     assert "this server now listens for other servers at h1:2999" in caplog.text
@@ -181,7 +185,7 @@ def test_a_port_that_cannot_be_moved_needs_a_restart(
 
     monkeypatch.setattr(boot, "open_peer_port", refuse)
     peer_addresses, peer, links = make()
-    peer.config = parse("server.1=h1:2999:3888;2182\nserver.2=h2:2888:3888;2181")
+    peer.state.config = parse("server.1=h1:2999:3888;2182\nserver.2=h2:2888:3888;2181")
     peer_addresses.refresh()
     assert links.listeners == []
     assert "restart the server to listen there. cannot listen there" in caplog.text
@@ -194,16 +198,16 @@ def test_local_lines_that_apply_are_used_until_they_are_committed() -> None:
     peer_addresses, peer, links = make(agreed, local_members=lines)
     assert links.members[2] == [("new", 2888), ("h2", 2888)]
     assert links.agreed == []
-    peer.config, peer.core.local_members = replace(lines, version=2 << 32), None
+    peer.state.config, peer.state.local_members = replace(lines, version=2 << 32), None
     peer_addresses.refresh()
     peer_addresses.refresh()
     assert links.members[2] == [("new", 2888)]
-    assert links.agreed == [peer.config]
+    assert links.agreed == [peer.state.config]
 
 
 def test_a_server_that_comes_back_elsewhere_moves(caplog: pytest.LogCaptureFixture) -> None:
     peer_addresses, peer, links = make()
     for lines in ("", "server.1=h1:2888:3888;2182\n"):
-        peer.config = parse(f"{lines}server.2=h2:2888:3888;2181")
+        peer.state.config = parse(f"{lines}server.2=h2:2888:3888;2181")
         peer_addresses.refresh()
     assert links.clients == ["0.0.0.0:2181", "0.0.0.0:2182"]

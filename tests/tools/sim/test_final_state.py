@@ -16,7 +16,7 @@ def test_healing_ends_a_write_that_hangs(fault: Fault) -> None:
     case = typical(plan.make(0), Random(0))
     world = World(replace(case, clients=0, asks=(), tick_ms=200, calm_ms=2_000, faults=(fault,)))
     waits_ms = []
-    world.scheduler.call_at(1_999_000, lambda: waits_ms.append(world.nodes[1].host.peer.core.disk_wait_ms))
+    world.scheduler.call_at(1_999_000, lambda: waits_ms.append(world.nodes[1].host.peer.state.disk_wait_ms))
     world.run()
     assert waits_ms[0] > 1_000
     assert not world.observer.violations and world.served_us < 2_000_000

@@ -17,13 +17,11 @@ from tools.sim.exploration.disk import SIZE_MAX, ModelDisk, new_config, new_segm
 from tools.sim.exploration.observer import DiskView
 from zkstore import limits
 from zkstore.consensus import effects as fx
-from zkstore.consensus.core import Core
-from zkstore.consensus.fork_notices import ForkNotices
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.peer import Peer
-from zkstore.consensus.roles import Roles
 from zkstore.consensus.settings import SLOW_DISK_MS, PeerSettings
+from zkstore.consensus.state import PeerState
 from zkstore.model.zxid import epoch_of, make
 from zkstore.protocol.messages import (
     FOLLOWING,
@@ -57,7 +55,7 @@ _LONG_MS: Final = 600_000
 """Longer than any timeout."""
 
 
-class _ModelCore(Core):
+class _ModelState(PeerState):
     """States that differ only in their times count as equal, so the disk's latency must not come from the clock."""
 
     is_disk_slow: bool
@@ -154,12 +152,9 @@ class ModelServer:
             elif changed is not None:
                 pending.append(changed)
         self.configs = tuple(pending)
-        self.peer = Peer(settings, config, state, self.disk, 0)
-        self.peer.core = _ModelCore(settings, config, state, self.disk, 0)
-        self.peer._roles = Roles(self._core)
-        self.peer._fork_notices = ForkNotices(self._core, self.peer._roles)
-        self._core.is_disk_slow = False
-        self.peer.core.abilities = dict.fromkeys(self._others(), DEFAULT_SUPPORT)
+        self.peer = Peer(_ModelState(settings, config, state, self.disk, 0))
+        self._state.is_disk_slow = False
+        self.peer.set_abilities(dict.fromkeys(self._others(), DEFAULT_SUPPORT))
         self.history = self.disk.points
         self._observe("applied", self.server_id, self._applied())
         for changed in pending:
@@ -199,7 +194,7 @@ class ModelServer:
 
     def change_speed(self, event: ServerEvent) -> None:
         """Make a fast disk slow, or a slow one fast."""
-        self._core.is_disk_slow = not self._core.is_disk_slow
+        self._state.is_disk_slow = not self._state.is_disk_slow
 
     def tick(self, event: ServerEvent) -> None:
         """Run the periodic work before any timeout expires. It passes on the commits that wait for a slow disk."""
@@ -207,10 +202,12 @@ class ModelServer:
 
     def give_up(self, event: ServerEvent) -> None:
         """Let all timeouts expire without a message from any peer."""
-        self._peer.now_ms += _LONG_MS
+        self._peer.state.now_ms += _LONG_MS
         self._peer.tick()
         # Drop the last heartbeat, which would only be lost with the link.
-        self._peer.core.effects = [e for e in self._peer.core.effects if not isinstance(e, fx.Send) or not _is_ping(e)]
+        self._peer.state.effects = [
+            e for e in self._peer.state.effects if not isinstance(e, fx.Send) or not _is_ping(e)
+        ]
 
     def accepted(self, event: ServerEvent) -> None:
         """Accept a link from another server."""
@@ -238,7 +235,7 @@ class ModelServer:
         assert epoch is not None
         prev_zxid = self.history[-1][0]
         zxid = prev_zxid + 1 if epoch_of(prev_zxid) == epoch else make(epoch, 1)
-        segment = new_segment(self.server_id, zxid, self.history[-1], peer.core.committed_zxid, event.voters)
+        segment = new_segment(self.server_id, zxid, self.history[-1], peer.state.committed_zxid, event.voters)
         config = new_config(segment)
         voters = config.voters if config is not None else None
         self._observe("proposed", self.server_id, epoch, (zxid, segment.crc), self._applied(), voters)
@@ -249,7 +246,7 @@ class ModelServer:
 
     def purge(self, event: ServerEvent) -> None:
         """Move the committed segments from the log into the checkpoint."""
-        self.disk.purge(min(self._peer.core.committed_zxid, self._peer.logged_zxid))
+        self.disk.purge(min(self._peer.state.committed_zxid, self._peer.state.logged_zxid))
 
     # --- effects --------------------------------------------------------------------------------------
 
@@ -259,22 +256,22 @@ class ModelServer:
         return self.peer
 
     @property
-    def _core(self) -> _ModelCore:
-        assert isinstance(self._peer.core, _ModelCore)
-        return self._peer.core
+    def _state(self) -> _ModelState:
+        assert isinstance(self._peer.state, _ModelState)
+        return self._peer.state
 
     def _others(self) -> list[int]:
         """Return every other possible server id. The peer knows which of them vote."""
         return [other for other in range(1, SIZE_MAX + 1) if other != self.server_id]
 
     def _begin_to_look(self) -> None:
-        self._peer.now_ms += _PAUSE_MS
-        self._peer._roles._abstention.end()
+        self._peer.state.now_ms += _PAUSE_MS
+        self._peer._abstention.end()
         self._peer.tick()
         self._take()
 
     def _applied(self) -> tuple[LogPosition, ...]:
-        return tuple(point for point in self.history if point[0] <= self._peer.core.committed_zxid)
+        return tuple(point for point in self.history if point[0] <= self._peer.state.committed_zxid)
 
     def _observe(self, name: str, *arguments: Any) -> None:
         self.out.append(Observation(name, arguments))
@@ -283,14 +280,14 @@ class ModelServer:
         """Carry out the peer's effects, and return the event's outputs."""
         if self.peer is not None:
             self._take()
-            for other in self.peer.forked_peers:
+            for other in self.peer.state.forked.by_id:
                 self._observe("stopped", self.server_id, "F1", f"it takes server {other} for a fork")
         out, self.out = self.out, []
         return out
 
     def _take(self) -> None:
-        while self._peer.core.effects:
-            effects, self._peer.core.effects = self._peer.core.effects, []
+        while self._peer.state.effects:
+            effects, self._peer.state.effects = self._peer.state.effects, []
             for effect in effects:
                 self._carry_out(effect)
 
@@ -391,14 +388,14 @@ class ModelServer:
         peer = self.peer
         return ServerSummary(
             is_up=peer is not None,
-            may_decide=peer is not None and peer.leader_id is None and not self.work,
-            may_join_ahead=peer is not None and peer.leader_id is None and peer._roles._can_join_ahead_of_disk(),
-            is_disk_slow=peer is not None and self._core.is_disk_slow,
-            has_role=peer is not None and peer.leader_id is not None,
-            wishes_to_lead=peer is not None and peer.leader_id == self.server_id,
+            may_decide=peer is not None and peer.state.leader_id is None and not self.work,
+            may_join_ahead=peer is not None and peer.state.leader_id is None and peer._can_join_ahead_of_disk(),
+            is_disk_slow=peer is not None and self._state.is_disk_slow,
+            has_role=peer is not None and peer.state.leader_id is not None,
+            wishes_to_lead=peer is not None and peer.state.leader_id == self.server_id,
             has_disk_work=bool(self.work),
             can_propose=peer is not None and self.leading is not None and peer.can_propose,
-            can_purge=peer is not None and min(peer.core.committed_zxid, peer.logged_zxid) > self.disk.start[0],
+            can_purge=peer is not None and min(peer.state.committed_zxid, peer.state.logged_zxid) > self.disk.start[0],
             can_reconfigure=peer is not None and self.leading is not None and peer.can_propose and not self.configs,
             links=self.links,
             disk=self.disk.seen(),

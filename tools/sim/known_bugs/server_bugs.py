@@ -23,8 +23,9 @@ from zkstore.consensus.leading.leader import SYNCING, Leader
 from zkstore.consensus.learning import learner
 from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.peer import Peer
-from zkstore.consensus.roles import Roles
+from zkstore.consensus.state import PeerState
 from zkstore.model.capture import Capture
+from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import ENROLLED, FORWARD, POSITION, Forward, Position, Propose, SnapshotEnd, Vote
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica.clients import sessions
@@ -58,15 +59,15 @@ def refuses_to_boot(patches: Patches) -> None:
     refused to start because of the inconsistent epoch, although it held a prefix of a valid history.
     """
 
-    def elect(self: Roles) -> None:
+    def elect(self: Peer) -> None:
         """Stop the server if its log is ahead of its epoch."""
-        core = self._core
-        if core.epoch_of_log() > core.adopted_epoch:
+        core = self.state
+        if epoch_of(core.durable[0]) > core.adopted_epoch:
             core.stop("I2", core.durable[0], f"epoch {core.adopted_epoch} is adopted, and the log is of a later one")
         else:
             original(self)
 
-    original = patches.set(Roles, "_elect", elect)
+    original = patches.set(Peer, "_elect", elect)
 
 
 @mutant(
@@ -103,11 +104,11 @@ def looks_at_the_old_place(patches: Patches) -> None:
     servers dialled and listened on their old addresses and never found each other.
     """
     patches.set(
-        Peer,
+        PeerState,
         "addresses",
         property(lambda self: local_config.addresses(None, self.config, self.pending_config)),
     )
-    patches.set(Peer, "own_line", property(lambda self: self.config.by_id.get(self.settings.server_id)))
+    patches.set(PeerState, "own_line", property(lambda self: self.config.by_id.get(self.settings.server_id)))
 
 
 # --- synchronisation and the disk -----------------------------------------------------------------

@@ -122,7 +122,7 @@ class PeerPort:
 
     def _tick(self) -> None:
         assert self._node.host is not None
-        members = (self._node.host.peer.addresses.keys() & self._destinations.keys()) - {self.server_id}
+        members = (self._node.host.peer.state.addresses.keys() & self._destinations.keys()) - {self.server_id}
         for server_id in sorted(members ^ self._members):
             (self.state.add_member if server_id in members else self.state.remove_member)(server_id)
         self._members = members

@@ -132,9 +132,9 @@ def _can_spare(world: NodeWorld, node: Node) -> bool:
     others = {other.server_id for other in enrolled if other is not node and not other.is_lost}
     configs = [world.observer.config]
     for host in [other.host for other in world.nodes.values() if other.host is not None]:
-        configs.append(host.peer.config)
-        if host.peer.pending_config is not None:
-            configs.append(host.peer.pending_config)
+        configs.append(host.peer.state.config)
+        if host.peer.state.pending_config is not None:
+            configs.append(host.peer.state.pending_config)
     return all(config.has_quorum(others) for config in configs)
 
 
@@ -145,8 +145,8 @@ def lose_servers(world: NodeWorld) -> None:
     """
     hosts = [node.host for node in world.nodes.values() if node.host is not None]
     configs = [world.observer.config]
-    for peer in [host.peer for host in hosts if host.peer.pending_config is not None]:
-        configs += [config for config in (peer.config, peer.pending_config) if config is not None]
+    for peer in [host.peer for host in hosts if host.peer.state.pending_config is not None]:
+        configs += [config for config in (peer.state.config, peer.state.pending_config) if config is not None]
     left = {node.server_id for node in world.nodes.values() if node.is_up and node.disk.log.enrolment == ENROLLED}
     for server_id in Random(f"losses {world.case.seed}").sample(sorted(world.nodes), len(world.nodes)):
         if all(config.has_quorum(left - {server_id}) for config in configs):

@@ -64,9 +64,13 @@ class Health:
 
     def _absent(self) -> Iterator[tuple[int, str]]:
         for one, node in self._world.nodes.items():
-            if node.host is not None and not (peer := node.host.peer).core.has_quorum({one}):
-                route = self._world.network.routes.get((one, peer.leader_id or one))
-                reasons = {"paused": node.is_paused, "cut": route and route.blocked, "looking": peer.role == LOOKING}
+            if node.host is not None and not (peer := node.host.peer).state.has_quorum({one}):
+                route = self._world.network.routes.get((one, peer.state.leader_id or one))
+                reasons = {
+                    "paused": node.is_paused,
+                    "cut": route and route.blocked,
+                    "looking": peer.state.role == LOOKING,
+                }
                 yield from ((one, why) for why, holds in reasons.items() if holds)
 
     def _silent_epoch(self) -> int:
@@ -80,7 +84,7 @@ class Health:
     def _is_sound(self, node: Node) -> bool:
         disk, condition = node.disk, node.disk.condition
         is_slow = condition.factor > 1 or condition.stalled_until_us > self._world.scheduler.now_us
-        is_slow = is_slow or (node.host is not None and node.host.peer.core.disk_wait_ms * 2_000 > self._tick_us)
+        is_slow = is_slow or (node.host is not None and node.host.peer.state.disk_wait_ms * 2_000 > self._tick_us)
         is_broken = condition.is_full or condition.is_failing or not disk.trusted
         return not (is_slow or is_broken) and disk.log.enrolment == ENROLLED and node.observer is self._world.observer
 
@@ -89,10 +93,10 @@ class Health:
         world = self._world
         peers = {one: host.peer for one in sound if (host := world.nodes[one].host) is not None}
         epoch = max(world.observer.leaders, default=0)
-        serving = {one for one, peer in peers.items() if peer.role != LOOKING and peer.epoch == epoch}
+        serving = {one for one, peer in peers.items() if peer.state.role != LOOKING and peer.state.epoch == epoch}
         is_led = world.observer.leaders.get(epoch) in serving and world.observer.config.has_quorum(serving)
         self._caught_up = (self._caught_up & sound) | (serving if is_led else set())
-        is_changing = any(peer.pending_config is not None for peer in peers.values())
+        is_changing = any(peer.state.pending_config is not None for peer in peers.values())
         is_changing = is_changing or (epoch, world.scheduler.now_us) < self._handover
         return epoch if is_led and serving == self._caught_up and not is_changing else 0
 

@@ -97,7 +97,7 @@ class ObservedMember(Member):
 
     def _end_downgrade(self) -> None:
         """Do nothing when simulating release 0.1.0, which has no downgrade requests."""
-        if self.peer.settings.ability.versions.most > SUPPORTED_BY_0_1.most:
+        if self.peer.state.settings.ability.versions.most > SUPPORTED_BY_0_1.most:
             super()._end_downgrade()
 
     def confirm_leadership(self) -> int:
@@ -107,8 +107,8 @@ class ObservedMember(Member):
 
     def on_disk_failed(self, effect: DiskEffect, is_full: bool, text: str) -> None:
         super().on_disk_failed(effect, is_full, text)
-        if self.peer.role == LEADING:
-            self.observer.rolled_back(self.server_id, self.peer.epoch, self.peer.logged_zxid)
+        if self.peer.state.role == LEADING:
+            self.observer.rolled_back(self.server_id, self.peer.state.epoch, self.peer.state.logged_zxid)
 
     def _confirmed(self, effect: Confirmed) -> None:
         self.observer.confirmed(self.server_id, self.life, effect.ticket, self.replica.learned_zxid)
@@ -163,7 +163,7 @@ class SimulatedHost:
         peers: EnsembleHost | NoPeers = self.ensemble or NoPeers()
         peers.handlers = {**peers.handlers, **node.handlers}
         self.host: Host = Host(self.member, machine, self.checkpoints, peers, machine.start_thread, lambda: disk)
-        self._schedule = TickSchedule(self.member, self.peer.settings.poll_ms, self._next_due_ms)
+        self._schedule = TickSchedule(self.member, self.peer.state.settings.poll_ms, self._next_due_ms)
 
     def _make_replica(self, *arguments: Any, **options: Any) -> ObservedReplica:
         return ObservedReplica(*arguments, **options)

@@ -100,7 +100,7 @@ class LastingWorld(World):
         self.observer.counts["I22"] += 1
         old_zxid = next((each for seen_us, each in reversed(self._commits) if seen_us < since_us), 0)
         for node in self.nodes.values():
-            if node.host is not None and node.host.peer.role != LOOKING and not node.is_paused:
+            if node.host is not None and node.host.peer.state.role != LOOKING and not node.is_paused:
                 self._check("I23", node.host.applied[0] >= old_zxid, node, f"serves without {old_zxid:#x}")
             node.do(lambda host: host.write(1, self._write_bytes))
         self.scheduler.call_in(1000 * self.case.tick_ms // _WRITES_PER_TICK, self._step)
@@ -118,9 +118,9 @@ class LastingWorld(World):
         has_lasted = self.scheduler.now_us >= 8 * self._sync_us  # A shrunk case may be shorter.
         if node is not None and node.host is not None and has_lasted:
             if self._kind == lasting.LONG_CATCH_UP:
-                self._check("I25", node.host.peer.role != LOOKING, node, "has not caught up")
+                self._check("I25", node.host.peer.state.role != LOOKING, node, "has not caught up")
             elif self._kind == lasting.HUNG_DISK:
-                self._check("I23", node.host.peer.role == LOOKING, node, "serves, although it stores nothing")
+                self._check("I23", node.host.peer.state.role == LOOKING, node, "serves, although it stores nothing")
         if node is not None and self._kind == lasting.TRICKLE:
             fault_injection.inject(self, fx.Reset(0, node.server_id))  # What is on its way would keep the old pace.
         super()._heal_all()

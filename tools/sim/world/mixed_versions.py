@@ -124,7 +124,7 @@ class MixedNode(ServingNode):
     def admits(self, other: MixedNode) -> bool:
         """Return whether this server accepts `other` as a peer. If `other` is too old, it is notified."""
         if self.host is not None:
-            self.admission.ensemble_version = self.host.peer.required_version
+            self.admission.ensemble_version = self.host.peer.state.required_version
         refusal = self.admission.refusal_of(other.admission.hello(LINK, self.server_id))
         if refusal:
             other._refused(refusal)

@@ -269,7 +269,7 @@ class Node:
         except (StorageError, InvariantError, *CODE_ERRORS) as error:
             self._on_error(error)
             return
-        for other, forked in host.peer.forked_peers.items():
+        for other, forked in host.peer.state.forked.by_id.items():
             self.observer.found_fork(self.server_id, other, forked.fork.kind.name)
 
     def _on_error(self, error: Exception) -> None:
@@ -406,7 +406,7 @@ class Node:
     @property
     def leads(self) -> bool:
         """Whether it believes that it leads."""
-        return self.host is not None and self.host.peer.role == LEADING
+        return self.host is not None and self.host.peer.state.role == LEADING
 
 
 class NodeLinks:
@@ -483,8 +483,8 @@ def can_reach(caller: Node, called: Node) -> bool:
     """Return whether `caller` has an address on which `called` listens, or can dial back a server that called it."""
     if caller.host is None or called.host is None:
         return True  # the network refuses the connection
-    places = caller.host.peer.addresses.get(called.server_id)
-    line = called.host.peer.own_line
+    places = caller.host.peer.state.addresses.get(called.server_id)
+    line = called.host.peer.state.own_line
     if line is None and called.lines is not None:
         line = called.lines.by_id.get(called.server_id)
     machine = f"h{called.server_id}{called.site}"

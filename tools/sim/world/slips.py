@@ -180,20 +180,20 @@ class OperatorWorld(OddWorld):
         for node in self.nodes.values():
             if node.host is not None:
                 peer, routes = node.host.peer, self.network.routes
-                dialled = [self.nodes[one] for one in peer.addresses if one != node.server_id]
+                dialled = [self.nodes[one] for one in peer.state.addresses if one != node.server_id]
                 reached = [one for one in dialled if one.is_up and not routes[node.server_id, one.server_id].blocked]
-                peer.possible_peers = {one.server_id for one in reached}
-                peer.core.established_peers = {one.server_id for one in reached if one.disk.adopted_epoch}
+                established = {one.server_id for one in reached if one.disk.adopted_epoch}
+                peer.set_peers(possible={one.server_id for one in reached}, established=established)
 
     def is_told_to_reset(self, node: Node) -> bool:
         """Return whether the server's own warnings advise `zkstore reset` now."""
-        lines = fork_advice.warnings(node.host.peer, {}, _DIRECTORY, ran_alone=False) if node.host else []
+        lines = fork_advice.warnings(node.host.peer.state, {}, _DIRECTORY, ran_alone=False) if node.host else []
         return any("`zkstore reset " in line for line in lines)
 
     def check_reset(self, node: Node, writes: set[bytes]) -> None:
         """Check that a server which does not wait has all the writes that a reset of this one sets aside."""
         others = [one for one in self.nodes.values() if one is not node and one.host]
-        held = set().union(*(written(one) for one in others if one.host and not one.host.peer.forks.must_wait))
+        held = set().union(*(written(one) for one in others if one.host and not one.host.peer.state.forked.must_wait))
         self.check("F4", writes <= held, node.server_id, 0, f"was told to set aside {sorted(writes - held)}")
 
     def check(self, invariant: str, holds: bool, server_id: int, zxid: int, text: str) -> None:
@@ -398,7 +398,7 @@ class SlipWorld(OperatorWorld):
             has_joined = commit in self.observer.committed and node.host.applied in self.observer.committed
             self.check("F3", has_joined, node.server_id, commit[0], "serves a fork, or has dropped a commit")
         else:
-            knows = bool(peer.forked_peers)
+            knows = bool(peer.state.forked.by_id)
             self.check("F3", knows, node.server_id, 0, "waits, and does not know why")
             self.check("I14", node.disk.log.holds(*commit), node.server_id, commit[0], "has dropped a commit")
 
@@ -427,13 +427,13 @@ def _shake_hands(one: Node, other: Node) -> None:
     for caller, called in ((one, other), (other, one)):
         if caller.host and called.host:
             called.host.peer.on_foreign_lineage(
-                caller.server_id, caller.host.peer.lineage_for_foreign(called.server_id)
+                caller.server_id, caller.host.peer.state.lineage_for_foreign(called.server_id)
             )
 
 
 def serves(node: Node) -> bool:
     """Return whether a server leads, or is in sync with a leader."""
-    return node.host is not None and node.host.peer.role != LOOKING
+    return node.host is not None and node.host.peer.state.role != LOOKING
 
 
 def _admission(node: Node) -> PeerAdmission:

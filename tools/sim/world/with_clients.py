@@ -229,7 +229,7 @@ class ServingWorld(World):
         host.replica.window.bytes_max //= chance.choice((1, 1, 1, 1_000))
         if rate := chance.choice((0, 0, 0, 300)):
             host.replica.limiter.update([ClientLimit(Action.LIMIT, Target(Kind.SUBTREE, "/"), rate, None, "the seed")])
-        host.peer.core.abilities = node.admission.abilities if isinstance(node, MixedNode) else self.abilities
+        host.peer.set_abilities(node.admission.abilities if isinstance(node, MixedNode) else self.abilities)
         if isinstance(node, MixedNode) and host.ensemble is not None:
             node.admission.on_ability = host.ensemble.note_old_servers
         return host

@@ -120,7 +120,7 @@ class World:
         """Create a new server process for a node."""
         settings = ReplicaSettings(server_id=node.server_id, tick_ms=self.case.tick_ms, reconfig_enabled=True)
         host = SimulatedHost(node, Configured(self.settings_of(node), self.config_of(node)), settings)
-        host.peer.core.abilities = self.abilities
+        host.peer.set_abilities(self.abilities)
         return host
 
     def settings_of(self, node: Node) -> PeerSettings:
@@ -241,10 +241,10 @@ class World:
             if node.host is None:
                 texts.append(f"s{server_id} is down")
             else:
-                peer = node.host.peer
+                state = node.host.peer.state
                 texts.append(
-                    f"s{server_id} role {peer.role} leader {peer.leader_id} epoch {peer.epoch} promised"
-                    f" {peer.core.promised_epoch} logged {peer.logged_zxid:#x} applied {node.host.applied[0]:#x}"
+                    f"s{server_id} role {state.role} leader {state.leader_id} epoch {state.epoch} promised"
+                    f" {state.promised_epoch} logged {state.logged_zxid:#x} applied {node.host.applied[0]:#x}"
                 )
         return "; ".join(texts)
 
@@ -255,7 +255,7 @@ class World:
         if server > 0:
             return self.nodes.get(server)
         leading = [node for node in self.nodes.values() if node.leads]
-        leader = max(leading, key=lambda node: node.host.peer.epoch if node.host else 0, default=None)
+        leader = max(leading, key=lambda node: node.host.peer.state.epoch if node.host else 0, default=None)
         if server == LEADER:
             return leader
         others = [node for node in self.nodes.values() if node is not leader]

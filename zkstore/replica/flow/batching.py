@@ -108,12 +108,12 @@ class Batching:
         now_ns: i64 = self._clock()
         count: i64 = open_count + self._replica.pending_count
         self._expected_count = max(self._expected_count, count)
-        disk_ms: i64 = max(1, min(LATE_DISK_MS, self._member.peer.core.disk_latency_ms))
+        disk_ms: i64 = max(1, min(LATE_DISK_MS, self._member.peer.state.disk_latency_ms))
         heavy_bytes: i64 = disk_ms * _HEAVY_BYTES_PER_MS
         is_heavy: bool = self._window.size_bytes > heavy_bytes or self._window.holds_writers() or self._turns.is_busy
         if count > open_count:
             # With a longer queue, the disk goes on to its next sync without a pause.
-            awaits_own_disk: bool = self._member.peer.core.disk_queue_length == 1 and not is_heavy
+            awaits_own_disk: bool = self._member.peer.state.disk_queue_length == 1 and not is_heavy
             free_ns: i64 = self._sealed_ns + (_LATE_DISK_NS if awaits_own_disk else _FOLLOWERS_NS)
             if now_ns < free_ns:
                 return free_ns - now_ns

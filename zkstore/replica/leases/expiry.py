@@ -136,7 +136,7 @@ class Expiry:
         check.ends_ms[server_id] = [now_ms + left_ms for left_ms in reply.left_ms]
         if not check.is_recovery:
             self._count(voters, check)
-        elif check.ends_ms.keys() >= voters.peer.core.voters - {self._replica.settings.server_id}:
+        elif check.ends_ms.keys() >= voters.state.voters - {self._replica.settings.server_id}:
             self._recover(voters, check)
 
     def _count(self, voters: Voters, check: _Check) -> None:
@@ -144,7 +144,7 @@ class Expiry:
         own_id = self._replica.settings.server_id
         for index, session_id in enumerate(check.session_ids):
             agreeing = {voter for voter, ends_ms in check.ends_ms.items() if ends_ms[index] <= check.sent_ms}
-            if voters.peer.core.has_quorum({own_id, *agreeing}):
+            if voters.state.has_quorum({own_id, *agreeing}):
                 self._agreed_ms[session_id] = check.sent_ms
 
     # --- recovery and upkeep ----------------------------------------------------------------------
@@ -171,7 +171,7 @@ class Expiry:
         told: dict[int, list[int]] = {}
         for server_id in sorted(check.ends_ms, key=lambda each: sum(check.ends_ms[each])):
             told[server_id] = check.ends_ms[server_id]
-            if voters.peer.core.has_quorum(set(told)):
+            if voters.state.has_quorum(set(told)):
                 break
         else:
             return

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
-from zkstore.consensus.peer import Peer
+from zkstore.consensus.state import PeerState
 from zkstore.model.sessions import SessionTracker
 from zkstore.model.tree import Tree
 from zkstore.protocol.messages import LeaseMessage, Touch
@@ -39,7 +39,7 @@ class LeaseHost(Protocol):
 class Voters(Protocol):
     """A part of `quorum_contact.QuorumContact`."""
 
-    peer: Peer
+    state: PeerState
 
     def send_to_voters(self, message: LeaseMessage) -> None:
         """Send a message to all other voters by gossip, which needs no leader and does not wait behind writes."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from itertools import count, islice
 from typing import Final, NamedTuple, final
 
-from zkstore.consensus.peer import Peer
+from zkstore.consensus.state import PeerState
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, TOUCHED, ExpiryCheck, LeaseMessage, Touch, Touched
@@ -254,7 +254,7 @@ class Leases:
                 self._unconfirmed_since_ms = replica.running_ms()
             self._reports[message.ticket] = report = _Report(message, now_ms, now_ms, connections, newcomers)
             report.tickets.append(message.ticket)
-            if newcomers and voters.peer.role != LEADING:
+            if newcomers and voters.state.role != LEADING:
                 voters.send_on_links(message)
             else:
                 self._broadcast(voters, message)
@@ -273,10 +273,10 @@ class Leases:
                 report.tickets = [*report.tickets[-_TICKETS_MAX:], message.ticket]
                 voters.send_on_links(message)
                 self._broadcast(voters, message)
-        since_ms = now_ms - voters.peer.settings.sync_ms
+        since_ms = now_ms - voters.state.settings.sync_ms
         self._passed_on = {ticket: each for ticket, each in self._passed_on.items() if each.sent_ms >= since_ms}
         self._newcomers = _still_waiting(self._newcomers)
-        if self.unconfirmed_ms >= voters.peer.settings.suspicion_ms:
+        if self.unconfirmed_ms >= voters.state.settings.suspicion_ms:
             self.forget_departed()
 
     def forget_departed(self) -> None:
@@ -287,7 +287,7 @@ class Leases:
     def pass_on(self, voters: Voters, touch: Touch, reply: Callable[[Touched], None]) -> None:
         """As the leader, get a quorum for a learner that reaches none by itself."""
         message, now_ms = touch._replace(ticket=next(self._tickets)), self._replica.now_ms
-        touched = Touched(TOUCHED, touch.ticket, voters.peer.epoch)
+        touched = Touched(TOUCHED, touch.ticket, voters.state.epoch)
         self._passed_on[message.ticket] = _Report(message, now_ms, now_ms, pass_back=lambda: reply(touched))
         voters.send_on_links(message)
         self._broadcast(voters, message)
@@ -311,30 +311,30 @@ class Leases:
         for timeout_ms, session_ids in touch.sessions:
             self.expiry.promise(session_ids, timeout_ms, touch.age_ms)
             # Servers switch to leases one by one. A leader that has not yet done so goes by its tracker alone.
-            if tracker and not (touch.age_ms and voters.peer.core.keeps_connections):
+            if tracker and not (touch.age_ms and voters.state.keeps_connections):
                 for session_id in session_ids:
                     tracker.touch(session_id, running_ms, timeout_ms)
-        return Touched(TOUCHED, touch.ticket, voters.peer.core.promised_epoch)
+        return Touched(TOUCHED, touch.ticket, voters.state.promised_epoch)
 
     def on_touched(self, voters: Voters, server_id: int, touched: Touched, *, is_of_quorum: bool = False) -> None:
         """Take a voter's reply, or with `is_of_quorum` that of a leader which has passed the report on."""
         own = (each for each in self._reports.values() if touched.ticket in each.tickets)
-        report, peer = next(own, None) or self._passed_on.get(touched.ticket), voters.peer
+        report, state = next(own, None) or self._passed_on.get(touched.ticket), voters.state
         if report is None:
             return
         report.epochs[server_id] = touched.promised_epoch
         if touched.ticket in report.tickets[-1:] and self._replica.now_ms - report.repeated_ms < self.expiry.round_ms:
             report.prompt.add(server_id)
-        is_current = peer.core.has_quorum({each for each, epoch in report.epochs.items() if epoch <= peer.epoch})
+        is_current = state.has_quorum({each for each, epoch in report.epochs.items() if epoch <= state.epoch})
         if report.pass_back is not None:
             if is_current:
                 del self._passed_on[touched.ticket]
                 report.pass_back()
-        elif is_of_quorum or _is_confirmed(peer, report, is_current=is_current):
+        elif is_of_quorum or _is_confirmed(state, report, is_current=is_current):
             del self._reports[report.message.ticket]
             self._unconfirmed_since_ms = self._replica.running_ms()
             self.renew(report.connections, report.sent_ms)
-            if is_of_quorum or (is_current and peer.role == LEADING):
+            if is_of_quorum or (is_current and state.role == LEADING):
                 self._admit(report.newcomers, report.sent_ms)
             else:
                 self._newcomers += _still_waiting(report.newcomers)
@@ -344,16 +344,16 @@ def _still_waiting(newcomers: list[_Newcomer]) -> list[_Newcomer]:
     return [each for each in newcomers if each.connection.state is ConnectionState.CONNECTING]
 
 
-def _is_confirmed(peer: Peer, report: _Report, *, is_current: bool) -> bool:
+def _is_confirmed(state: PeerState, report: _Report, *, is_current: bool) -> bool:
     """Return whether the promises for a report will last.
 
     Between two slow replies, the first voter may have restarted, and have heard from the second that nothing was
     promised. That is harmless if the leader has promised too, because its successors restart all timeouts.
     """
-    if len(report.epochs.keys() - {peer.settings.server_id}) < 2:
-        return peer.core.has_quorum(set(report.epochs))
-    has_leader = is_current and peer.role != LOOKING and peer.leader_id in report.epochs
-    return has_leader or peer.core.has_quorum(report.prompt)
+    if len(report.epochs.keys() - {state.settings.server_id}) < 2:
+        return state.has_quorum(set(report.epochs))
+    has_leader = is_current and state.role != LOOKING and state.leader_id in report.epochs
+    return has_leader or state.has_quorum(report.prompt)
 
 
 use_compiled(__name__)

@@ -160,7 +160,7 @@ class ApachePeers:
 
     @property
     def mode(self) -> str:
-        return "looking" if self._member.peer.role == LOOKING else "observer"
+        return "looking" if self._member.peer.state.role == LOOKING else "observer"
 
     @property
     def learns_only_commits(self) -> bool:
@@ -258,11 +258,11 @@ class ApachePeers:
 
     async def _simulate_election(self, link: ApacheLink) -> None:
         """Feed the member votes from all voters until it dials their leader. It may be waiting for its disk."""
-        epoch, promised = link.interpreter.epoch, self._member.peer.core.promised_epoch
+        epoch, promised = link.interpreter.epoch, self._member.peer.state.promised_epoch
         if epoch < promised:
             self._fail(ForeignEnsembleError(f"it leads epoch {epoch}, and this server has followed epoch {promised}"))
             return
-        voters = self._member.peer.config.voters
+        voters = self._member.peer.state.config.voters
         for number in range(1, _VOTES_MAX):
             for voter in sorted(voters):
                 state = LEADING if voter == link.server_id else FOLLOWING
@@ -309,7 +309,7 @@ class ApachePeers:
 
     def _is_behind(self) -> bool:
         """Return whether this server's disk has too large a backlog to read more."""
-        return self._member.peer.core.backlog_bytes > _BACKLOG_BYTES_MAX
+        return self._member.peer.state.backlog_bytes > _BACKLOG_BYTES_MAX
 
     def _deliver(self) -> None:
         """Deliver the leader's messages to the member. The member's replies come back through `_send`."""
@@ -353,7 +353,7 @@ class ApachePeers:
         if effect.link == self._link:
             self._link = None
             # The member hung up because its disk is full.
-            self._snapshot_failed = self._is_installing and not self._member.peer.takes_part
+            self._snapshot_failed = self._is_installing and not self._member.peer.state.takes_part
             self._end(effect.reason)
 
     def _unexpected(self, effect: object) -> None:
@@ -413,7 +413,7 @@ class ApachePeers:
 
     def _follow(self, effect: Follow) -> None:
         how = "observes" if self._takeover is None else "follows, without a vote,"
-        self._events.on_caught_up(logger, effect.epoch, str(self._leader), self._member.peer.caught_up())
+        self._events.on_caught_up(logger, effect.epoch, str(self._leader), self._member.peer.state.caught_up())
         text = f"this server {how} {self._leader}, which leads epoch {effect.epoch}"
         self._events.on_serving(logger, effect.epoch, text)
         self._attempts.reset()

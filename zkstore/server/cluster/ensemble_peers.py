@@ -119,7 +119,7 @@ class EnsemblePeers:
         self._addresses.refresh()
 
     def _open_links(self, listeners: Sequence[Listener], certificates: Certificates | None) -> PeerLinks:
-        config, peer, settings = self._config, self._peer, self._peer.settings
+        config, peer, settings = self._config, self._peer, self._peer.state.settings
         link_settings = PeerLinksSettings(
             config.server_id, config.dials_tls, config.secret, settings.ability, silence_timeout_ms=settings.sync_ms
         )
@@ -129,14 +129,14 @@ class EnsemblePeers:
         peer_access.warn_if_open(config, listeners, admits_non_members=admits_non_members)
         admission = links.admission
         admission.admits = lambda server_id: admits_non_members or server_id in config.membership.by_id
-        peer.core.abilities = admission.abilities
-        admission.lineage_for, admission.on_lineage = peer.lineage_for_foreign, peer.on_foreign_lineage
+        peer.set_abilities(admission.abilities)
+        admission.lineage_for, admission.on_lineage = peer.state.lineage_for_foreign, peer.on_foreign_lineage
         return links
 
     def fork_warnings(self) -> list[str]:
         """Return a line for each fork between this server and others that it reaches."""
-        ran_alone = self._peer.core.adopted_epoch == self._standalone_epoch
-        return fork_advice.warnings(self._peer, self.links.foreign_ids, self._directory, ran_alone=ran_alone)
+        ran_alone = self._peer.state.adopted_epoch == self._standalone_epoch
+        return fork_advice.warnings(self._peer.state, self.links.foreign_ids, self._directory, ran_alone=ran_alone)
 
     def add_facts(self, facts: Facts) -> Facts:
         """Add what is known about the other members to the facts of this server's health."""
@@ -150,10 +150,10 @@ class EnsemblePeers:
             unreachable={
                 one: links.problem_with(one) for one in others if one in links.missing or not links.reaches(one)
             },
-            waits_to_join=self._peer.core.waits_to_join,
+            waits_to_join=self._peer.state.waits_to_join,
             forks=self.fork_warnings(),
-            fork_counts=fork_advice.counts(self._peer, links.foreign_ids),
-            forked_ids=sorted({*self._peer.forked_peers, *links.foreign_ids}),
+            fork_counts=fork_advice.counts(self._peer.state, links.foreign_ids),
+            forked_ids=sorted({*self._peer.state.forked.by_id, *links.foreign_ids}),
             duplicate_ids=links.admission.duplicate_ids,
             elections=len(lost),
             election_reason="".join(lost[-1:]),
@@ -161,7 +161,7 @@ class EnsemblePeers:
 
     @property
     def mode(self) -> str:
-        return MODES[self._peer.role]
+        return MODES[self._peer.state.role]
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -179,15 +179,16 @@ class EnsemblePeers:
     def tick(self) -> None:
         self._addresses.refresh()
         self._peer.set_foreign_peers(self.links.foreign_ids.keys())
-        if self._peer.forked_peers:
-            self._peer.forks.source = fork_advice.diff_source(self._peer, self._server_config(), self._directory)
+        if self._peer.state.forked.by_id:
+            source = fork_advice.diff_source(self._peer.state, self._server_config(), self._directory)
+            self._peer.set_diff_source(source)
         self._host.tick()
         if self._warn_at_ms is not None and self._replica.now_ms >= self._warn_at_ms:
             self._warn_at_ms = None
-            if self._peer.role == LOOKING:
+            if self._peer.state.role == LOOKING:
                 ended = f". The last attempt ended: {self._last_failure}" if self._last_failure else ""
                 logger.warning("%s yet: %s%s", self._service_status, self._why_no_leader(), ended)
-                if self._peer.core.waits_to_join and not self._peer.is_catching_up:
+                if self._peer.state.waits_to_join and not self._peer.state.is_catching_up:
                     logger.warning("this server begins no ensemble: %s. %s", WAITS_TO_JOIN, HOW_TO_JOIN)
 
     async def resign(self) -> None:
@@ -220,7 +221,7 @@ class EnsemblePeers:
     def _log(self, effect: LogLine) -> None:
         if effect.is_warning:
             self._attempts.warn(effect.text)
-        elif self._peer.role == LOOKING:
+        elif self._peer.state.role == LOOKING:
             self._attempts.info(effect.text)
         else:
             logger.info("%s", effect.text)
@@ -232,7 +233,7 @@ class EnsemblePeers:
     def _follow(self, effect: Follow) -> None:
         failpoints.hit("election.follow")
         how = "follows" if effect.votes else "observes"
-        self._events.on_caught_up(logger, effect.epoch, f"server {effect.leader}", self._peer.caught_up())
+        self._events.on_caught_up(logger, effect.epoch, f"server {effect.leader}", self._peer.state.caught_up())
         text = f"this server {how} server {effect.leader}, which leads epoch {effect.epoch}"
         self._serve(effect.epoch, text, votes=effect.votes)
 
@@ -248,9 +249,9 @@ class EnsemblePeers:
     def _note_skipped_zxids(self) -> None:
         """Extend the zxids that a restore has given up to the ensemble's first epoch, which its leader has chosen."""
         replica, (after_zxid, before_zxid) = self._replica, self._replica.settings.given_up_zxids
-        epochs = [start.epoch for start in self._peer.committed_starts if start.prev_zxid == after_zxid]
-        if before_zxid and (epochs or self._peer.logged_zxid == after_zxid or replica.tree.zxid == after_zxid):
-            first_zxid = zxids.make(min(epochs, default=self._peer.epoch), 0)
+        epochs = [start.epoch for start in self._peer.state.committed_starts if start.prev_zxid == after_zxid]
+        if before_zxid and (epochs or self._peer.state.logged_zxid == after_zxid or replica.tree.zxid == after_zxid):
+            first_zxid = zxids.make(min(epochs, default=self._peer.state.epoch), 0)
             replica.settings = replace(replica.settings, given_up_zxids=(after_zxid, first_zxid))
 
     def _on_looking(self, effect: Look) -> None:
@@ -265,8 +266,8 @@ class EnsemblePeers:
             self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS
         self._last_failure = "" if self._has_served else effect.reason
         self._has_served = False
-        silent_ms = self._peer.leaderless_ms
-        self._events.on_looking(effect.reason, silent_ms if silent_ms >= self._peer.settings.suspicion_ms else 0)
+        silent_ms = self._peer.state.leaderless_ms
+        self._events.on_looking(effect.reason, silent_ms if silent_ms >= self._peer.state.settings.suspicion_ms else 0)
         self.role_metrics.on_looking(self._replica.now_ms)
 
     @property
@@ -279,9 +280,9 @@ class EnsemblePeers:
     def _why_no_leader(self) -> str:
         if forks := self.fork_warnings():
             return "; ".join(forks)
-        leader, me, members = self._peer.leader_id, self._config.server_id, self._peer.config
+        leader, me, members = self._peer.state.leader_id, self._config.server_id, self._peer.state.config
         if leader is not None and leader != me and self.links.reaches(leader):
-            if not self._peer.is_catching_up and (problem := self.links.problem_with(leader)):
+            if not self._peer.state.is_catching_up and (problem := self.links.problem_with(leader)):
                 return f"server {leader} was elected leader, but this server cannot connect to it ({problem})"
             return f"server {leader} was elected leader, but has not synced this server yet"
         problems = {one: problem for one in sorted(members.voters - {me}) if (problem := self.links.problem_with(one))}

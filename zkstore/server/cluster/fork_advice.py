@@ -14,7 +14,7 @@ from typing import Final
 
 from zkstore.consensus.forks import MEMORY_MS, NO_WRITES, Fork, ForkedPeer, ForkKind
 from zkstore.consensus.membership import WILDCARDS
-from zkstore.consensus.peer import Peer
+from zkstore.consensus.state import PeerState
 from zkstore.protocol.messages import LOOKING, Writes
 from zkstore.server.config.config import Config
 from zkstore.server.health.judgement import servers_text
@@ -34,65 +34,69 @@ _SOURCE_BYTES_MAX: Final = 512
 _TIME_MS_MAX: Final = 1 << 47  # A datetime ends with the year 9999.
 
 
-def warnings(peer: Peer, foreign_ids: Mapping[int, bytes], directory: DataDirectory, *, ran_alone: bool) -> list[str]:
+def warnings(
+    state: PeerState, foreign_ids: Mapping[int, bytes], directory: DataDirectory, *, ran_alone: bool
+) -> list[str]:
     """Return a line for each fork. `foreign_ids` has the ids of the other ensembles that members belong to."""
-    return [". ".join(_sentences(peer, side, directory, ran_alone)) for side in _sides(peer, foreign_ids)]
+    return [". ".join(_sentences(state, side, directory, ran_alone)) for side in _sides(state, foreign_ids)]
 
 
-def counts(peer: Peer, foreign_ids: Mapping[int, bytes]) -> list[str]:
+def counts(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[str]:
     """Return only the sentences about each side's writes. They name no host and no file."""
-    return [text for side in _sides(peer, foreign_ids) for text in _count(peer, side)]
+    return [text for side in _sides(state, foreign_ids) for text in _count(state, side)]
 
 
-def diff_source(peer: Peer, config: Config, directory: DataDirectory) -> tuple[str, ...]:
+def diff_source(state: PeerState, config: Config, directory: DataDirectory) -> tuple[str, ...]:
     """Return how `zkstore diff` finds this server's tree, or nothing if that is too long for a handshake."""
     host, port = config.client_host, config.client_port
     if port is None:
         host, port = config.secure_client_host, config.secure_client_port
-    if host in WILDCARDS and (line := peer.own_line) is not None:
+    if host in WILDCARDS and (line := state.own_line) is not None:
         host = line.addresses[0].host
     source: tuple[str, ...] = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}",)
-    if peer.role == LOOKING or not port or host in WILDCARDS:
+    if state.role == LOOKING or not port or host in WILDCARDS:
         source = tuple(map(str, dict.fromkeys((directory.root, directory.log_root))))
     text = "".join(source)
     return source if text.isprintable() and len(text.encode()) <= _SOURCE_BYTES_MAX else ()
 
 
-def _sides(peer: Peer, foreign_ids: Mapping[int, bytes]) -> list[dict[int, ForkedPeer]]:
-    unheard = dict.fromkeys(foreign_ids, ForkedPeer(Fork(ForkKind.FOREIGN), None, peer.now_ms))
+def _sides(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[dict[int, ForkedPeer]]:
+    unheard = dict.fromkeys(foreign_ids, ForkedPeer(Fork(ForkKind.FOREIGN), None, state.now_ms))
     sides: dict[tuple[Fork, bytes | None], dict[int, ForkedPeer]] = defaultdict(dict)
-    for server_id, forked in sorted({**unheard, **peer.forked_peers}.items()):
+    for server_id, forked in sorted({**unheard, **state.forked.by_id}.items()):
         sides[forked.fork, foreign_ids.get(server_id)][server_id] = forked
     return list(sides.values())
 
 
-def _best_id(peer: Peer, side: dict[int, ForkedPeer]) -> int:
+def _best_id(state: PeerState, side: dict[int, ForkedPeer]) -> int:
     """Return the server that stands for a side."""
-    return max(side, key=lambda each: (_serves(peer, side[each]), side[each].theirs or ()))
+    return max(side, key=lambda each: (_serves(state, side[each]), side[each].theirs or ()))
 
 
-def _count(peer: Peer, side: dict[int, ForkedPeer]) -> Iterator[str]:
-    other = side[_best_id(peer, side)]
+def _count(state: PeerState, side: dict[int, ForkedPeer]) -> Iterator[str]:
+    other = side[_best_id(state, side)]
     if other.lineage is not None:
         since = f"After zxid {other.shared_zxid:#x}" if other.shared_zxid else "With no txn known to be shared"
         theirs = f"{servers_text(side)} alone {'holds' if len(side) == 1 else 'hold'} {_text(other.theirs)}"
         yield f"{since}, this server alone holds {_text(other.ours)}, and {theirs}"
 
 
-def _sentences(peer: Peer, side: dict[int, ForkedPeer], directory: DataDirectory, ran_alone: bool) -> Iterator[str]:
-    other_id = _best_id(peer, side)
-    other, others, is_looking = side[other_id], servers_text(side), peer.role == LOOKING
+def _sentences(
+    state: PeerState, side: dict[int, ForkedPeer], directory: DataDirectory, ran_alone: bool
+) -> Iterator[str]:
+    other_id = _best_id(state, side)
+    other, others, is_looking = side[other_id], servers_text(side), state.role == LOOKING
     yield f"the history of this server has forked from that of {others}, so they refuse each other"
     if ran_alone and is_looking and not other.fork.is_here:
         yield _STANDALONE.format("this server")
     else:
         yield _CAUSES[other.fork.kind].format("this server" if other.fork.is_here else others)
-    yield from _count(peer, side)
-    is_prefix = other.fork == Fork(ForkKind.FORCED) and peer.logged_zxid == other.shared_zxid
+    yield from _count(state, side)
+    is_prefix = other.fork == Fork(ForkKind.FORCED) and state.logged_zxid == other.shared_zxid
     if is_prefix and is_looking:
         yield "This server has no txn of its own, and follows the side that goes on"
         return
-    if is_looking and other.ours == NO_WRITES and _serves(peer, other) and _is_left_out(peer, side):
+    if is_looking and other.ours == NO_WRITES and _serves(state, other) and _is_left_out(state, side):
         yield (
             f"To take over the history of {others}, stop this server while it still waits, run"
             f" `{_reset_command(directory)}`, and start it again with all server.N lines."
@@ -104,7 +108,7 @@ def _sentences(peer: Peer, side: dict[int, ForkedPeer], directory: DataDirectory
         return
     yield "This server waits with its data" if is_looking else "This server goes on"
     if other.lineage is not None:
-        yield from _diff({peer.settings.server_id: peer.forks.source, other_id: other.lineage.source})
+        yield from _diff({state.settings.server_id: state.forked.source, other_id: other.lineage.source})
     yield f"Change no data before you have read {_MANUAL}"
 
 
@@ -117,16 +121,16 @@ def _diff(sources: dict[int, tuple[str, ...]]) -> Iterator[str]:
         yield f"To compare the two, run `zkstore diff {' '.join(map(quote, words))}`{where}"
 
 
-def _serves(peer: Peer, other: ForkedPeer) -> bool:
-    lineage, is_heard = other.lineage, peer.now_ms - other.heard_ms < MEMORY_MS
+def _serves(state: PeerState, other: ForkedPeer) -> bool:
+    lineage, is_heard = other.lineage, state.now_ms - other.heard_ms < MEMORY_MS
     return is_heard and lineage is not None and bool(lineage.has_leader) and not lineage.is_waiting
 
 
-def _is_left_out(peer: Peer, side: dict[int, ForkedPeer]) -> bool:
+def _is_left_out(state: PeerState, side: dict[int, ForkedPeer]) -> bool:
     """Return whether this server will take no write, however long the operator takes to read the advice."""
     if any(other.fork.kind is ForkKind.FORCED for other in side.values()):
-        return any(other.theirs and peer.forks.waits_for(other) for other in side.values())
-    return (peer.core.local_members or peer.config).has_quorum(set(side))
+        return any(other.theirs and state.forked.waits_for(other) for other in side.values())
+    return (state.local_members or state.config).has_quorum(set(side))
 
 
 def _text(writes: Writes | None) -> str:

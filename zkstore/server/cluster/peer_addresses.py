@@ -59,26 +59,26 @@ class PeerAddresses:
         self._listens_by = now
 
     def _apply_members(self) -> None:
-        peer, admission = self._peer, self._links.admission
+        state, admission = self._peer.state, self._links.admission
         # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
-        if peer.core.ensemble_id is not None and (peer.core.adopted_epoch > 0 or peer.has_lost_data):
-            admission.ensemble_id = peer.core.ensemble_id
-        peer.core.established_peers = self._links.elders
-        peer.possible_peers = peer.config.voters - self._links.missing - admission.foreign_ids.keys()
-        memberships = (peer.config, peer.pending_config, peer.core.local_members)
-        if memberships == self._memberships or peer.is_catching_up:
+        if state.ensemble_id is not None and (state.adopted_epoch > 0 or state.has_lost_data):
+            admission.ensemble_id = state.ensemble_id
+        possible = state.config.voters - self._links.missing - admission.foreign_ids.keys()
+        self._peer.set_peers(possible=possible, established=self._links.elders)
+        memberships = (state.config, state.pending_config, state.local_members)
+        if memberships == self._memberships or state.is_catching_up:
             return
         self._memberships = memberships
-        if peer.config.version and peer.core.local_members is None:
-            self._on_members(self._for_own_files(peer.config))
-        self._links.set_members(self._with_dialable_hosts(peer.addresses))
-        admission.ensemble_version = peer.required_version
+        if state.config.version and state.local_members is None:
+            self._on_members(self._for_own_files(state.config))
+        self._links.set_members(self._with_dialable_hosts(state.addresses))
+        admission.ensemble_version = state.required_version
         admission.lines = self._lines(*memberships)
-        if self._config.server_id in peer.config.by_id:
-            self._is_member, self._was_committed = True, peer.config.version > 0
+        if self._config.server_id in state.config.by_id:
+            self._is_member, self._was_committed = True, state.config.version > 0
         else:
             self._on_not_member()
-        now = peer.own_line
+        now = state.own_line
         if now is not None:
             admission.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
             self._line = now
@@ -94,7 +94,7 @@ class PeerAddresses:
         """Record the address at which another server says that it reaches this one."""
         addresses = parse_addresses(line)
         if addresses:
-            self._peer.core.set_own_addresses(addresses)
+            self._peer.set_own_addresses(addresses)
 
     def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
         """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""

@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from zkstore.consensus.leading.handover import OFFER_MS
-from zkstore.consensus.peer import Peer
+from zkstore.consensus.state import PeerState
 from zkstore.errors import NoAuthError
 from zkstore.protocol.messages import LEADING
 from zkstore.server.commands.operator_commands import Call, Command, CommandError, Fields
@@ -33,10 +33,10 @@ class _Call(Call):
 
     async def hand_over(self, given: Fields) -> Fields:
         """Have the leader hand over, and return the next leader's id, or None if the election takes long."""
-        peer, server_id = self._view.member.peer, _number(given, "server_id")
+        state, server_id = self._view.member.peer.state, _number(given, "server_id")
         self.subject = f"leadership to server {server_id}"
-        former_id, epoch = peer.leader_id, peer.epoch
-        if peer.settings.is_standalone:
+        former_id, epoch = state.leader_id, state.epoch
+        if state.settings.is_standalone:
             raise CommandError(409, "this server runs standalone")
         if former_id is None:
             raise CommandError(503, "the ensemble has no leader")
@@ -44,9 +44,9 @@ class _Call(Call):
             return {"former_leader_id": former_id, "leader_id": former_id}
         await self._order(former_id, "hand_over", server_id=server_id)
         with trio.move_on_after(_ELECTION_S):
-            while peer.epoch == epoch or not self._view.is_serving() or self._view.is_read_only():
+            while state.epoch == epoch or not self._view.is_serving() or self._view.is_read_only():
                 await trio.sleep(_POLL_S)
-            return {"former_leader_id": former_id, "leader_id": peer.leader_id}
+            return {"former_leader_id": former_id, "leader_id": state.leader_id}
         return {"former_leader_id": former_id, "leader_id": None}
 
     async def share(self, _: Fields) -> Fields:
@@ -55,7 +55,7 @@ class _Call(Call):
 
     async def rebalance(self, given: Fields) -> Fields:
         """Set a server's share of the clients, and close up to `close_max` connections beyond it."""
-        given = {"close_max": 0, "server_id": self._view.member.peer.settings.server_id, **given}
+        given = {"close_max": 0, "server_id": self._view.member.peer.state.settings.server_id, **given}
         share, close_max, server_id = (_number(given, name) for name in ("share", "close_max", "server_id"))
         self.subject = f"a share of {share if share < UNLIMITED_SHARE else 'all'} clients for server {server_id}"
         result = await self._order(server_id, "rebalance", share=share, close_max=close_max)
@@ -78,16 +78,16 @@ class _Call(Call):
 
 async def _hand_over(view: ServerView, rights: HttpRights, order: Mapping[str, str]) -> Fields:
     _check(rights)
-    peer, server_id = view.member.peer, int(order["server_id"])
-    if reason := _obstacle(peer, server_id):
+    state, server_id = view.member.peer.state, int(order["server_id"])
+    if reason := _obstacle(state, server_id):
         return {"refusal": reason}
     logger.info("handing the leadership to server %d, as an operator has asked", server_id)
-    epoch = peer.epoch
+    epoch = state.epoch
     view.member.offer_leadership(server_id)
     view.port.settle()
-    while peer.is_handing_over:
+    while state.is_handing_over:
         await trio.sleep(_POLL_S)
-    if peer.role == LEADING and peer.epoch == epoch:
+    if state.role == LEADING and state.epoch == epoch:
         return {"refusal": f"server {server_id} did not catch up within {OFFER_MS} ms; the leader stays"}
     return {}
 
@@ -128,26 +128,26 @@ def _number(given: Fields, name: str) -> int:
     return number
 
 
-def _obstacle(peer: Peer, server_id: int) -> str:
+def _obstacle(state: PeerState, server_id: int) -> str:
     """Return why this server cannot hand over to that one now, or ""."""
-    if peer.role != LEADING:
-        return f"server {peer.settings.server_id} leads no longer; try again"
-    if peer.is_handing_over:
+    if state.role != LEADING:
+        return f"server {state.settings.server_id} leads no longer; try again"
+    if state.is_handing_over:
         return "a handover is under way already"
-    if server_id not in peer.config.by_id:
-        return f"there is no server {server_id}; the voters are {', '.join(map(str, sorted(peer.config.voters)))}"
-    if server_id not in peer.config.voters:
+    if server_id not in state.config.by_id:
+        return f"there is no server {server_id}; the voters are {', '.join(map(str, sorted(state.config.voters)))}"
+    if server_id not in state.config.voters:
         return f"server {server_id} is an observer, and cannot lead"
-    if not peer.config.weight(server_id):
+    if not state.config.weight(server_id):
         return f"server {server_id} has the weight 0, and cannot lead"
-    learner = next((each for each in peer.learners() if each.server_id == server_id), None)
+    learner = next((each for each in state.learners() if each.server_id == server_id), None)
     if learner is None:
         return f"server {server_id} is not connected to the leader"
     if not (learner.is_up_to_date and learner.is_enrolled):
         return f"server {server_id} is still catching up"
     if learner.latency_ms >= OFFER_MS:
         return f"server {server_id} lags: it takes {learner.latency_ms} ms or more to store a write"
-    if learner.silent_ms > peer.settings.tick_ms + OFFER_MS:
+    if learner.silent_ms > state.settings.tick_ms + OFFER_MS:
         return f"server {server_id} has been silent for {learner.silent_ms} ms"
     return ""
 

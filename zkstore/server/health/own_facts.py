@@ -6,8 +6,8 @@ import secrets
 from collections.abc import Callable
 from typing import Final
 
-from zkstore.consensus.peer import LearnerStatus, Peer
 from zkstore.consensus.progress import StallKind
+from zkstore.consensus.state import LearnerStatus, PeerState
 from zkstore.model.client_limits import Action
 from zkstore.protocol.versions import RELEASE_0_6
 from zkstore.replica.connection_memory import ConnectionMemory
@@ -44,21 +44,21 @@ class OwnFacts:
 
     def read(self, mode: str) -> Facts:
         """Return the facts of this moment."""
-        peer, replica, ensemble = self._member.peer, self._member.replica, self._config().ensemble
+        state, replica, ensemble = self._member.peer.state, self._member.replica, self._config().ensemble
         refused = (target.text for action, target in replica.limiter.buckets if action is Action.REFUSE)
         used_bytes, limit_bytes = self.memory_bytes
         facts = Facts(
-            peer.settings.server_id,
+            state.settings.server_id,
             mode,
             run_id=self._run_id,
             is_stopping=self.is_stopping,
-            epoch=peer.epoch,
-            leader_id=peer.leader_id,
-            stored_zxid=peer.logged_zxid,
-            sync_ms=peer.settings.sync_ms,
-            disk_wait_ms=peer.core.disk_wait_ms,
+            epoch=state.epoch,
+            leader_id=state.leader_id,
+            stored_zxid=state.logged_zxid,
+            sync_ms=state.settings.sync_ms,
+            disk_wait_ms=state.disk_wait_ms,
             full_disk=self._warnings.disks.full(),
-            is_catching_up=peer.is_catching_up,
+            is_catching_up=state.is_catching_up,
             memory=f"{used_bytes >> 20} of {limit_bytes >> 20} MiB" if replica.is_memory_tight else "",
             refuses_growth=mode == "leader" and replica.refuses_growth,
             inherits_acl=replica.settings.inherit_acl,
@@ -67,36 +67,36 @@ class OwnFacts:
             refused_addresses=sorted(refused, key=lambda text: not text.endswith("/0"))[:_REFUSED_MAX],
             expired=self._warnings.expired(),
         )
-        if (stall := peer.stall()) is not None:
+        if (stall := state.stall()) is not None:
             facts = facts._replace(
                 lag_ms=stall.duration_ms if stall.kind is StallKind.LAG else 0,
                 commit_wait_ms=stall.duration_ms if stall.kind is StallKind.NO_COMMITS else 0,
             )
-        if (catch_up := peer.catch_up()) is not None:
+        if (catch_up := state.catch_up()) is not None:
             left_bytes = max(0, (catch_up.total_bytes or 0) - catch_up.done_bytes)
             facts = facts._replace(catch_up=str(catch_up), catch_up_left_bytes=left_bytes)
         if failure := self.disk_failure():
             # Only a sole voter serves while its disk fails. Any other member keeps trying, until it gets over it.
             age_ms = max(0, replica.now_ms - failure[1])
-            if peer.config.voters == {facts.server_id} or (not facts.has_leader and age_ms < _RETRY_MS_MAX):
+            if state.config.voters == {facts.server_id} or (not facts.has_leader and age_ms < _RETRY_MS_MAX):
                 facts = facts._replace(disk_error=failure[0], disk_error_age_ms=age_ms)
         if ensemble is None or ensemble.is_apaches:
             return facts
         expiry = self._warnings.expiries().get("quorum")
-        configs = [each for each in (peer.config, peer.pending_config) if each is not None]
+        configs = [each for each in (state.config, state.pending_config) if each is not None]
         if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
             del configs[1:]
-        abilities = {**peer.core.abilities, facts.server_id: peer.settings.ability}
-        unable = {key for key, each in abilities.items() if key in peer.config.by_id and not each.keeps_connections}
+        abilities = {**state.abilities, facts.server_id: state.settings.ability}
+        unable = {key for key, each in abilities.items() if key in state.config.by_id and not each.keeps_connections}
         older = {key for key in unable if abilities[key].versions.most < RELEASE_0_6}
         return self.add_peers(
             facts._replace(
                 member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
-                omitted_ids=sorted(peer.config.by_id.keys() - (peer.core.local_members or peer.config).by_id.keys()),
+                omitted_ids=sorted(state.config.by_id.keys() - (state.local_members or state.config).by_id.keys()),
                 votings=[Voting.of(each) for each in configs],
-                learners=[_learner(peer, each) for each in peer.learners()],
-                is_enrolled=peer.core.is_enrolled,
-                commit_age_ms=peer.commit_age_ms,
+                learners=[_learner(state, each) for each in state.learners()],
+                is_enrolled=state.is_enrolled,
+                commit_age_ms=state.commit_age_ms,
                 older_ids=sorted(older),
                 closing_ids=sorted(unable - older),
                 is_quorum_tls_expired=expiry is not None and expiry.time_ms < replica.time_ms,
@@ -110,7 +110,7 @@ def _watch_refusal(memory: ConnectionMemory, now_ms: int) -> str:
     return f"{memory.counted_bytes >> 20} of {(memory.bytes_max or 0) >> 20} MiB"
 
 
-def _learner(peer: Peer, status: LearnerStatus) -> Learner:
-    txn_wait_ms = status.latency_ms if status.acked_zxid < peer.logged_zxid else 0
+def _learner(state: PeerState, status: LearnerStatus) -> Learner:
+    txn_wait_ms = status.latency_ms if status.acked_zxid < state.logged_zxid else 0
     lag_ms = max(txn_wait_ms, status.ping_wait_ms) if status.is_up_to_date else 0
     return Learner(status.server_id, status.is_up_to_date, status.is_enrolled, status.acked_zxid, lag_ms)

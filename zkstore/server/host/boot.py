@@ -90,7 +90,7 @@ def _warn_if_lines_differ(configured: Membership, member: Member) -> None:
     committed = member.members
     if not committed.version or committed.has_same_members(configured):
         return
-    if member.peer.core.local_members is None:
+    if member.peer.state.local_members is None:
         text = "the server lines are older than the committed membership, which takes precedence"
     else:
         text = (

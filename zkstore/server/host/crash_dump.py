@@ -120,16 +120,16 @@ def _facts(error: InvariantError, tree: Tree, member: Member | None) -> dict[str
         facts["traceback"] = traceback.format_exception(error.__cause__)
     if member is None:
         return facts
-    peer, pending = member.peer, member.peer.pending_config
+    state, pending = member.peer.state, member.peer.state.pending_config
     return facts | {
-        "server_id": peer.settings.server_id,
-        "promised_epoch": peer.core.promised_epoch,
-        "adopted_epoch": peer.core.adopted_epoch,
-        "leader_id": peer.leader_id,
-        "committed": f"{peer.core.committed_zxid:#x}",
-        "logged": f"{peer.logged_zxid:#x}",
+        "server_id": state.settings.server_id,
+        "promised_epoch": state.promised_epoch,
+        "adopted_epoch": state.adopted_epoch,
+        "leader_id": state.leader_id,
+        "committed": f"{state.committed_zxid:#x}",
+        "logged": f"{state.logged_zxid:#x}",
         "learned": f"{member.replica.learned_zxid:#x}",
-        "members": list(peer.config.lines()),
+        "members": list(state.config.lines()),
         "pending_members": None if pending is None else list(pending.lines()),
         "digests": {f"{zxid:#x}": f"{digest:016x}" for zxid, digest in member.replica.digests},
     }

@@ -62,10 +62,10 @@ class EnsembleHost:
         self._dispatch, self._record = dispatch, record
         self.snapshots = SnapshotSender(machine, checkpoints, links)
         self.role_metrics = RoleMetrics(member.replica.now_ms)
-        self.backlog_bytes_max = 2 * member.peer.settings.window_bytes
+        self.backlog_bytes_max = 2 * member.peer.state.settings.window_bytes
         self._leader_link = 0
         self._is_paused: bool = False
-        self._lines_crc = None if member.peer.core.local_members is None else lines.members_crc
+        self._lines_crc = None if member.peer.state.local_members is None else lines.members_crc
         self._stored_starts = machine.store.log.epoch_starts
         member.were_old, member.send_now = machine.store.log.old_servers, self._send_now
         self.handlers: dict[type[Any], Callable[[Any], None]] = {
@@ -80,13 +80,13 @@ class EnsembleHost:
     def tick(self) -> None:
         """Record that the server lines no longer apply, and the lineage before a purge takes it."""
         peer, log = self._peer, self._machine.store.log
-        if peer.is_catching_up:
+        if peer.state.is_catching_up:
             self._stored_starts = ()  # A snapshot may be about to erase them.
             return
-        if self._lines_crc is not None and peer.core.local_members is None:
+        if self._lines_crc is not None and peer.state.local_members is None:
             self._record(partial(log.set_overridden_members_crc, self._lines_crc))
             self._lines_crc = None
-        if peer.role != LOOKING and (starts := peer.committed_starts) != self._stored_starts:
+        if peer.state.role != LOOKING and (starts := peer.state.committed_starts) != self._stored_starts:
             self._stored_starts = starts
             self._record(partial(log.set_epoch_starts, starts))
 
@@ -101,9 +101,9 @@ class EnsembleHost:
         """Before shutdown, hand over the leadership if possible."""
         self.tick()  # What has changed since the last tick must reach the disk.
         peer, until_s = self._peer, self._machine.loop_time_s() + _RESIGN_S_MAX
-        if peer.config.voters != {peer.settings.server_id}:
+        if peer.state.config.voters != {peer.state.settings.server_id}:
             self._dispatch(partial(self._member.hand_over, retires=True))
-            while peer.role == LEADING and any(learner.votes for learner in peer.learners()):
+            while peer.state.role == LEADING and any(learner.votes for learner in peer.state.learners()):
                 if self._machine.loop_time_s() >= until_s:
                     return
                 await self._machine.sleep(_RESIGN_POLL_S)
@@ -124,11 +124,11 @@ class EnsembleHost:
         """See `HostPeers`."""
         self._links.flush()
         newest = disk_tasks[-1] if disk_tasks else None
-        if type(newest) is Append and self._peer.role == LEADING:
+        if type(newest) is Append and self._peer.state.role == LEADING:
             failpoints.hit("write.proposed")
             self.role_metrics.proposed(len(newest.segment.data))
         bytes_max = self.backlog_bytes_max // 2 if self._is_paused else self.backlog_bytes_max
-        if (self._peer.core.backlog_bytes > bytes_max) is not self._is_paused:
+        if (self._peer.state.backlog_bytes > bytes_max) is not self._is_paused:
             self._is_paused = not self._is_paused
             self._links.pause(self._leader_link, self._is_paused)
 

@@ -113,7 +113,7 @@ class Host:
         self._member = member
         self._replica: ReplicaState = member.replica
         self._machine, self._store = machine, machine.store
-        is_standalone = member.peer.settings.is_standalone
+        is_standalone = member.peer.state.settings.is_standalone
         self.disk = Disk(machine, start_thread, may_block=is_standalone)
         self._marker: Marker | None = None if is_standalone else open_marker()
         self._marked_zxid = -1
@@ -158,7 +158,7 @@ class Host:
 
     def tick(self) -> None:
         """Run periodic work. The member's clocks are already up to date."""
-        self._store.needed_zxid = self._member.peer.needed_zxid
+        self._store.needed_zxid = self._member.peer.state.needed_zxid
         if self._probe_at_ms is not None and self._replica.now_ms >= self._probe_at_ms:
             self._probe_at_ms = None
             self.disk.submit([Probe()])
@@ -299,7 +299,7 @@ class Host:
             self._checkpoints.resume(self._replica.tree)
             self._member.on_disk_failed(report.task, isinstance(error, DiskFullError), str(error))
         now_ms = self._replica.now_ms
-        if not self._member.peer.takes_part:
+        if not self._member.peer.state.takes_part:
             self._probe_at_ms = now_ms + _PROBE_EVERY_MS
         if now_ms >= self._next_error_log_ms:
             self._next_error_log_ms = now_ms + _ERROR_LOG_INTERVAL_MS

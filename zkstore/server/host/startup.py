@@ -106,7 +106,7 @@ def record_version(store: HostStore, member: Member, *, is_ending: bool = False)
 
     If the server `is_ending`, its checkpoint must be fully up to date.
     """
-    pending = member.peer.pending_config or member.members
+    pending = member.peer.state.pending_config or member.members
     version = max(pending.ensemble_version, member.members.ensemble_version)
     store.set_version(version, member.replica.tree.overflowed_zxid, is_ending=is_ending)
 

@@ -68,7 +68,7 @@ def about(view: ServerView, server_id: int, client_port: int | None) -> Fields:
 async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
     """Return one member's report, which may be this server's. If another one fails, that has `trouble`."""
     queries = view.queries
-    if server_id == view.member.peer.settings.server_id:
+    if server_id == view.member.peer.state.settings.server_id:
         return await view.reporters[name](view, rights, parameters)
     if queries is None or server_id not in view.member.members.by_id:
         return {"trouble": "is no member"}

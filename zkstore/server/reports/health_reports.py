@@ -32,15 +32,15 @@ async def gather(
     view: ServerView, rights: HttpRights, *, with_figures: bool = False, probes: bool = False
 ) -> list[Fields]:
     """Return each member's report. This server's has `is_own`. For `probes`, see `facts.PROBE`."""
-    peer = view.member.peer
-    late = await _probe(view, rights, peer.leader_id) if probes and peer.leader_id is not None else set()
+    state = view.member.peer.state
+    late = await _probe(view, rights, state.leader_id) if probes and state.leader_id is not None else set()
     reports = await ensemble_reports.listed(
         view, REPORT, rights, {_RULES: ""} | ({_FIGURES: ""} if with_figures else {})
     )
     differences = access_rules.differences({each["server_id"]: each.pop(_RULES, {}) for each in reports})
     async with trio.open_nursery() as nursery:
         for each in reports:
-            each["is_own"] = each["server_id"] == peer.settings.server_id
+            each["is_own"] = each["server_id"] == state.settings.server_id
             if each["is_own"] and differences:
                 each["facts"]["access_differences"] = differences
             if each.pop("is_unsupported", False):

@@ -93,7 +93,7 @@ class TakeoverParticipant:
         self._leader = ""
         self.wake: Callable[[], None] = lambda: None
         self._own = ensemble.successor or ensemble
-        self._silence_ms = member.peer.settings.sync_ms
+        self._silence_ms = member.peer.state.settings.sync_ms
         self._replica = member.replica
         self._store = store
         self._dispatch = dispatch

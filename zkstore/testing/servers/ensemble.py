@@ -119,7 +119,7 @@ class Ensemble:
             raise ServerFailedError(f"server {wanted.server_id} cannot lead: it is down, or reaches no quorum")
 
         def offer(service: Service) -> None:
-            if service.peers.mode == "leader" and not service.member.peer.is_handing_over:
+            if service.peers.mode == "leader" and not service.member.peer.state.is_handing_over:
                 service.member.offer_leadership(wanted.server_id)
                 service.view.port.settle()
 

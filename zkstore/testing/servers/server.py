@@ -285,7 +285,7 @@ class Server:
         reached = {self.server_id, *(server.server_id for server in self._reached())}
 
         def has_majority(service: Service) -> bool:
-            voters = service.member.peer.config.voters
+            voters = service.member.peer.state.config.voters
             return 2 * len(voters & reached) > len(voters)
 
         return len(self._members) == 1 or self._holds(has_majority)

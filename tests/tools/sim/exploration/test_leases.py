@@ -32,7 +32,7 @@ def test_a_leader_that_asks_nobody_is_found(monkeypatch: pytest.MonkeyPatch) -> 
 
 @pytest.mark.long
 def test_a_confirmation_by_slow_replies_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(renewal, "_is_confirmed", lambda peer, report, **_: peer.core.has_quorum(set(report.epochs)))
+    monkeypatch.setattr(renewal, "_is_confirmed", lambda state, report, **_: state.has_quorum(set(report.epochs)))
     assert "S3" in LeaseSearch().run(LEASE_SCENARIOS["observer's lease and a restart"], sys.maxsize).violation
 
 
