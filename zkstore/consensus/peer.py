@@ -423,11 +423,7 @@ class Peer:
     def has_unsent_check(self) -> bool:
         """Whether a call of `confirm` needs one of `send_check` in the next millisecond."""
         leader: Leader | None = self.state.leader
-        return (
-            leader is not None
-            and leader.heartbeats.has_unsent_check
-            and not self.state.is_stopped
-        )
+        return leader is not None and leader.heartbeats.has_unsent_check and not self.state.is_stopped
 
     @compiled
     def send_check(self) -> None:

@@ -9,15 +9,15 @@ from typing import Final, NamedTuple
 
 from zkstore.common.summary import Summary
 from zkstore.consensus import lineage, local_config
-from zkstore.consensus.log_reader import SegmentChain
-from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.learning.catch_up import Received
 from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.local_config import Addresses
+from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Membership, ServerLine
 from zkstore.consensus.progress import CatchUp, Stall, StallKind
+from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.protocol.messages import (
     FOLLOWING,
     LEADING,

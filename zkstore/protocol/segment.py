@@ -1,7 +1,8 @@
 """A segment holds the txns of one group commit. The same bytes are stored in the log and sent to learners.
 
-Each segment contains the zxid and CRC of its predecessor, so a reader detects any gap or fork in the log. The digest
-lets every server compare its tree with the leader's. `zkstore manual formats` has the layout.
+Each segment contains the zxid and CRC of its predecessor, so a reader detects any gap or fork in the log. It also has
+a *digest*, the hash of the leader's tree at an earlier zxid, with which every server checks its own tree. Optional
+*origin notes* record which client made a change. `zkstore manual formats` has the layout.
 """
 
 from __future__ import annotations
@@ -134,7 +135,7 @@ def txns(segment: Segment) -> list[Txn]:
     try:
         return list(map(txn, fields(segment)))
     except (ValueError, TypeError, LookupError) as error:
-        raise _no_txn(segment, error) from error
+        raise _invalid_txn(segment, error) from error
 
 
 @compiled
@@ -143,16 +144,16 @@ def fields(segment: Segment) -> tuple[tuple[Any, ...], ...]:
     try:
         unpacked = msgpack.unpackb(memoryview(segment.data)[_notes_end(segment.data) :], use_list=False)
     except (ValueError, TypeError, StructError) as error:
-        raise _no_txn(segment, error) from error
+        raise _invalid_txn(segment, error) from error
     if type(unpacked) is not tuple:
-        raise _no_txn(segment, TypeError(f"it is a {type(unpacked).__name__}"))
+        raise _invalid_txn(segment, TypeError(f"it is a {type(unpacked).__name__}"))
     count = segment.last_zxid - segment.first_zxid + 1
     if len(unpacked) != count:
         raise DamageError(f"a segment of {len(unpacked)} txns says it has {count}", zxid=segment.first_zxid)
     return unpacked
 
 
-def _no_txn(segment: Segment, error: Exception) -> DamageError:
+def _invalid_txn(segment: Segment, error: Exception) -> DamageError:
     return DamageError(f"a segment holds an invalid txn ({error})", zxid=segment.first_zxid)
 
 

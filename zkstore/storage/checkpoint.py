@@ -1,5 +1,8 @@
 """The checkpoint: the tree on disk, advanced from one zxid to a later one by writing only the changed znodes.
 
+It keeps recovery short, because only the txns after it are replayed. Its *mark* holds its zxid, the tree's digest and
+the log's CRC at that zxid. Start with `begin`, `put` and `finish`.
+
 Each update is one LMDB write batch, so a crash leaves either the old checkpoint or the new one. Scattered changes to a
 large tree write hundreds of megabytes, and one fsync of that size would stall the log's fsyncs. So LMDB does not sync
 the batch; it is flushed in chunks afterwards. Until that is complete, `lmdb_file.undo_record` allows a rollback.

@@ -7,7 +7,8 @@ start.
 
 The file consists of 512-byte sectors, which disks write atomically. Each sector ends with a CRC-32 of its payload,
 seeded with the sector's number. A crash therefore leaves valid sectors, old or new, while corruption leaves invalid
-ones. So corruption is never mistaken for a torn write.
+ones. So corruption is never mistaken for a torn write. Each record also carries the key of the current
+`journal_generation`. Starting a new generation invalidates all records at once, for example before a truncation.
 
 Each record starts on a new 4 KiB page, so that it shares no physical sector with an acknowledged record. It is written
 only after the previous one is synced, so a crash can tear only the newest record, which was not acknowledged.

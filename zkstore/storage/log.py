@@ -1,4 +1,4 @@
-"""The transaction log: segments in zxid order, plus the few metadata values that a server must persist.
+"""The transaction log: makes segments durable in zxid order, and reads them back for recovery and for learners.
 
 Segments are stored in their wire format. Each names the zxid and CRC of its predecessor, so the log is a chain
 (`segment_chain`). `append` rejects a segment that would break the chain, and `read` verifies it again. The chain's
@@ -8,10 +8,11 @@ purged or a tree is installed from elsewhere.
 An append is durable once it is in the `journal`, the WAL. From there, segments are flushed in batches to the
 `segment_table` in LMDB. Readers see *unflushed* segments like any others.
 
-Large values go straight to the table, so that the disk gets them once. But LMDB syncs twice for a commit. So while
-syncs are slow, a few of them at a time go to the journal too.
+Large values skip the journal, so that they are written only once. But an LMDB commit needs two syncs. So if a sync
+takes longer than a second copy would, they use the journal after all.
 
-Only one caller at a time may append. Other threads may read and purge concurrently.
+Start with `append` and `read`. Only one caller at a time may append, while other threads read and purge. The log also
+stores the few values of `log_metadata`, such as a member's epochs.
 """
 
 from __future__ import annotations
@@ -30,11 +31,10 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from zkstore.common import failpoints, system
-from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.limits import CLOUD_DISK_BYTES_PER_MS
 from zkstore.model.zxid import epoch_of
-from zkstore.protocol.messages import ENROLLED, FRESH, EpochStart
+from zkstore.protocol.messages import ENROLLED, FRESH
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal_generation, journal_reader, segment_chain
 from zkstore.storage.directory import check_format_version
@@ -45,7 +45,7 @@ from zkstore.storage.journal_generation import Generation, GenerationFile
 from zkstore.storage.lmdb_env import MAP_BYTES
 from zkstore.storage.lmdb_file import last_commit
 from zkstore.storage.lmdb_rewrite import LOG_DATABASES, REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
-from zkstore.storage.log_metadata import Epochs, ErasureRecord, LastForgetRequest
+from zkstore.storage.log_metadata import Epochs, MetadataTable
 from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.segment_chain import ADVICE, SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
@@ -54,7 +54,7 @@ FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
 
 _LARGE_BYTES: Final = 64 << 10
-"""The least bytes per txn of an append that skips the journal. LMDB adds about half as much to each commit."""
+"""From this mean size of its txns, an append skips the journal. Each LMDB commit has about half as much overhead."""
 
 _SLOW_SYNC_S: Final = 0.002
 _COPIED_BYTES_PER_S: Final = 0.75 * CLOUD_DISK_BYTES_PER_MS * 1000  # The measured times include one copy already.
@@ -62,7 +62,7 @@ _TIMED_APPENDS: Final = 8  # The quickest of these counts. The others may have w
 
 
 class LogState(NamedTuple):
-    """What a log's files must hold, as its memory says. `metadata` has all rows of the table "meta"."""
+    """The log's state in memory, which its files must match. `metadata` has all rows of the table "meta"."""
 
     metadata: dict[bytes, bytes]
     start: SegmentEnd
@@ -71,17 +71,17 @@ class LogState(NamedTuple):
     generation: Generation
 
 
-class Log:
+class Log(MetadataTable):
     """The log and its metadata, stored in one LMDB environment and a journal.
 
-    With `waits`, the files of an existing log stay as they are until `begin_writing`.
+    With `waits`, opening an existing log changes no file until `begin_writing`, so that recovery can still refuse it.
 
     Attributes:
         start: the zxid and CRC that precede the oldest segment.
         end: the end of the newest segment, or `start` if the log is empty.
         unflushed: the newest segments, which are only in the journal so far. A flush replaces the list.
         rewritten: the range in which `forget` has changed the segments' CRCs, or None.
-        mended: the damage that was repaired when the log was opened. It has cost no write.
+        mended: the damage that was repaired when the log was opened. No write was lost to it.
 
     Raises FormatTooNewError, DamageError and StorageError.
     """
@@ -113,8 +113,8 @@ class Log:
     def _open(self) -> None:
         if self._env.is_blank:
             raise DamageError("there is nothing in this log", where=self.path, advice=ADVICE)
-        with self._env.view() as view:  # It has no checksum, so only this copy can show that the file has rotted.
-            self._metadata: dict[bytes, bytes] = dict(view.cursor(db=self._meta).iternext())
+        with self._env.view() as view:  # Metadata has no checksum, so a scrub compares the file with this copy.
+            self._metadata = dict(view.cursor(db=self._meta).iternext())
         if self._metadata:
             check_metadata(self._metadata, self.path)
         self._table = SegmentTable(self._env, self.path)
@@ -151,7 +151,7 @@ class Log:
             self._end_generation()
 
     def mark_end_in(self, root: Path) -> None:
-        """Write the `end_marker` of this data directory anew, and keep it up to date from now on."""
+        """Rewrite the `end_marker` of this data directory, and keep it up to date from now on."""
         with self._journal_lock:
             self._end_marker = self._end_marker or EndMarker(root, self.path, self.store_id or b"")
             self._end_marker.reopen()
@@ -247,8 +247,8 @@ class Log:
 
     def last(self) -> Segment | None:
         """Return the newest segment, verified, or None if the log is empty."""
-        awaiting = self.unflushed
-        return awaiting[-1] if awaiting else self._table.last()
+        unflushed = self.unflushed
+        return unflushed[-1] if unflushed else self._table.last()
 
     def read_some(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         """Return the segments after `after_zxid` that fit into `bytes_max`, but at least one if there is any.
@@ -312,20 +312,20 @@ class Log:
             crc = known_crc
         if crc is None:
             raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be truncated there", where=self.path)
-        with self._going_back():
+        with self._rolling_back():
             self._end_generation()  # Do this first, so that a crash cannot restore truncated segments from the journal.
             self._table.drop_after(SegmentEnd(zxid, crc))
             self.end = self._table.end
 
     def restart(self, start: SegmentEnd) -> None:
         """Remove all segments, and continue at `start`, the position of a tree that was installed from elsewhere."""
-        with self._going_back():
+        with self._rolling_back():
             self._end_generation()
             self._table.restart(start)
             self.start = self.end = start
 
     @contextmanager
-    def _going_back(self) -> Iterator[None]:
+    def _rolling_back(self) -> Iterator[None]:
         """Keep the end marker blank while the log's end or its epochs are lowered, so that it is never ahead."""
         with self._journal_lock:
             if self._end_marker is not None:
@@ -365,6 +365,16 @@ class Log:
             rewriter.close()
             shutil.rmtree(self.path / REWRITE_TEMP_NAME, ignore_errors=True)
 
+    def begin_ensemble(self, ensemble_id: bytes, first_zxid: int) -> None:
+        """Join, as a voter, a new ensemble whose own history begins at `first_zxid`.
+
+        Its servers have different segments before that zxid, so a learner with an older log gets a snapshot.
+        """
+        epoch, renewed = epoch_of(first_zxid), RewrittenRange(0, first_zxid)
+        metadata = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
+        self._put({**metadata, b"renewed": renewed})
+        self.rewritten = renewed
+
     def used_bytes(self) -> int:
         """Return the bytes that segments use in the table and the journal. The file never shrinks, but reuses pages."""
         return self._table.used_bytes() + sum(len(segment.data) for segment in self.unflushed)
@@ -377,7 +387,7 @@ class Log:
 
     @contextmanager
     def frozen(self) -> Iterator[LogState]:
-        """Keep appends, truncations and changes of metadata out, but not a purge. Keep it short: writes wait."""
+        """Block appends, truncations and metadata changes, but not a purge. Leave the block soon: writes wait."""
         with self._journal_lock:
             metadata = self._metadata | _packed({b"start": self.start})
             yield LogState(metadata, self.start, self._table.end, list(self.unflushed), self._generation)
@@ -393,7 +403,7 @@ class Log:
         return all(file.is_in_place for file in (self._journal, self._generation_file) if file is not None)
 
     def replace_table(self, file: Path) -> None:
-        """Go on with another LMDB file, whose table has the same end. The log must be `frozen`. Raises StorageError."""
+        """Switch to another LMDB file, whose table has the same end. The log must be `frozen`. Raises StorageError."""
         with self._env.write_lock():
             self._env.swap_file(file)
         old, self._table = self._table, SegmentTable(self._env, self.path)
@@ -403,7 +413,7 @@ class Log:
     def replace_journal(self) -> None:
         """Write the journal and its generation from memory into new files. Raises StorageError.
 
-        Each new file says the same as the old one should, so a crash may leave any combination of them.
+        Each new file is equivalent to an intact old one, so any mix of them that a crash leaves is valid.
         """
         with self.frozen() as state, storage_errors(self.path), ExitStack() as unused:
             self._env.check_enabled()
@@ -428,154 +438,11 @@ class Log:
             self._close_journal()
             self._journal, self._generation_file = journal_, generation
 
-    # --- metadata: msgpack values in the table "meta"; each is durable when its setter returns ----
-
-    @property
-    def epochs(self) -> Epochs:
-        """The accepted and the current epoch; zeros in a new log."""
-        return Epochs(*(self._get(b"epochs") or (0, 0)))
-
-    def set_epochs(self, epochs: Epochs, *, enrols: bool = False) -> None:
-        """Store the epochs. With `enrols`, this server also becomes a voter, in the same batch."""
-        failpoints.hit("log.epochs.before_write")
-        self._put({b"epochs": epochs, b"enrolment": ENROLLED} if enrols else {b"epochs": epochs})
-        failpoints.hit("log.epochs.after_sync")
-
-    @property
-    def enrolment(self) -> int:
-        """Whether this server's vote counts: FRESH, LOST or ENROLLED of `protocol.messages`."""
-        value: int = self._get(b"enrolment")
-        return value
-
-    def set_enrolment(self, enrolment: int) -> None:
-        """Store whether this server's vote counts in its ensemble."""
-        self._put({b"enrolment": enrolment})
-
-    @property
-    def ensemble_id(self) -> bytes | None:
-        """128 random bits shared by all servers of an ensemble; None until they are agreed on."""
-        value: bytes | None = self._get(b"ensemble_id")
-        return value
-
-    def set_ensemble_id(self, ensemble_id: bytes) -> None:
-        """Store the id of the ensemble that this server belongs to."""
-        assert len(ensemble_id) == 16, "an ensemble id has 128 bits"
-        self._put({b"ensemble_id": ensemble_id})
-
-    @property
-    def epoch_starts(self) -> tuple[EpochStart, ...]:
-        """Where the committed epochs start, including purged ones. Newer ones may be missing."""
-        with suppress(ValueError, TypeError):  # A wrong entry would look like a fork, and a missing one does no harm.
-            starts, crc = self._get(b"epoch_starts")
-            if crc == crc32(msgpack.packb(starts)):
-                return tuple(map(EpochStart._make, starts))
-        return ()
-
-    def set_epoch_starts(self, starts: tuple[EpochStart, ...]) -> None:
-        """Record `epoch_starts`."""
-        if self.epoch_starts != starts:
-            self._put({b"epoch_starts": (starts, crc32(msgpack.packb(starts)))})
-
-    @property
-    def discarded_zxids(self) -> tuple[int, int]:
-        """The open range of zxids that clients may have seen in a history that a restore discarded, or zeros."""
-        after, before = self._get(b"given_up") or (0, 0)
-        return after, before
-
-    def set_discarded_zxids(self, after_zxid: int, before_zxid: int) -> None:
-        """Record that this log continues from a backup; see `discarded_zxids`."""
-        self._put({b"given_up": (after_zxid, before_zxid)})
-
-    @property
-    def takeover_state(self) -> Sequence[Any] | None:
-        """The state of a takeover, as plain values that only `zkstore.server.takeover` interprets, or None."""
-        value: Sequence[Any] | None = self._get(b"succession")
-        return value
-
-    def set_takeover_state(self, state: Sequence[Any] | None) -> None:
-        """Store the state of a takeover. It may be anything that msgpack can encode."""
-        self._put({b"succession": state})
-
-    def begin_ensemble(self, ensemble_id: bytes, first_zxid: int) -> None:
-        """Join, as a voter, a new ensemble whose own history begins at `first_zxid`.
-
-        Its servers have different segments before that zxid, so a learner with an older log gets a snapshot.
-        """
-        epoch, renewed = epoch_of(first_zxid), RewrittenRange(0, first_zxid)
-        metadata = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
-        self._put({**metadata, b"renewed": renewed})
-        self.rewritten = renewed
-
-    @property
-    def overridden_members_crc(self) -> int:
-        """The `Membership.members_crc` of the configured server lines that dynamic reconfiguration overrides, or 0."""
-        value: int | None = self._get(b"overruled_lines")
-        return value or 0
-
-    def set_overridden_members_crc(self, members_crc: int) -> None:
-        """Record that the configured server lines with this CRC no longer apply."""
-        if self.overridden_members_crc != members_crc:
-            self._put({b"overruled_lines": members_crc})
-
-    @property
-    def old_servers(self) -> frozenset[int] | None:
-        """The members that lacked ClickHouse Keeper's requests when last heard, or None if that was never recorded."""
-        ids = self._get(b"old_servers")
-        return None if ids is None else frozenset(ids)
-
-    def set_old_servers(self, server_ids: frozenset[int]) -> None:
-        """Record `old_servers`."""
-        self._put({b"old_servers": sorted(server_ids)})
-
-    @property
-    def committed_epoch(self) -> int:
-        """The epoch in which every txn in this log, including future ones, is known to be committed, or 0.
-
-        This applies to a standalone server, and to an observer of an Apache leader whose ensemble is in sync.
-        """
-        return self._get(b"settled_epoch") or 0
-
-    def set_committed_epoch(self, epoch: int) -> None:
-        """Record that all txns of this epoch's leader are committed; see `committed_epoch`."""
-        if self.committed_epoch != epoch:
-            self._put({b"settled_epoch": epoch})
-
-    def set_budget(self, history_bytes_max: int) -> None:
-        """Record the history's disk budget, for tools that read the directory without a server."""
-        if self._get(b"history_bytes_max") != history_bytes_max:
-            self._put({b"history_bytes_max": history_bytes_max})
-
-    @property
-    def forgotten(self) -> list[ErasureRecord]:
-        """The records of what `forget` has erased, oldest first."""
-        return [ErasureRecord(*fields) for fields in self._get(b"forgotten") or ()]
-
-    @property
-    def last_forget_request(self) -> LastForgetRequest:
-        """The newest forget request that this server has completed."""
-        return LastForgetRequest(*self._get(b"last_order") or (0, "", b""))
-
-    def set_last_forget_request(self, request: LastForgetRequest) -> None:
-        """Record that this forget request, and all earlier ones, are complete."""
-        self._put({b"last_order": request})
-
-    @property
-    def store_id(self) -> bytes | None:
-        """The id of the data directory that this log belongs to; None in a new log."""
-        value: bytes | None = self._get(b"store_id")
-        return value
-
-    def set_store_id(self, store_id: bytes) -> None:
-        """Store the id of the data directory that this log belongs to."""
-        self._put({b"store_id": store_id})
+    # --- internals ----------------------------------------------------------------------------------
 
     @property
     def _meta(self) -> Any:
         return self._env.databases[b"meta"]
-
-    def _get(self, name: bytes) -> Any:
-        value = self._metadata.get(name)
-        return None if value is None else msgpack.unpackb(value)
 
     def _put(self, values: dict[bytes, Any]) -> None:
         rows = _packed(values)
@@ -585,7 +452,7 @@ class Log:
                 batch.put(name, value, db=self._meta)
 
         is_lowered = any(map(lt, values.get(b"epochs", ()), self._marked_epochs))
-        with self._going_back() if is_lowered else self._journal_lock:
+        with self._rolling_back() if is_lowered else self._journal_lock:
             with storage_errors(self.path):
                 failpoints.hit("log.facts.before_write")
             changed = [name for name, row in rows.items() if row != self._metadata.get(name)]
@@ -596,8 +463,6 @@ class Log:
             self._metadata |= rows
             self._mark_end()
         failpoints.hit("log.facts.after_sync")
-
-    # --- internals --------------------------------------------------------------------------------
 
     @property
     def _writable_journal(self) -> Journal:
@@ -676,8 +541,8 @@ class Log:
         is_over = False
         while not is_over:
             is_over = True
-            awaiting = self.unflushed
-            for segment in chain(self._table.read(after_zxid, slice_bytes), awaiting):
+            unflushed = self.unflushed
+            for segment in chain(self._table.read(after_zxid, slice_bytes), unflushed):
                 if previous is not None and segment.last_zxid <= previous.zxid:
                     continue
                 if previous is not None:

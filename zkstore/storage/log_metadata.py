@@ -1,13 +1,19 @@
-"""The metadata records that a `log.Log` keeps beside its segments, and a reader for the metadata of a damaged log."""
+"""The values that a `log.Log` stores beside its segments, and a reader for those of a damaged log."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgpack
 
+from zkstore.common import failpoints
+from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
+from zkstore.protocol.messages import ENROLLED, EpochStart
 from zkstore.storage.lmdb_env import Environment
 
 
@@ -49,6 +55,149 @@ class LastForgetRequest(NamedTuple):
     zxid: int
     name: str
     report: bytes
+
+
+class MetadataTable(ABC):
+    """The msgpack values in the log's table "meta". Each is durable when its setter returns."""
+
+    _metadata: dict[bytes, bytes]
+
+    @abstractmethod
+    def _put(self, values: dict[bytes, Any]) -> None:
+        """Store these values atomically."""
+
+    def _get(self, name: bytes) -> Any:
+        value = self._metadata.get(name)
+        return None if value is None else msgpack.unpackb(value)
+
+    @property
+    def epochs(self) -> Epochs:
+        """The accepted and the current epoch; zeros in a new log."""
+        return Epochs(*(self._get(b"epochs") or (0, 0)))
+
+    def set_epochs(self, epochs: Epochs, *, enrols: bool = False) -> None:
+        """Store the epochs. With `enrols`, this server also becomes a voter, in the same batch."""
+        failpoints.hit("log.epochs.before_write")
+        self._put({b"epochs": epochs, b"enrolment": ENROLLED} if enrols else {b"epochs": epochs})
+        failpoints.hit("log.epochs.after_sync")
+
+    @property
+    def enrolment(self) -> int:
+        """Whether this server's vote counts: FRESH, LOST or ENROLLED of `protocol.messages`."""
+        value: int = self._get(b"enrolment")
+        return value
+
+    def set_enrolment(self, enrolment: int) -> None:
+        """Store whether this server's vote counts in its ensemble."""
+        self._put({b"enrolment": enrolment})
+
+    @property
+    def ensemble_id(self) -> bytes | None:
+        """128 random bits shared by all servers of an ensemble; None until they are agreed on."""
+        value: bytes | None = self._get(b"ensemble_id")
+        return value
+
+    def set_ensemble_id(self, ensemble_id: bytes) -> None:
+        """Store the id of the ensemble that this server belongs to."""
+        assert len(ensemble_id) == 16, "an ensemble id has 128 bits"
+        self._put({b"ensemble_id": ensemble_id})
+
+    @property
+    def epoch_starts(self) -> tuple[EpochStart, ...]:
+        """Where the committed epochs start, including purged ones. Newer ones may be missing."""
+        with suppress(ValueError, TypeError):  # A wrong entry would look like a fork, and a missing one does no harm.
+            starts, crc = self._get(b"epoch_starts")
+            if crc == crc32(msgpack.packb(starts)):
+                return tuple(map(EpochStart._make, starts))
+        return ()
+
+    def set_epoch_starts(self, starts: tuple[EpochStart, ...]) -> None:
+        """Record `epoch_starts`."""
+        if self.epoch_starts != starts:
+            self._put({b"epoch_starts": (starts, crc32(msgpack.packb(starts)))})
+
+    @property
+    def discarded_zxids(self) -> tuple[int, int]:
+        """The open range of zxids that clients may have seen in a history that a restore discarded, or zeros."""
+        after, before = self._get(b"given_up") or (0, 0)
+        return after, before
+
+    def set_discarded_zxids(self, after_zxid: int, before_zxid: int) -> None:
+        """Record that this log continues from a backup; see `discarded_zxids`."""
+        self._put({b"given_up": (after_zxid, before_zxid)})
+
+    @property
+    def takeover_state(self) -> Sequence[Any] | None:
+        """The state of a takeover, as plain values that only `zkstore.server.takeover` interprets, or None."""
+        value: Sequence[Any] | None = self._get(b"succession")
+        return value
+
+    def set_takeover_state(self, state: Sequence[Any] | None) -> None:
+        """Store the state of a takeover. It may be anything that msgpack can encode."""
+        self._put({b"succession": state})
+
+    @property
+    def overridden_members_crc(self) -> int:
+        """The `Membership.members_crc` of the configured server lines that dynamic reconfiguration overrides, or 0."""
+        value: int | None = self._get(b"overruled_lines")
+        return value or 0
+
+    def set_overridden_members_crc(self, members_crc: int) -> None:
+        """Record that the configured server lines with this CRC no longer apply."""
+        if self.overridden_members_crc != members_crc:
+            self._put({b"overruled_lines": members_crc})
+
+    @property
+    def old_servers(self) -> frozenset[int] | None:
+        """The members that lacked ClickHouse Keeper's requests when last heard, or None if that was never recorded."""
+        ids = self._get(b"old_servers")
+        return None if ids is None else frozenset(ids)
+
+    def set_old_servers(self, server_ids: frozenset[int]) -> None:
+        """Record `old_servers`."""
+        self._put({b"old_servers": sorted(server_ids)})
+
+    @property
+    def committed_epoch(self) -> int:
+        """The epoch in which every txn in this log, including future ones, is known to be committed, or 0.
+
+        This applies to a standalone server, and to an observer of an Apache leader whose ensemble is in sync.
+        """
+        return self._get(b"settled_epoch") or 0
+
+    def set_committed_epoch(self, epoch: int) -> None:
+        """Record that all txns of this epoch's leader are committed; see `committed_epoch`."""
+        if self.committed_epoch != epoch:
+            self._put({b"settled_epoch": epoch})
+
+    def set_budget(self, history_bytes_max: int) -> None:
+        """Record the history's disk budget, for tools that read the directory without a server."""
+        if self._get(b"history_bytes_max") != history_bytes_max:
+            self._put({b"history_bytes_max": history_bytes_max})
+
+    @property
+    def forgotten(self) -> list[ErasureRecord]:
+        """The records of what `forget` has erased, oldest first."""
+        return [ErasureRecord(*fields) for fields in self._get(b"forgotten") or ()]
+
+    @property
+    def last_forget_request(self) -> LastForgetRequest:
+        """The newest forget request that this server has completed."""
+        return LastForgetRequest(*self._get(b"last_order") or (0, "", b""))
+
+    def set_last_forget_request(self, request: LastForgetRequest) -> None:
+        """Record that this forget request, and all earlier ones, are complete."""
+        self._put({b"last_order": request})
+
+    @property
+    def store_id(self) -> bytes | None:
+        """The id of the data directory that this log belongs to; None in a new log."""
+        value: bytes | None = self._get(b"store_id")
+        return value
+
+    def set_store_id(self, store_id: bytes) -> None:
+        """Store the id of the data directory that this log belongs to."""
+        self._put({b"store_id": store_id})
 
 
 def read_log_metadata(path: Path) -> LogMetadata:

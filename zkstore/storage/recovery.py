@@ -7,8 +7,8 @@ If the checkpoint is missing, unreadable or too old, a snapshot or an empty tree
 continues from there without a gap. The digests verify the result. Damage in the log after the checkpoint cannot be
 repaired locally, so recovery raises an error that says where it is.
 
-`recover` only reads, so a refusal leaves every file as it was. `settle` then makes the checkpoint fit its result.
-Neither removes anything from the log or the snapshots.
+`recover` only reads, so a refusal leaves every file as it was. If it had to use another image,
+`install_checkpoint` then makes that image the checkpoint. Neither removes anything from the log or the snapshots.
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ from zkstore.errors import DamageError, MisplacedError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.protocol.segment import Segment
 from zkstore.storage import checked_json, end_marker, image_check, lmdb_probe, quarantine, snapshots
-from zkstore.storage import snapshots as snapshots_
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
@@ -48,7 +47,7 @@ class RecoveryReport:
         segments, txns: how many were replayed from the log.
         warnings: messages about problems that recovery worked around.
         image: the snapshot or the incoming tree that recovery used instead of the checkpoint, or None.
-        is_checkpoint_unusable: `settle` has to set the checkpoint aside, if there is one.
+        is_checkpoint_unusable: `install_checkpoint` has to set the checkpoint aside, if there is one.
     """
 
     source: str
@@ -83,9 +82,9 @@ def recover(
     `is_suspect` means that the previous start did not complete. `loaded` is the checkpoint's content, if it is already
     in memory; its tree is modified in place. Raises DamageError and FormatTooNewError.
     """
-    snapshots = Snapshots(directory.snapshots)
-    _check_log_covers_snapshots(log, snapshots)
-    if log.start == log.end:
+    stored = Snapshots(directory.snapshots)
+    _check_log_covers_snapshots(log, stored)
+    if log.start == log.end:  # A crash may have interrupted the installation of a tree, after the log was restarted.
         with suppress(DamageError):
             arrived = Checkpoint(directory.incoming).load()
             if arrived is not None and is_installed(arrived[1], log.start, log.end):
@@ -97,11 +96,11 @@ def recover(
         loaded = loaded or checkpoint.load()
         if loaded is not None and (problem := why_not_continued(loaded[1], log.start, log.end, log.crc_at)):
             raise DamageError(problem, where=checkpoint.path)
-        if loaded is None and (log.start.zxid or snapshots.newest()):
+        if loaded is None and (log.start.zxid or stored.newest()):
             raise DamageError("there is no checkpoint", where=checkpoint.path)
     except DamageError as error:
-        loaded = None
-        return _recover_without_checkpoint(error, log, snapshots, up_to_zxid)
+        loaded = None  # Free this tree before the next one is loaded.
+        return _recover_without_checkpoint(error, log, stored, up_to_zxid)
     if loaded is None:
         report = RecoveryReport("log" if log.end.zxid else "nothing")
         return _replayed(Tree.new(), SegmentEnd(0, 0), log, report, up_to_zxid)
@@ -126,8 +125,8 @@ def why_not_continued(mark: ImageMark, start: SegmentEnd, end: SegmentEnd, crc_a
     return ""
 
 
-def settle(report: RecoveryReport, checkpoint: Checkpoint, directory: DataDirectory) -> None:
-    """Make the image that recovery has used the checkpoint. An unusable one is set aside. Raises StorageError."""
+def install_checkpoint(report: RecoveryReport, checkpoint: Checkpoint, directory: DataDirectory) -> None:
+    """Replace the checkpoint by the image that recovery used, and set an unusable one aside. Raises StorageError."""
     replacement = report.image
     if replacement is not None and report.source == "snapshot":
         replacement = _copy_beside(checkpoint, replacement)
@@ -141,9 +140,9 @@ def settle(report: RecoveryReport, checkpoint: Checkpoint, directory: DataDirect
     shutil.rmtree(directory.incoming, ignore_errors=True)  # No server acknowledges a tree before it is installed.
 
 
-def _check_log_covers_snapshots(log: Log, snapshots: Snapshots) -> None:
+def _check_log_covers_snapshots(log: Log, stored: Snapshots) -> None:
     """Raise DamageError if a snapshot is ahead of the log. Its txns were once in the log, so the log has lost them."""
-    newest = snapshots.newest()
+    newest = stored.newest()
     if newest is not None and newest.zxid > log.end.zxid:
         raise _damage(
             f"the log ends at {log.end.zxid:#x}, and there is a snapshot of {newest.zxid:#x}: the log has lost its end,"
@@ -160,16 +159,14 @@ def _replayed(tree: Tree, start: SegmentEnd, log: Log, report: RecoveryReport, u
     return Recovered(tree, log.last(), report)
 
 
-def _recover_without_checkpoint(
-    reason: DamageError, log: Log, snapshots: Snapshots, up_to_zxid: int | None
-) -> Recovered:
+def _recover_without_checkpoint(reason: DamageError, log: Log, stored: Snapshots, up_to_zxid: int | None) -> Recovered:
     """Recover from the newest intact snapshot that the log continues, or else from the log alone."""
     warnings = [f"The checkpoint cannot be used ({reason})"]
-    for snapshot in reversed(snapshots.all()):
+    for snapshot in reversed(stored.all()):
         if log.start.zxid > snapshot.zxid:
             break
         try:
-            tree, mark = snapshots_.load(snapshot)
+            tree, mark = snapshots.load(snapshot)
             report = RecoveryReport("snapshot", mark.zxid, image=snapshot.path, is_checkpoint_unusable=True)
             recovered = _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, report, up_to_zxid)
         except DamageError as error:
@@ -210,7 +207,7 @@ def _damage(message: str, log: Log, zxid: int) -> DamageError:
 
 # --- the markers --------------------------------------------------------------------------------------
 #
-# They say how far the server had come, so that the next start can check that it gets as far.
+# A marker records the zxid that the server had reached. If recovery ends before that zxid, writes were lost.
 
 
 def try_read_shutdown_marker(directory: DataDirectory) -> tuple[ShutdownMarker | None, DamageError | None]:
@@ -257,7 +254,7 @@ def check_end_marker(log: Log, directory: DataDirectory) -> list[str]:
 
 
 def add_repair_advice(error: DamageError, directory: DataDirectory, *, has_peers: bool = False) -> None:
-    """Append the cure to the error's message.
+    """Append the steps of a repair to the error's message.
 
     Unless the server `has_peers`, that includes two commands. One repairs the directory, and one restores the newest
     intact snapshot. Both create a new directory.

@@ -1,5 +1,7 @@
 """Snapshots: compacted, immutable, self-contained copies of the checkpoint, each in a directory named by its zxid.
 
+A snapshot replaces a damaged checkpoint in `recovery`, and goes to a learner that is too far behind for the log.
+
 A checksum file beside the copy detects corruption before LMDB can follow a bad pointer. A snapshot is built in a
 temporary directory, synced, checked against the tree's digest, and then renamed. The next snapshot removes whatever a
 crash left behind.
@@ -112,7 +114,7 @@ class Snapshots:
     def check_content(self, snapshot: Snapshot, pause: Pause) -> ImageMark:
         """Verify the digest of a snapshot whose checksum is right, unless that was done before, and return its mark.
 
-        An older release may have copied damage into it, and given that a checksum. Raises DamageError.
+        An older release may have copied damage into it before computing the checksum. Raises DamageError.
         """
         mark = self._verified.get(snapshot.zxid) or image_check.check(snapshot.path, None, pause)
         if mark.zxid != snapshot.zxid:

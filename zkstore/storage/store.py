@@ -236,7 +236,7 @@ class Store:
         check(recovered)
 
         self._is_suspect = False
-        recovery.settle(recovered.report, self.checkpoint, self.directory)
+        recovery.install_checkpoint(recovered.report, self.checkpoint, self.directory)
         self.log.begin_writing()
         self.log.mark_end_in(self.directory.root)
         with suppress(DiskFullError):  # Only tools that inspect the directory need it.

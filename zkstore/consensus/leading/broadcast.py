@@ -6,7 +6,7 @@ configuration are needed. A standalone server uses the same code, with itself as
 
 Where the leader and one follower are a quorum, as in an ensemble of three, the leader acknowledges to that follower
 too. The follower then commits without waiting for its Ack to reach the leader and for a Commit to come back. So it may
-apply a txn before the leader does, which is why a sync waits for all proposals and not only for the committed ones.
+apply a txn before the leader does, which is why a client's `sync` also waits for uncommitted proposals.
 """
 
 from __future__ import annotations

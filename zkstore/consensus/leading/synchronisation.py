@@ -1,4 +1,6 @@
-"""Synchronisation (Zab's phase 2): the leader finds a common point with a learner's log and sends what follows.
+"""Synchronisation (Zab's phase 2): how a learner, which is a follower or an observer, catches up with the leader.
+
+`place` finds the point up to which the two logs agree, and `feed` sends the segments that follow.
 
     the learner's log ends                           the leader
     at the end of one of the leader's segments       sends the segments from there (DIFF)
