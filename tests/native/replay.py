@@ -37,9 +37,9 @@ ZNODES: dict[bytes, tuple[bytes | None, dict[str, int]]] = {
 
 _HAS_GATE = hasattr(Replica, "serve_queue")
 _CLOCK: dict[str, Any] = {"clock": int} if _HAS_GATE else {}
-_NoPeers: Any = import_module("tools.harness.turns").NoPeers if _HAS_GATE else vars(role)["Alone"]
 _LINK = 7
 _RELEASED_NAMES = {
+    "NoPeers": "Alone",
     "abort_proposals": "lose_proposals",
     "checks_acl_early": "refuses_early",
     "extend_sessions": "postpone",
@@ -51,7 +51,10 @@ _RELEASED_NAMES = {
 
 
 def _name(name: str) -> str:
-    return name if _HAS_GATE else _RELEASED_NAMES.get(name, name)
+    return _RELEASED_NAMES.get(name, name) if hasattr(role, "Alone") else name
+
+
+_NoPeers: Any = getattr(role, _name("NoPeers"), None) or import_module("tools.harness.turns").NoPeers
 
 
 def _call(owner: object, method: str, *arguments: object) -> Any:
