@@ -172,10 +172,29 @@ def test_every_keyword_belongs_to_one_page() -> None:
     assert manual.KEYWORDS.keys() <= manual.TOPICS.keys()
 
 
-@pytest.mark.parametrize(("word", "topic"), [("nginx", "proxy"), ("syncLimit", "ensemble")])
-def test_a_word_that_is_no_topic_leads_to_its_page(word: str, topic: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main([word]) == 2
-    assert f"did you mean {topic}" in capsys.readouterr().err
+@pytest.mark.parametrize(
+    ("words", "first"),
+    [
+        (["nginx"], "**nginx** (`zkstore manual proxy`)"),
+        (["UWSGI", "thread"], "(`zkstore manual frameworks`): uWSGI before 2.0.27 needs `--enable-threads`."),
+        (["former holder"], "**Keep a former holder from writing**"),
+        (["partition([1],"], "`zk_ensemble` | `Ensemble` | three servers"),
+    ],
+)
+def test_other_words_are_found_inside_pages(words: list[str], first: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(words) == 0
+    assert first in capsys.readouterr().out.splitlines()[0]
+
+
+def test_a_search_needs_all_words_in_one_section(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["uwsgi", "pydantic"]) == 2
+    assert "the search found nothing" in capsys.readouterr().err
+
+
+def test_a_search_says_when_it_omits_results(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["the"]) == 0
+    *results, _, last = capsys.readouterr().out.splitlines()
+    assert f"the best {len(results)} of {len(manual.search(['the']))} sections" in last
 
 
 @pytest.mark.parametrize(

@@ -6,5 +6,6 @@ overflow_samples  writes the samples whose sequence numbers have overflowed
 distributions     builds and checks the sdist and the wheels
 manual_tables     updates the generated parts of the manual
 client_reference  generates the manual's reference of the client
+manual_site       adapts the manual for MkDocs; mkdocs.yml says how to build the site
 screenshot        takes the README's screenshot of the web UI
 """

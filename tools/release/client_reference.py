@@ -21,7 +21,7 @@ from zkstore.testing.servers import Ensemble, Server, ServerFailedError
 _WIDTH_MAX: Final = 100
 _FOR_THE_CLIENT: Final = "For the client:"
 """A docstring with this prefix marks an internal method, which the reference omits."""
-_MARKUP: Final = re.compile(r"`[^`]*`|([*<\[])")
+_MARKUP: Final = re.compile(r"`[^`]*`|\[[^]]+\]\([\w-]+\.md|([*<\[])")
 
 
 def reference() -> str:
@@ -150,7 +150,7 @@ def _paragraphs(doc: str | None) -> Iterator[str]:
             yield _code("\n\n".join(example))
             example = []
         if heading == "Attributes:":
-            yield re.sub(r"(?m)^(\w+):", r"- `\1`:", _escaped(textwrap.dedent(below)))
+            yield re.sub(r"(?m)^(\w+(?:, \w+)*):", r"- `\1`:", _escaped(textwrap.dedent(below)))
         elif paragraph:
             yield _escaped(paragraph)
     if example:

@@ -68,8 +68,8 @@ def _cell(text: str) -> str:
 def _index() -> str:
     parts = []
     for heading, pages in manual.PARTS.items():
-        rows = (f"| {_cell(tasks)} | [`{topic}`]({topic}.md) |" for topic, tasks in pages.items())
-        parts += [f"## {heading}", "\n".join([table(("what you want", "topic"), ()), *rows])]
+        rows = (f"| [`{topic}`]({topic}.md) | {_cell(tasks)} |" for topic, tasks in pages.items())
+        parts += [f"## {heading}", "\n".join([table(("topic", "contents"), ()), *rows])]
     return "\n\n".join(parts)
 
 

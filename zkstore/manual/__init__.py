@@ -9,62 +9,70 @@ from __future__ import annotations
 import re
 import shlex
 from importlib import resources
-from typing import Final
+from typing import Final, NamedTuple
 
 PARTS: Final = {
-    "If you write programs": {
-        "concepts": "learn what znodes, sessions and watches are; take a first lock, elect a leader",
+    "Tutorial": {
+        "concepts": "learn what znodes, sessions and watches are; take your first lock",
+        "basics": "read, write and watch znodes in Python; use transactions and ACLs; handle errors",
+    },
+    "How to write programs": {
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
-        "basics": "create, read, update, delete and watch znodes in Python; transactions, ACLs, chroot, errors",
-        "recipes": "use locks, elections, queues and barriers in Python; run a cron job under a lock",
         "sharing": "share settings between programs; keep a live copy of a subtree; discover services",
-        "frameworks": "Django, FastAPI, Celery and gunicorn; forks, gevent, SIGTERM; a start without servers",
-        "reference": "every public name of the Python client, and of the test servers",
-        "testing": "start a real server in your tests, and crash it",
-        "crash-testing": "sweep your program with every fault at every request; prove recovery on your disk",
-        "web-ui": "browse and edit the tree in a browser; the HTTP API",
-        "history": "read old values, see who changed what, undo a change",
+        "recipes": "use locks, elections, queues and barriers; run a cron job under a lock",
+        "frameworks": "use the client in Django, FastAPI, Celery and gunicorn; handle forks and SIGTERM",
+        "testing": "start a real server in your tests, with pytest fixtures",
+        "crash-testing": "inject a fault at each request of your program; check that your disk loses no writes",
     },
-    "If you run servers": {
-        "service": "run it as a service: a secured ensemble under systemd, with `zkstore init`; profiles for clients",
-        "ensemble": "run three servers; add, remove or replace a server",
+    "How to run servers": {
         "sizing": "choose the number of servers, and their cores, memory and disk",
+        "service": "install a secured ensemble under systemd with `zkstore init`; create client profiles",
         "container": "run the image with Docker, Podman, Compose or Kubernetes",
-        "configuration": "look up a setting; limit memory and disk; build the C extension",
-        "security": "become super, add users and ACLs, make certificates, switch on TLS; Apache's advisories",
-        "access": "look up who may do what, at each port",
-        "proxy": "put nginx, Caddy, HAProxy or a tunnel in front",
-        "backup": "make a backup, also on a schedule; restore the state of an hour ago; export and import",
-        "monitoring": "check status and probes, set up Prometheus, read the log, understand a warning, alert or alarm",
-        "load": "find the cause of load: busy clients and paths, and slow requests, with `zkstore top`",
-        "limits": "slow a client down, refuse its address, or end its session; set a quota; fair turns",
-        "inspect": "inspect a snapshot or txn log, Apache's or zkstore's: what fills it, who wrote most; SQL and CSV",
-        "troubleshooting": "look up an error message, its cause and its cure",
-        "recovery": "recover from lost servers, data or passwords, a fork or expired certificates; copy an ensemble",
-        "metrics": "look up a metric for Prometheus",
-        "cli": "look up a command of `zkstore`",
-        "commands": "look up an admin command or a four-letter word",
-        "upgrade": "upgrade or downgrade without a stop",
-        "changes": "what each release changed, and what you must do about it",
+        "ensemble": "run three servers; add, remove or replace a server",
+        "security": "log in as the superuser, add users and ACLs, create certificates, enable TLS",
+        "proxy": "run behind nginx, Caddy, HAProxy or a tunnel",
+        "monitoring": "check status, set up probes and Prometheus, read the log, understand an alert or alarm",
+        "load": "find busy clients, busy paths and slow requests with `zkstore top`",
+        "upgrade": "upgrade or roll back without downtime",
+        "troubleshooting": "find the cause of an error message, and fix it",
     },
-    "If you run Apache ZooKeeper": {
-        "compatibility": "see which programs and clients have run on zkstore, such as Kafka, Solr and Vault",
+    "How to manage data": {
+        "web-ui": "browse and edit the tree in a browser; use the HTTP API",
+        "history": "read old values, see who changed what, undo a change",
+        "inspect": "analyse, compare and repair snapshots and logs, from Apache ZooKeeper or zkstore",
+        "backup": "make a backup, once or on a schedule; export and import",
+        "recovery": "restore a backup or the state of an hour ago; recover from lost servers, data or passwords",
+    },
+    "How to move from ZooKeeper": {
         "observe": "add history, undo and backups to a running ZooKeeper",
-        "migrate": "move from ZooKeeper to zkstore, with or without a stop",
-        "clickhouse": "use zkstore for ClickHouse; Keeper's feature flags; move from ZooKeeper or Keeper",
-        "differences": "see where zkstore behaves differently, and on which platforms it runs",
+        "migrate": "move from ZooKeeper to zkstore, with or without downtime",
+        "clickhouse": "use zkstore with ClickHouse; move from ZooKeeper or Keeper",
     },
-    "How it works": {
-        "durability": "what survives a crash or a power cut; the data directory",
-        "performance": "throughput and failover beside Apache ZooKeeper",
-        "verification": "the simulator, crash tests and other fault tests",
-        "architecture": "the packages of the source, and the path of a write",
-        "consensus": "the protocol between servers: an example, each message, the departures from Zab, the invariants",
-        "formats": "the layout of every file; the digest; which release reads what",
-        "hacking": "change the code and run its tests",
+    "How to contribute": {
+        "hacking": "change zkstore's code and run its tests",
+    },
+    "Explanations": {
+        "durability": "what survives a crash or a power cut, and why",
+        "consensus": "how servers elect a leader, replicate writes and keep sessions alive",
+        "performance": "throughput and failover times, compared with Apache ZooKeeper",
+        "verification": "how zkstore itself is tested: the simulator and the fault tests",
+        "architecture": "how the source code is organised, and the path of a write",
+    },
+    "Reference": {
+        "reference": "the Python API of the client and the test servers",
+        "cli": "the commands of the `zkstore` program",
+        "commands": "a server's HTTP admin commands and four-letter words",
+        "configuration": "server settings, and the C extension",
+        "access": "who may do what on each port",
+        "limits": "rate limits, quotas and blocked addresses",
+        "metrics": "Prometheus metrics",
+        "formats": "file formats, and which releases can read them",
+        "compatibility": "programs and clients that have run on zkstore, such as Kafka, Solr and Vault",
+        "differences": "differences from Apache ZooKeeper; supported platforms",
+        "changes": "what each release changed, and what to do when you upgrade",
     },
 }
-"""Each page's topic, and what a reader finds there."""
+"""Each page's topic, and what a reader finds there. The index and the site's navigation both come from this table."""
 
 TOPICS: Final = {topic: summary for pages in PARTS.values() for topic, summary in pages.items()}
 
@@ -89,12 +97,12 @@ KEYWORDS: Final = {
     "container": "docker podman compose kubernetes k8s image",
     "configuration": "serve config setting zoo.cfg toml",
     "security": "tls ssl certificate acl auth login password digest super sasl kerberos cve",
-    "backup": "restore export",
+    "backup": "export",
     "monitoring": "status health alert prometheus grafana log logging audit",
     "load": "top slow",
     "limits": "refuse end lift quota",
     "troubleshooting": "error",
-    "recovery": "reset disaster",
+    "recovery": "restore reset disaster",
     "commands": "admin 4lw",
     "upgrade": "downgrade",
     "changes": "release changelog",
@@ -106,6 +114,8 @@ KEYWORDS: Final = {
 """The commands and other words for which `zkstore manual` shows a page, besides its topic."""
 
 _MONITORING_FILES: Final = "admin/metrics/files"
+_MARKUP: Final = re.compile(r"\[([^][]+)\]\([\w.#-]+\)|```.*|\*\*")  # a link with its text, a code fence, or bold
+_SENTENCE_END: Final = re.compile(r"\n(?=[\n|]|- |\d\. )|(?<=\.)\s+(?=[A-Z`])")
 
 
 def find(word: str) -> str | None:
@@ -115,6 +125,31 @@ def find(word: str) -> str | None:
     topics |= {topic: topic for topic in TOPICS}
     forms = word, word.removesuffix("s"), word.removesuffix("es"), f"{word}s"
     return next((topics[form] for form in forms if form in topics), None)
+
+
+class Hit(NamedTuple):
+    """A section that a search found, with the sentence or table row that matches best."""
+
+    topic: str
+    heading: str
+    excerpt: str
+
+
+def search(words: list[str]) -> list[Hit]:
+    """Return the sections that contain all the words, best first. A word also matches the start of a longer word."""
+    patterns = [re.compile(rf"(?<![a-z]){re.escape(word)}", re.IGNORECASE) for word in words]
+
+    def matches(text: str) -> int:
+        return sum(bool(pattern.search(text)) for pattern in patterns)
+
+    hits = []
+    for topic in TOPICS:
+        for section in re.split(r"\n##+ ", _MARKUP.sub(r"\1", page(topic)).removeprefix("# ")):
+            if matches(section) == len(words):
+                heading, _, body = section.partition("\n")
+                excerpt = max(_SENTENCE_END.split(body.strip()), key=matches)
+                hits.append(Hit(topic, heading, " ".join(excerpt.removeprefix("- ").split()).strip("| ")))
+    return sorted(hits, key=lambda hit: -2 * matches(hit.heading) - matches(hit.excerpt) - matches(TOPICS[hit.topic]))
 
 
 def source(topic: str) -> str:

@@ -1,43 +1,48 @@
-"""Finds the requested page, and prints it or shows it in a pager."""
+"""Finds a page or searches all pages, and prints the result or shows it in a pager."""
 
 from __future__ import annotations
 
 import difflib
-import re
 import shutil
 import signal
 import subprocess
 import sys
+import textwrap
 from typing import Final
 
 from zkstore import manual
 from zkstore.cli.common.parsing import Parser
 
 _WIDTH_MAX: Final = 120
+_HITS_MAX: Final = 20
+_EXCERPT_CHARS_MAX: Final = 300
 _PAGER: Final = ("less", "-RFX")
 
 _EPILOG: Final = """\
-TOPIC may also be a command, or a word such as tls or docker.
-On a terminal a page is laid out for reading; into a pipe goes plain Markdown.
+A topic, a command or a keyword such as tls opens its page. Any other words are searched for in all pages.
+The output is formatted on a terminal, and is plain Markdown in a pipe.
 
 examples:
   zkstore manual
   zkstore manual ensemble
+  zkstore manual disk full
   zkstore manual configuration | grep snap
 """
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code: 2 for an unknown topic."""
-    parser = Parser("manual", "Show a page of the manual, or the list of pages.", epilog=_EPILOG)
-    parser.add_argument("topic", nargs="?", metavar="TOPIC", help=", ".join(manual.TOPICS))
-    topic = parser.parse(arguments).topic
-    if topic is None:
+    """Returns the exit code: 2 if nothing was found."""
+    parser = Parser("manual", "Show a page of the manual, search the manual, or list its pages.", epilog=_EPILOG)
+    parser.add_argument("words", nargs="*", metavar="WORDS", help=f"search words, or: {', '.join(manual.TOPICS)}")
+    query = " ".join(parser.parse(arguments).words).strip()
+    if not query:
         text = contents()
-    elif found := manual.find(topic):
-        text = manual.page(found)
+    elif topic := manual.find(query):
+        text = manual.page(topic)
+    elif hits := manual.search(query.split()):
+        text = _results(hits)
     else:
-        print(f"zkstore manual: {_unknown(topic)}", file=sys.stderr)
+        print(f"zkstore manual: {_unknown(query)}", file=sys.stderr)
         return 2
     _show(text)
     return 0
@@ -48,16 +53,20 @@ def contents() -> str:
     return manual.page(manual.INDEX)
 
 
-def _unknown(word: str) -> str:
-    """Return the error for an unknown topic. It suggests pages by their summaries, names or text, in this order."""
-    wanted = re.compile(rf"(?<!\w){re.escape(word)}", re.IGNORECASE)
-    near = (
-        [topic for topic, summary in manual.TOPICS.items() if wanted.search(summary)]
-        or difflib.get_close_matches(word.lower(), manual.TOPICS, n=1, cutoff=0.75)
-        or [topic for topic in manual.TOPICS if wanted.search(manual.page(topic))]
-    )
-    advice = f"did you mean {' or '.join(near[:3])}?" if near else "`zkstore manual` lists the pages"
-    return f"there is no page {word!r}; {advice}"
+def _results(hits: list[manual.Hit]) -> str:
+    lines = [
+        f"- **{hit.heading}** (`zkstore manual {hit.topic}`): {textwrap.shorten(hit.excerpt, _EXCERPT_CHARS_MAX)}\n"
+        for hit in hits[:_HITS_MAX]
+    ]
+    if len(hits) > _HITS_MAX:
+        lines.append(f"\nThese are the best {_HITS_MAX} of {len(hits)} sections. Add a word to narrow the search.\n")
+    return "".join(lines)
+
+
+def _unknown(query: str) -> str:
+    near = difflib.get_close_matches(query.lower(), manual.TOPICS, n=1, cutoff=0.75)
+    advice = f"did you mean {near[0]}?" if near else "`zkstore manual` lists the pages"
+    return f"there is no page {query!r}, and the search found nothing; {advice}"
 
 
 def _show(text: str) -> None:
