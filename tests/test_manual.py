@@ -150,6 +150,9 @@ def test_code_can_be_copied_from_a_terminal() -> None:
     ("word", "topic"),
     [
         ("page", "web-ui"),
+        ("testing", "test-servers"),
+        ("cli", "command-line"),
+        ("commands", "admin-commands"),
         ("snapshot", "inspect"),
         ("TLS", "security"),
         ("watches", "basics"),
@@ -294,7 +297,7 @@ def test_every_setting_stands_in_the_manual_with_all_its_names() -> None:
 
 
 def test_every_command_and_word_stands_in_the_manual_and_no_other() -> None:
-    rows = dict(re.findall(r"^\| `(\w+)` \| (.*) \|$", manual.page("commands"), re.MULTILINE))
+    rows = dict(re.findall(r"^\| `(\w+)` \| (.*) \|$", manual.page("admin-commands"), re.MULTILINE))
     assert rows.keys() >= command_tables.MEANINGS.keys() | {word.decode() for word in WORDS} | {"hlth"}
     assert rows["shed_connections"].startswith("`shed` | POST | closes")
     assert rows["configuration"].startswith("`conf`, `config` | GET | ")

@@ -21,7 +21,7 @@ PARTS: Final = {
         "sharing": "share settings between programs; keep a live copy of a subtree; discover services",
         "recipes": "use locks, elections, queues and barriers; run a cron job under a lock",
         "frameworks": "use the client in Django, FastAPI, Celery and gunicorn; handle forks and SIGTERM",
-        "testing": "start a real server in your tests, with pytest fixtures",
+        "test-servers": "start a real server in your tests, with pytest fixtures",
         "crash-testing": "inject a fault at each request of your program; check that your disk loses no writes",
     },
     "How to run servers": {
@@ -33,6 +33,7 @@ PARTS: Final = {
         "proxy": "run behind nginx, Caddy, HAProxy or a tunnel",
         "monitoring": "check status, set up probes and Prometheus, read the log, understand an alert or alarm",
         "load": "find busy clients, busy paths and slow requests with `zkstore top`",
+        "limits": "limit a client's rate, block its address or end its session; set a quota",
         "upgrade": "upgrade or roll back without downtime",
         "troubleshooting": "find the cause of an error message, and fix it",
     },
@@ -60,11 +61,10 @@ PARTS: Final = {
     },
     "Reference": {
         "reference": "the Python API of the client and the test servers",
-        "cli": "the commands of the `zkstore` program",
-        "commands": "a server's HTTP admin commands and four-letter words",
+        "command-line": "the commands of the `zkstore` program",
+        "admin-commands": "a server's HTTP admin commands and four-letter words",
         "configuration": "server settings, and the C extension",
         "access": "who may do what on each port",
-        "limits": "rate limits, quotas and blocked addresses",
         "metrics": "Prometheus metrics",
         "formats": "file formats, and which releases can read them",
         "compatibility": "programs and clients that have run on zkstore, such as Kafka, Solr and Vault",
@@ -86,7 +86,7 @@ KEYWORDS: Final = {
     "recipes": "lock election queue barrier semaphore counter",
     "sharing": "mirror discovery",
     "frameworks": "django fastapi celery gunicorn gevent",
-    "testing": "test pytest fixture failpoint",
+    "test-servers": "testing test pytest fixture failpoint",
     "web-ui": "page web ui browser link",
     "history": "undo forget blame",
     "inspect": "snapshot segment diff sqlite csv",
@@ -103,7 +103,8 @@ KEYWORDS: Final = {
     "limits": "refuse end lift quota",
     "troubleshooting": "error",
     "recovery": "restore reset disaster",
-    "commands": "admin 4lw",
+    "admin-commands": "commands admin 4lw",
+    "command-line": "cli",
     "upgrade": "downgrade",
     "changes": "release changelog",
     "migrate": "migration takeover import",
@@ -111,7 +112,7 @@ KEYWORDS: Final = {
     "durability": "scrub verify repair fsync",
     "performance": "benchmark speed failover",
 }
-"""The commands and other words for which `zkstore manual` shows a page, besides its topic."""
+"""The commands, former topics and other words for which `zkstore manual` shows a page, besides its topic."""
 
 _MONITORING_FILES: Final = "admin/metrics/files"
 _MARKUP: Final = re.compile(r"\[([^][]+)\]\([\w.#-]+\)|```.*|\*\*")  # a link with its text, a code fence, or bold
