@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Final, cast
 
 from zkstore.admin.commands.table import COMMANDS
@@ -103,8 +104,14 @@ def _routes_by_command() -> dict[str, list[Route]]:
     for route in (route for source in SOURCES for route in source(view)):
         name = _name(route)
         if route.path == f"{config.admin_command_url}/{name}" and name not in ("", "*"):
-            grouped.setdefault(primary.get(name) or first_name.setdefault(route.handler, name), []).append(route)
+            grouped.setdefault(primary.get(name) or first_name.setdefault(_target(route), name), []).append(route)
     return grouped
+
+
+def _target(route: Route) -> object:
+    """Return what a route calls. Two partials are never equal, even with the same function and arguments."""
+    handler = route.handler
+    return (handler.func, handler.args) if isinstance(handler, partial) else handler
 
 
 def _name(route: Route) -> str:
