@@ -56,7 +56,7 @@ async def test_probes_are_answered_while_the_data_is_recovered(tmp_path: Path, m
         recovered = trio.Event()
 
         async def start() -> None:
-            async with open_service(told, lambda _: {}) as service, trio.open_nursery() as living:
+            async with open_service(told) as service, trio.open_nursery() as living:
                 await living.start(service.run)
                 tell_of(service)
                 recovered.set()

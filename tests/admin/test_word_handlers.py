@@ -12,7 +12,7 @@ from tests.admin.asking import ask
 from tests.admin.recorded_server import RecordedServer
 from tests.replica.flow.turn_taking import turn
 from tests.replica.world import World
-from zkstore.admin.four_letter_words import word_handlers
+from zkstore.admin.side_services import word_handlers
 from zkstore.server.config.config import Config
 from zkstore.server.stats import ConnectionStats, DirectorySizes
 

@@ -22,6 +22,9 @@ NEEDED_LATER = {
     "the page": "zkstore.web",
     "reading the past": "zkstore.offline.inspection",
     "clients' history requests": "zkstore.server.history.service",
+    "history": "zkstore.history",
+    "Apache's protocol": "zkstore.apache",
+    "the takeover": "zkstore.server.takeover",
     "other servers": "zkstore.server.cluster.ensemble_peers",
     "the audit log": "zkstore.server.audit",
     "a configuration in TOML": "tomllib",
@@ -62,6 +65,15 @@ def test_a_plain_server_serves_before_it_loads_optional_modules(tmp_path: Path) 
     modules = loaded(SERVE, str(tmp_path / "data"))
     assert "zkstore.server.service" in modules
     assert {why: name for why, name in NEEDED_LATER.items() if name in modules} == {}
+
+
+def test_a_plain_server_loads_neither_the_client_nor_the_code_for_repairs(tmp_path: Path) -> None:
+    assert loaded(SERVE, str(tmp_path / "data")) & {"zkstore.client", "zkstore.storage.repair"} == set()
+
+
+def test_probes_metrics_and_admin_commands_need_no_web_ui_history_or_client() -> None:
+    modules = loaded("import sys, zkstore.admin.http_routes; print(*sys.modules)")
+    assert modules & {"zkstore.web.app", "zkstore.history", "zkstore.client", "zkstore.apache"} == set()
 
 
 def test_a_single_command_of_the_shell_loads_nothing_of_a_server() -> None:

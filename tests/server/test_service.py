@@ -43,7 +43,7 @@ def config(tmp_path: Path) -> Config:
 async def running(config: Config) -> AsyncIterator[Service]:
     """Run a service, and shut it down cleanly at the end."""
     with trio.fail_after(DEADLINE_S):
-        async with open_service(config, lambda view: {}) as server, trio.open_nursery() as nursery:
+        async with open_service(config) as server, trio.open_nursery() as nursery:
             await nursery.start(server.run)
             yield server
             server.stop()
@@ -110,7 +110,7 @@ async def test_a_port_in_use_is_a_configuration_error_and_the_directory_is_unloc
     async with running(config) as server:
         taken = Config(data_dir=tmp_path / "other", client_host="127.0.0.1", client_port=server.address[1])
         with pytest.raises(ConfigError, match=r"cannot listen on 127\.0\.0\.1:.*Choose another clientPort"):
-            async with open_service(taken, lambda view: {}):
+            async with open_service(taken):
                 pytest.fail("it listens on a port that is taken")
     Store.open(tmp_path / "other").close()
 

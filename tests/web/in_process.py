@@ -6,14 +6,13 @@ import base64
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import trio
 
-from zkstore.admin.four_letter_words import word_handlers
 from zkstore.admin.http_routes import REPORTERS
+from zkstore.admin.side_services import word_handlers
 from zkstore.client import Client, connect
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Routes
@@ -101,8 +100,9 @@ class LiveWebUi:
 async def live_web_ui(directory: Path, **settings: Any) -> AsyncIterator[LiveWebUi]:
     """Run a server with its web UI."""
     config = Config(data_dir=directory, client_port=0, **settings)
-    async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
+    async with open_service(config) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)
+        service.replica.words.update(word_handlers(config, service.view))
         service.view.reporters |= REPORTERS
         opened = factory.for_server(service)
         assert opened.sessions is not None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,6 @@ import trio
 from tests.waiting import DEADLINE_S, until
 from tests.web.in_process import OWNER, ApiCaller, live_web_ui
 from tests.web.users import ALICE
-from zkstore.admin.four_letter_words import word_handlers
 from zkstore.client import OPEN_ACL, Acl, Watch
 from zkstore.errors import AuthFailedError
 from zkstore.history import files
@@ -398,7 +396,7 @@ async def test_an_export_resolves_its_point_in_time_while_nobody_else_reads_file
 
 async def test_where_nothing_was_written_yet_the_last_hour_has_nothing_to_undo(tmp_path: Path) -> None:
     config = Config(data_dir=tmp_path / "data", client_port=0)
-    async with open_service(config, partial(word_handlers, config)) as service, trio.open_nursery() as nursery:
+    async with open_service(config) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)
         found = await ApiCaller(factory.for_server(service)).ask("plan", what="since", at="@1000")
         assert found.get("count") == 0, found

@@ -7,5 +7,5 @@ This package formats the responses. Their data comes from `zkstore.server.view` 
     http_routes          collects that port's routes: `probes`, `commands`, `metrics` and the web UI
     server_info          the environment and the settings, for both the words and the commands
     java_format          numbers, dates and addresses in Java's formats, which tools parse
-    side_services        runs the HTTP ports and the audit log alongside a server
+    side_services        attaches the words, the HTTP ports and the audit log to a server
 """

@@ -11,25 +11,17 @@ Source: ZooKeeper administrator's guide, "The Four Letter Words"; compared with 
 
 from __future__ import annotations
 
-import logging
 import struct
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from functools import partial
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final, TypeVar
 
 from zkstore.admin import java_format, server_info
-from zkstore.errors import ProtocolError
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
-from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
-from zkstore.server.config.config import Config
 from zkstore.server.stats import ConnectionStats, EnsembleStats, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
-
-logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -86,38 +78,6 @@ def _pieces(lines: Iterable[str]) -> Iterator[bytes]:
             yield "".join(piece).encode("utf-8", "replace")
             piece, size = [], 0
     yield "".join(piece).encode("utf-8", "replace")
-
-
-def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetterWordHandler]:
-    """Return a handler for each four-letter word, in the form that client connections call.
-
-    The words change nothing that clients rely on. So an exception in one closes its connection, and does not stop the
-    server.
-    """
-    words = FourLetterWords(view, config.four_letter_words)
-    failed: set[bytes] = set()
-
-    @contextmanager
-    def guarded(word: bytes) -> Iterator[None]:
-        """Turn any failure into a ProtocolError, which closes the connection."""
-        try:
-            yield
-        except Exception as error:
-            if word not in failed:  # Monitoring polls every few seconds, so log the traceback only once.
-                failed.add(word)
-                logger.exception("the four-letter word %s failed; closing its connection", word.decode())
-            raise ProtocolError(f"the word {word.decode()} could not be answered ({error!r})") from error
-
-    def guarded_pieces(word: bytes, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        with guarded(word):
-            yield from pieces
-
-    def handle(word: bytes, _: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
-        with guarded(word):
-            reply = words.run(word, following)
-        return guarded_pieces(word, reply) if isinstance(reply, Iterator) else reply
-
-    return {word: partial(handle, word) for word in WORDS}
 
 
 # --- words that work in any server state ----------------------------------------------------------

@@ -1,20 +1,27 @@
-"""The services that run alongside a server: the HTTP ports and the audit log."""
+"""The services that run alongside a server: the four-letter words, the HTTP ports and the audit log."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
+import logging
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
 
 from zkstore.admin import http_port
+from zkstore.errors import ProtocolError
+from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.server.config.config import Config
+from zkstore.server.config.value_parsers import FOUR_LETTER_WORDS
 from zkstore.server.service import Service
 from zkstore.server.view import ServerView
 
 if TYPE_CHECKING:
     from zkstore.server.audit.log import AuditLog
+
+logger = logging.getLogger("zkstore.admin.four_letter_words")  # Released configurations name it.
 
 
 @asynccontextmanager
@@ -37,10 +44,44 @@ async def opened(
                 service.view.recovery_ms.add((trio.current_time() - began_s) * 1000)
                 if audit is not None:
                     audit.begin(service.replica)
+                service.replica.words.update(word_handlers(config, service.view))
                 attach_admin_port(service)
                 attach_metrics_port(service.view)
 
             yield attach
+
+
+def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetterWordHandler]:
+    """Return a handler for each four-letter word, in the form that client connections call.
+
+    The words change nothing that clients rely on. So an exception in one closes its connection, and does not stop the
+    server.
+    """
+    failed: set[bytes] = set()
+
+    @contextmanager
+    def guarded(word: bytes) -> Iterator[None]:
+        """Turn any failure into a ProtocolError, which closes the connection."""
+        try:
+            yield
+        except Exception as error:
+            if word not in failed:  # Monitoring polls every few seconds, so log the traceback only once.
+                failed.add(word)
+                logger.exception("the four-letter word %s failed; closing its connection", word.decode())
+            raise ProtocolError(f"the word {word.decode()} could not be answered ({error!r})") from error
+
+    def guarded_pieces(word: bytes, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        with guarded(word):
+            yield from pieces
+
+    def handle(word: bytes, _: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
+        with guarded(word):
+            from zkstore.admin.four_letter_words import FourLetterWords  # The first word imports them all.
+
+            reply = FourLetterWords(view, config.four_letter_words).run(word, following)
+        return guarded_pieces(word, reply) if isinstance(reply, Iterator) else reply
+
+    return {word: partial(handle, word) for word in map(str.encode, FOUR_LETTER_WORDS)}
 
 
 @contextmanager

@@ -31,9 +31,9 @@ from zkstore.model import zxid as zxids
 from zkstore.net import local_sockets
 from zkstore.protocol.versions import Versions
 from zkstore.server import events
+from zkstore.server.health.judgement import lags_of
 from zkstore.server.health.kinds import FaultKind, WarningKind
 from zkstore.server.health.stopping import Verdict
-from zkstore.server.reports.lags import lags_of
 from zkstore.version import VERSION
 
 _EPILOG: Final = """\

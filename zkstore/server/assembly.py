@@ -13,7 +13,7 @@ import os
 import secrets
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator
 from functools import cache
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -22,7 +22,6 @@ import trio
 from zkstore import native
 from zkstore.common import system
 from zkstore.errors import DiskFullError, InvariantError
-from zkstore.replica.connection import FourLetterWordHandler
 from zkstore.server.access import authentication
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.config.config import Config
@@ -30,7 +29,6 @@ from zkstore.server.events import Events
 from zkstore.server.host import boot, crash_dump
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.service import Service
-from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -52,12 +50,9 @@ _GC_THRESHOLDS: Final = (10_000, 1, 3_500)
 
 _Reader = TypeVar("_Reader", bound="HistoryService | MirrorCatchUp")
 
-WordsFactory = Callable[[ServerView], Mapping[bytes, FourLetterWordHandler]]
-"""Builds the four-letter word handlers for a server. They are injected, because `admin` is a higher layer."""
-
 
 @contextlib.asynccontextmanager
-async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[Service]:
+async def open_service(config: Config) -> AsyncIterator[Service]:
     """Recover a server and open its ports. Raises ConfigError and StorageError, after releasing everything."""
     started_s = time.perf_counter()
     descriptors.raise_limit()
@@ -75,7 +70,7 @@ async def open_service(config: Config, words_of: WordsFactory) -> AsyncIterator[
         events.on_recovered(logger, store, at_start[0], (time.perf_counter() - started_s) * 1000)
         _log_extension()
         with memory.limited_to(config.memory_bytes_max):
-            service = assemble(config, auth, store, at_start[0], words_of)
+            service = assemble(config, auth, store, at_start[0])
             service.view.events.recent += events.recent
             at_start.clear()
             _tune_interpreter()
@@ -98,9 +93,7 @@ def _close(store: Store, marker: ShutdownMarker | None) -> None:
         logger.warning("the server could not record its clean shutdown, so the next start checks more. %s", error)
 
 
-def assemble(
-    config: Config, auth: Authentication, store: Store, recovered: Recovered, words_of: WordsFactory
-) -> Service:
+def assemble(config: Config, auth: Authentication, store: Store, recovered: Recovered) -> Service:
     """Return the server for a recovered store, with its ports open. Raises ConfigError and StorageError."""
     kind = Service
     if store.log.takeover_state is not None or (config.ensemble is not None and config.ensemble.is_apaches):
@@ -108,7 +101,6 @@ def assemble(
 
         kind = ApacheService
     service = kind(config, auth, store, recovered)
-    service.replica.words.update(words_of(service.view))
     _attach_history(service, config, store)
     return service
 

@@ -25,12 +25,12 @@ from typing import Final
 
 import trio
 
-from zkstore.server.assembly import WordsFactory, open_service
+from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
 from zkstore.server.runtime import hosts_file, pid1
 from zkstore.server.runtime.systemd import ServiceManager
 from zkstore.server.service import Service
-from zkstore.storage import directory, history_archive
+from zkstore.storage import directory
 from zkstore.version import VERSION
 
 logger = logging.getLogger(__name__)
@@ -52,7 +52,6 @@ async def no_side_services(_: Config) -> AsyncIterator[Callable[[Service], None]
 
 async def serve(
     config: Config,
-    words_of: WordsFactory,
     announce: Callable[[str], None],
     leave: Callable[[], None] | None = None,
     side_services: SideServices = no_side_services,
@@ -83,7 +82,7 @@ async def serve(
         while not is_stopped:
             async with (
                 side_services(config) as attach,
-                open_service(config, words_of) as service,
+                open_service(config) as service,
                 trio.open_nursery() as nursery,
             ):
                 attach(service)
@@ -140,6 +139,8 @@ def _prepare_exit(service: Service, manager: ServiceManager, leave: Callable[[],
 
 def _give_way(config: Config, service: Service) -> Config:
     """Set the history of a closed service aside, and return the settings with which it joins. Raises StorageError."""
+    from zkstore.storage import history_archive  # A standalone server never needs it.
+
     assert config.ensemble is not None, "only a member has peers"
     logger.warning(
         "server %s has data of another ensemble, and no client has written to this one. So this server gives way, and"

@@ -17,7 +17,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -38,7 +38,6 @@ from zkstore.server.access.authentication import Authentication
 from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
 from zkstore.server.config.config import Config
 from zkstore.server.config.declaration import values_for
-from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.health import access_rules
 from zkstore.server.host import boot, crash_dump
 from zkstore.server.host.checkpoints import Checkpoints
@@ -57,6 +56,9 @@ from zkstore.server.view import ServerView
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
+
+if TYPE_CHECKING:
+    from zkstore.server.config.ensemble_config import EnsembleConfig
 
 logger = logging.getLogger(__name__)
 

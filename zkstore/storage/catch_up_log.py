@@ -10,8 +10,7 @@ from zkstore.common.background import BackgroundCall
 from zkstore.errors import DamageError
 from zkstore.protocol.segment import Segment
 from zkstore.storage.log import Log
-from zkstore.storage.rechaining import RewrittenRange
-from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 
 _WAIT_S: Final = 0.02  # Enough for a read from a healthy disk. A slower one is picked up at the leader's next tick.
 _FETCHES_KEPT: Final = 8

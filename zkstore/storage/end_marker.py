@@ -24,8 +24,7 @@ from zkstore.native import compiled, use_compiled
 from zkstore.storage.durable_files import owner_only_opener, replace_file, storage_errors, unreadable
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.marker_writer import MarkerWriter
-from zkstore.storage.rechaining import RewrittenRange
-from zkstore.storage.segment_chain import ADVICE, SegmentEnd
+from zkstore.storage.segment_chain import ADVICE, RewrittenRange, SegmentEnd
 
 NAME: Final = "log-end"
 

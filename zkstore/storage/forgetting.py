@@ -36,8 +36,8 @@ from zkstore.storage.durable_files import storage_errors, sync_directory, sync_f
 from zkstore.storage.lmdb_rewrite import REWRITE_TEMP_NAME, rewrite_image
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import ErasureRecord, LastForgetRequest
-from zkstore.storage.rechaining import Rechainer, RewrittenRange
-from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.rechaining import Rechainer
+from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 from zkstore.storage.store import Store
 
 _RECORDS_MAX: Final = 1_000

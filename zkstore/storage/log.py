@@ -46,8 +46,7 @@ from zkstore.storage.lmdb_env import MAP_BYTES
 from zkstore.storage.lmdb_file import last_commit
 from zkstore.storage.lmdb_rewrite import LOG_DATABASES, REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
 from zkstore.storage.log_metadata import Epochs, MetadataTable
-from zkstore.storage.rechaining import RewrittenRange
-from zkstore.storage.segment_chain import ADVICE, SegmentEnd
+from zkstore.storage.segment_chain import ADVICE, RewrittenRange, SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 
 FORMAT_VERSION: Final = 4

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import DirectoryInUseError, DiskFullError, GivenUpError
-from zkstore.storage import repair
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
 from zkstore.storage.durable_files import make_directory, storage_errors
 from zkstore.storage.lock import DirectoryLock
@@ -48,6 +47,8 @@ def restore(store: Store) -> None:
         _take_directories(store)
         with suppress(DiskFullError):
             for place in filter(missing.__contains__, SMALL_FILES):  # With `format`, no start takes the rest for new.
+                from zkstore.storage import repair  # Few servers ever need it.
+
                 repair.rewrite_small_file(store, place)
             table = store.log.table_file
             # A copy must leave room for the checkpoint. Otherwise `repair.rebuild_log` gives up the history.

@@ -18,7 +18,7 @@ A server that was down, and whose log ends within the rewritten range, has diffe
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple
+from typing import Final
 
 from zkstore.errors import StorageError
 from zkstore.model.forgetting import SupersededVersions
@@ -26,24 +26,13 @@ from zkstore.model.origins import AS_BEFORE, Origin, OriginNote
 from zkstore.model.tree import Tree
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 
 _CRC_BITS: Final = 32
 _FAKE_SESSION_BASE: Final = 1 << 62
 """The base of the fake session ids. No real id matches, because a real one has a timestamp in these bits."""
 
 _NOTE_ORIGIN: Final = Origin("", (("zkstore", "no session: this number keeps the log's CRC as it was"),))
-
-
-class RewrittenRange(NamedTuple):
-    """The open range of zxids in which segments have been rewritten, and so have new CRCs."""
-
-    after_zxid: int
-    before_zxid: int
-
-    def contains(self, zxid: int) -> bool:
-        """Return whether the CRC of a segment that ends at `zxid` has changed."""
-        return self.after_zxid < zxid < self.before_zxid
 
 
 def collect_versions(versions: SupersededVersions, segments: Iterable[Segment]) -> SupersededVersions:

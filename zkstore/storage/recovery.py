@@ -24,7 +24,7 @@ from zkstore.common import failpoints
 from zkstore.errors import DamageError, MisplacedError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.protocol.segment import Segment
-from zkstore.storage import checked_json, end_marker, image_check, lmdb_probe, quarantine, snapshots
+from zkstore.storage import checked_json, end_marker, image_check, lmdb_probe, snapshots
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.directory import DataDirectory
@@ -132,6 +132,8 @@ def install_checkpoint(report: RecoveryReport, checkpoint: Checkpoint, directory
         replacement = _copy_beside(checkpoint, replacement)
     if report.is_checkpoint_unusable and checkpoint.path.exists():
         if directory.damaged.exists():
+            from zkstore.storage import quarantine  # Few starts need it.
+
             quarantine.set_aside(directory, directory.damaged, "tree")
         checkpoint.move_to(directory.damaged)
     if replacement is not None:

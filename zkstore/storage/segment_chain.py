@@ -51,3 +51,14 @@ def damage(message: str, zxid: int, where: Path) -> DamageError:
     error = DamageError(message, where=where, advice=ADVICE)
     error.zxid = zxid
     return error
+
+
+class RewrittenRange(NamedTuple):
+    """The open range of zxids in which segments have been rewritten, and so have new CRCs."""
+
+    after_zxid: int
+    before_zxid: int
+
+    def contains(self, zxid: int) -> bool:
+        """Return whether the CRC of a segment that ends at `zxid` has changed."""
+        return self.after_zxid < zxid < self.before_zxid

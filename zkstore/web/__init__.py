@@ -5,8 +5,7 @@
                 deleted_znodes   deleted znodes that can be restored
                 undo_review      the writes that an undo would make
                 recipes          lock holders, election leaders and registered services
-                server_status    the server and its ensemble
-                overview         health, size and load
+                server_status    the server, and its ensemble's health, size and load
                 session_table    the sessions, with their rates
                 change_stream    live change notifications
     write_api   writing          writes through an in-process client, with the user's rights

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from zkstore.history.trees import TreeHistory
+from zkstore.net.http import json_text
+from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.offline.inspection.source import Source
+from zkstore.server.commands.limiting import COMMANDS
+from zkstore.server.commands.operator_commands import BODY_BYTES_MAX, Command, CommandError
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.service import Service
-from zkstore.web import assets, files_api, limits_api
-from zkstore.web.app import LiveServer, WebApp
+from zkstore.server.view import ServerView
+from zkstore.web import assets, files_api
+from zkstore.web.app import LiveServer, WebApp, json_handler
 from zkstore.web.read_api import ReadApi
 from zkstore.web.storage_api import StorageApi
 from zkstore.web.users import WebUsers
@@ -46,7 +52,7 @@ def for_server(server: Service) -> WebUi:
     app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
     read_api = ReadApi(app)
     first = assets.routes(read_api.preloaded_responses)
-    changing = [*WriteApi(app).routes(), *StorageApi(app).routes(), *limits_api.routes(app, server.view)]
+    changing = [*WriteApi(app).routes(), *StorageApi(app).routes(), *_limit_routes(app, server.view)]
     return WebUi(app, [*first, *read_api.routes(), *changing], sessions)
 
 
@@ -57,3 +63,18 @@ def for_files(place: Path, log_directory: Path | None, reopen: Callable[[], Sour
     app = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
     read_api = ReadApi(app)
     return WebUi(app, [*assets.routes(read_api.preloaded_responses), *read_api.routes(), *files_api.routes(app)], None)
+
+
+def _limit_routes(app: WebApp, view: ServerView) -> list[Route]:
+    """Return the routes of `server.commands.limiting`. Unlike the admin commands, they accept the web UI's login."""
+
+    async def handle(command: Command, request: Request) -> Response:
+        try:
+            return json_text.response(await command.run(view, request, app.rights(request)))
+        except CommandError as error:
+            return json_text.response({"error": str(error), "kind": "Command"}, error.status)
+
+    return [
+        Route(command.method, f"/api/{command.name}", json_handler(partial(handle, command)), BODY_BYTES_MAX)
+        for command in COMMANDS
+    ]

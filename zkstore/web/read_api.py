@@ -22,7 +22,6 @@ from zkstore.offline.backup import jsonlines
 from zkstore.web import (
     deleted_znodes,
     history,
-    overview,
     parameters,
     reading,
     recipes,
@@ -227,7 +226,7 @@ class ReadApi:
         live = self._app.live
         assert live is not None
         self._app.reader(request)
-        return await overview.overview(live.view, self._app.rights(request), request.query.get("minute", ""))
+        return await server_status.overview(live.view, self._app.rights(request), request.query.get("minute", ""))
 
     async def _server(self, request: Request) -> Any:
         assert self._app.live is not None

@@ -1,14 +1,24 @@
-"""The status of the server and its ensemble, as JSON for the web UI."""
+"""The status of the server, and its ensemble's health, size and load, as JSON for the web UI."""
 
 from __future__ import annotations
 
 from typing import Any
 
+import trio
+
 from zkstore.consensus.membership import WILDCARDS, ServerLine, host_and_port
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
 from zkstore.replica.replica import Replica
+from zkstore.server import events
+from zkstore.server.health.facts import Facts
+from zkstore.server.health.judgement import Health, judge, judge_reports, lags_of
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.load import load_merging, load_report
 from zkstore.server.metrics.reading import for_web_ui
+from zkstore.server.reports import ensemble_reports, health_reports
+from zkstore.server.reports.ensemble_reports import Fields
+from zkstore.server.runtime import report_thread
 from zkstore.server.stats import EnsembleStats
 from zkstore.server.view import ServerView
 
@@ -96,3 +106,60 @@ def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
 def addresses(replica: Replica) -> dict[int, str]:
     """Return the client address of each session on this server. Any thread may call this."""
     return {each.session_id: "{}:{}".format(*each.peer) for each in list(replica.by_session.values())}
+
+
+async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
+    """Return the overview, with the load of the minute that includes a time in ms, or else of the last seconds.
+
+    The load is for callers who see sessions, and for those whom the admin command `top` would tell it anyway.
+    """
+    replica = view.member.replica
+    found = heartbeat(view, replica)
+    if not (rights.is_trusted or rights.may_run_commands):
+        health = _for_page(judge([view.facts().public()]))
+        return found | {"health": health, "warnings": load_report.warnings(view, rights), "load": None}
+    of_health: list[Fields] = []
+
+    async def ask_health() -> None:
+        of_health.extend(await health_reports.gather(view, rights))
+
+    load_report.check_minute(minute or None)  # In the nursery, the error would become a group.
+    async with trio.open_nursery() as nursery:  # A silent server then delays the page only once.
+        nursery.start_soon(ask_health)
+        by_server = await ensemble_reports.gather(
+            view, load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""}
+        )
+    own = next(iter(by_server.values()))
+    recent = [each | {"server_id": str(each["server_id"])} for each in events.merged(by_server.values())]
+    warnings: dict[str, Fields] = {}
+    for name, each in by_server.items():
+        each.pop("recent_events", None)
+        for warning in each.pop("warnings", ()):
+            warnings.setdefault(warning["message"], warning | {"server": None if each is own else name})
+    return found | {
+        "health": _for_page(judge_reports(of_health)),
+        "warnings": list(warnings.values()),
+        "load": await report_thread.run(load_merging.merged, by_server, own["minute_ms"]),
+        "events": recent,
+        "states": _states(of_health),
+        "data_bytes": replica.tree.data_bytes,
+        "disk_bytes": sum(view.directory_sizes()),
+        "backup_ms": view.warnings.backups.newest_ms(),
+    }
+
+
+def _states(reports: list[Fields]) -> Fields:
+    """Return each member's mode, epoch and lag, by id. A member that has not answered has None."""
+    facts = [Facts.decode(each["facts"]) for each in reports if "facts" in each]
+    lags = lags_of(reports)
+    return dict.fromkeys(str(each["server_id"]) for each in reports) | {
+        str(each.server_id): {"mode": each.mode, "epoch": each.epoch, "lag": lags.get(each.server_id)} for each in facts
+    }
+
+
+def _for_page(health: Health) -> Fields:
+    """Return the judgement with ids as text, because JavaScript's numbers are too short for some."""
+    fields = health.fields()
+    for fault in fields["faults"]:
+        fault["server_id"] = None if fault["server_id"] is None else str(fault["server_id"])
+    return fields

@@ -23,7 +23,7 @@ def end_with(monkeypatch: pytest.MonkeyPatch) -> EndWith:
     def end_with(failure: BaseException | None) -> Served:
         served: Served = []
 
-        async def instead(config: Config, words_of: Any, announce: Callable[[str], None], *_: Any) -> None:
+        async def instead(config: Config, announce: Callable[[str], None], *_: Any) -> None:
             served.append(config)
             announce("it serves")
             if failure is not None:

@@ -76,7 +76,7 @@ async def running(configs: dict[int, Config]) -> AsyncIterator[dict[int, Service
     """Start all configured servers, and yield them once they all serve."""
     with trio.fail_after(DEADLINE_S):
         async with AsyncExitStack() as stack:
-            opened = [await stack.enter_async_context(open_service(each, lambda view: {})) for each in configs.values()]
+            opened = [await stack.enter_async_context(open_service(each)) for each in configs.values()]
             services = dict(zip(configs, opened, strict=True))
             async with trio.open_nursery() as nursery:
                 for service in services.values():
@@ -207,9 +207,7 @@ async def test_a_server_whose_tree_differs_stops_and_says_how(configs: dict[int,
 
     with trio.fail_after(DEADLINE_S):
         async with AsyncExitStack() as stack:
-            services = {
-                n: await stack.enter_async_context(open_service(each, lambda view: {})) for n, each in configs.items()
-            }
+            services = {n: await stack.enter_async_context(open_service(each)) for n, each in configs.items()}
             async with trio.open_nursery() as nursery:
                 for service in services.values():
                     nursery.start_soon(run, service)
@@ -235,7 +233,7 @@ async def test_a_leaders_rejection_is_logged_once_until_the_server_serves_again(
     configs: dict[int, Config], caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
-    async with open_service(configs[1], lambda view: {}) as server:
+    async with open_service(configs[1]) as server:
         handlers = server.peers.handlers
         for _ in range(3):
             handlers[LogLine](LogLine("server 2 was elected leader"))
@@ -258,7 +256,7 @@ async def test_a_peer_port_in_use_is_a_configuration_error(configs: dict[int, Co
         socket.create_server(address),
         pytest.raises(ConfigError, match=r"cannot listen for other servers on 127\.0\.0\.1:.*Correct the line"),
     ):
-        async with open_service(configs[1], lambda view: {}):
+        async with open_service(configs[1]):
             pytest.fail("it listens on a port that is taken")
     Store.open(configs[1].data_dir).close()
 
@@ -301,7 +299,7 @@ async def test_the_log_names_the_servers_that_are_awaited(
 ) -> None:
     monkeypatch.setattr(ensemble_peers, "_NO_LEADER_WARNING_MS", 100)
     with trio.fail_after(DEADLINE_S):
-        async with open_service(configs[1], lambda view: {}) as service, trio.open_nursery() as nursery:
+        async with open_service(configs[1]) as service, trio.open_nursery() as nursery:
             await nursery.start(service.run)
             await until(lambda: "unreachable servers: 2, 3" in caplog.text)
             assert service.peers.mode == "looking"
@@ -317,7 +315,7 @@ async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
             await client.ask(create(1, path))
     async with running({n: configs[n] for n in (1, 2)}):
         monkeypatch.setattr(ensemble_peers, "_NO_LEADER_WARNING_MS", math.inf)
-        async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
+        async with open_service(configs[3]) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
             others = third.peers
             assert isinstance(others, EnsemblePeers)
@@ -340,7 +338,7 @@ async def test_a_server_that_is_syncing_with_a_leader_says_so(
         monkeypatch.setattr(ensemble_peers, "_NO_LEADER_WARNING_MS", math.inf)
         monkeypatch.setattr(SnapshotSender, "send", take_long)
         monkeypatch.setattr(CatchUpLog, "end_at_or_before", lambda self, zxid: None)
-        async with open_service(configs[3], lambda view: {}) as third, trio.open_nursery() as nursery:
+        async with open_service(configs[3]) as third, trio.open_nursery() as nursery:
             await nursery.start(third.run)
             others = third.peers
             assert isinstance(others, EnsemblePeers)

@@ -16,7 +16,7 @@ from zkstore.errors import DamageError, DirectoryInUseError, StorageError
 from zkstore.protocol.messages import ENROLLED, LOST
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
-from zkstore.server.host import boot, transfer_files
+from zkstore.server.host import boot
 from zkstore.storage.lmdb_file import page_file
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
@@ -119,10 +119,10 @@ def test_one_voter_is_enough_to_sync_an_observer_that_sets_its_data_aside(config
 
 def test_startup_removes_leftover_transfer_files_unless_another_server_uses_them(config: Config) -> None:
     others = sorted(config.data_dir.iterdir())
-    half = config.data_dir / transfer_files.SNAPSHOT / "version-2"
+    half = config.data_dir / boot.HTTP_SNAPSHOT / "version-2"
     half.mkdir(parents=True)
     (half / "snapshot.1").touch()
-    (config.data_dir / transfer_files.RESTORE).touch()
+    (config.data_dir / boot.HTTP_RESTORE).touch()
     owner = Store.open(config.data_dir)
     with pytest.raises(DirectoryInUseError):
         boot.open_store(config)

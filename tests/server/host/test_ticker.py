@@ -43,7 +43,7 @@ class Bench(trio.abc.Instrument):
     @asynccontextmanager
     async def idle_server(self) -> AsyncIterator[tuple[Service, Client]]:
         trio.lowlevel.add_instrument(self)
-        async with open_service(self._config, lambda view: {}) as server, trio.open_nursery() as nursery:
+        async with open_service(self._config) as server, trio.open_nursery() as nursery:
             await nursery.start(server.run)
             async with await trio.open_tcp_stream(*server.address) as stream:
                 client = Client(stream)

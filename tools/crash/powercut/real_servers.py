@@ -68,7 +68,7 @@ def main(arguments: list[str]) -> None:
     PeerLinks.send = _marking_acks(recorder, original)  # type: ignore[method-assign]
     try:
         with marking_operations(recorder):
-            trio.run(serve, config, lambda view: {}, lambda line: print(line, flush=True))
+            trio.run(serve, config, lambda line: print(line, flush=True))
     finally:
         PeerLinks.send = original  # type: ignore[method-assign]
         recorder.stop().save(file)

@@ -33,10 +33,9 @@ from zkstore.storage.catch_up_log import CatchUpLog, Uncommitted
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, KnownDamage, Part, Place
 from zkstore.storage.directory import VersionState
 from zkstore.storage.log_metadata import Epochs
-from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.recovery import Recovered, RecoveryReport
 from zkstore.storage.replay import Replay
-from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 SNAPSHOT: Final = Place(Part.SNAPSHOT)

@@ -39,7 +39,7 @@ from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.offline.apache import snapshot_reader
 from zkstore.offline.inspection.report import Kind
-from zkstore.server.host import transfer_files
+from zkstore.server.host import boot
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import memory
 from zkstore.server.view import ServerView
@@ -132,7 +132,7 @@ class _Snapshots:
         if self._export_lock.locked() or not self._limit.allows():
             return command_response("snapshot", {}, RATE_LIMITED, status=429)
         async with self._export_lock:
-            temp_path = config.data_dir / transfer_files.SNAPSHOT
+            temp_path = config.data_dir / boot.HTTP_SNAPSHOT
             await self._view.checkpoints.write_for_readers()
             try:
                 made = await _export(config.data_dir, config.data_log_dir, temp_path)
@@ -276,7 +276,7 @@ class RestoreCommand:
         if self._restoring.locked() or not self._limit.allows():
             return command_response("restore", {}, RATE_LIMITED, status=429)
         async with self._restoring:
-            temp_path = config.data_dir / transfer_files.RESTORE
+            temp_path = config.data_dir / boot.HTTP_RESTORE
             try:
                 await _receive(request, temp_path)
                 wanted = await trio.to_thread.run_sync(_read, temp_path)

@@ -16,7 +16,6 @@ import trio
 
 from zkstore import native
 from zkstore.admin import side_services
-from zkstore.admin.four_letter_words import word_handlers
 from zkstore.cli.serve import hide_arguments
 from zkstore.cli.serve.flags import parse_flags
 from zkstore.common import failpoints
@@ -124,7 +123,7 @@ def run(config: Config) -> int:
     code = 0
     beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:
-        trio.run(serve, config, partial(word_handlers, config), _announce, _exit_at_once, beside)
+        trio.run(serve, config, _announce, _exit_at_once, beside)
     except* ZkStoreError as errors:
         code = _log_errors(errors)
     except* PermissionError as errors:  # For example, a directory that cannot be searched.

@@ -25,8 +25,7 @@ from zkstore.control.status.member_status import Fields, MemberStatus, Said, com
 from zkstore.control.status.query import Access, Query
 from zkstore.errors import ConfigError
 from zkstore.net import local_sockets
-from zkstore.server.health.judgement import Health, judge_reports
-from zkstore.server.reports.lags import lags_of
+from zkstore.server.health.judgement import Health, judge_reports, lags_of
 
 DEFAULT_ADDRESS: Final = Address("localhost", 2181)
 DEFAULT_TLS_ADDRESS: Final = Address("localhost", TLS_PORT)

@@ -23,8 +23,7 @@ from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.tables import Table, tables
 from zkstore.storage.log import FORMAT_VERSION, check_metadata
 from zkstore.storage.log_metadata import Epochs, ErasureRecord
-from zkstore.storage.rechaining import RewrittenRange
-from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 
 _ATTEMPTS: Final = 100
 

@@ -11,6 +11,7 @@ precedence            decides which source wins
 validation            checks single settings, and keeps secrets out of messages
 config_warnings       checks combinations of settings
 server_lines          parses the server.N lines and finds this server among them; `myid` reads its id
+member_config         adds its ensemble to a member's `Config`
 ensemble_config       a member's part of a `Config`; `observed_ensemble` covers observers of Apache ensembles
 
 Most regular expressions are kept as strings. `re` compiles each on first use, and a typical start needs few of them.

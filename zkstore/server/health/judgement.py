@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final, NamedTuple
 
+from zkstore.model.zxid import txns_between
 from zkstore.server.health.facts import LATE_MS, Facts, Voting
 from zkstore.server.health.kinds import AccessRule, FaultKind
 
@@ -449,3 +450,13 @@ def _named(text: str, facts: Facts) -> str:
 
 def _seconds(duration_ms: int) -> str:
     return f"{max(1, round(duration_ms / 1000))} s"
+
+
+def lags_of(reports: Iterable[Mapping[str, Any]]) -> dict[int, int]:
+    """Return how many of the leader's stored txns each of its members has yet to store, by id."""
+    facts = (Facts.decode(each["facts"]) for each in reports if "facts" in each)
+    leader = max((each for each in facts if each.mode == "leader"), key=lambda each: each.epoch, default=None)
+    if leader is None:
+        return {}
+    stored = {each.server_id: each.stored_zxid for each in leader.learners} | {leader.server_id: leader.stored_zxid}
+    return {server_id: txns_between(zxid, max(zxid, leader.stored_zxid)) for server_id, zxid in stored.items()}

@@ -82,7 +82,7 @@ class MirrorCatchUp:
             except (DamageError, MovedOnError):
                 self._close()  # The open files may belong to a checkpoint that has since been replaced.
                 return self._read(gap)
-        except (StorageError, OSError, MemoryError) as error:
+        except (StorageError, ImportError, OSError, MemoryError) as error:
             # Rate-limit the log line, because a client can trigger it at will.
             if self._replica.now_ms >= self._quiet_until_ms:
                 self._quiet_until_ms = self._replica.now_ms + _LOG_INTERVAL_MS

@@ -5,6 +5,7 @@ The thread serves one request at a time. Meanwhile the loop keeps running, and r
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.errors import MarshallingError, TruncatedRecordError, UnimplementedError
+from zkstore.errors import MarshallingError, SystemFailureError, TruncatedRecordError, UnimplementedError
 from zkstore.model.acl import has_super
 from zkstore.protocol.history import BACKUP_KINDS, HistoryRequest
 from zkstore.protocol.jute import Reader
@@ -24,6 +25,8 @@ from zkstore.storage.backup_markers import write_last_backup
 
 if TYPE_CHECKING:
     from zkstore.server.history.reader import HistoryReader
+
+logger = logging.getLogger(__name__)
 
 _CLOSE_WHEN_IDLE_S: Final = 30.0
 _READER_MODULES: Final = ("zkstore.history.files", "zkstore.server.history.reader")
@@ -88,8 +91,14 @@ class HistoryService:
         while True:
             with trio.move_on_after(idle_s) as waiting:
                 lookup, end_zxid = await self._receiver.receive()
-            for module in _READER_MODULES:
-                await late_imports.load(module)
+            try:
+                for module in _READER_MODULES:
+                    await late_imports.load(module)
+            except (ImportError, OSError, MemoryError):
+                logger.exception("the code that reads history cannot be loaded")
+                lookup.reply(SystemFailureError.code, b"")
+                self._settle()
+                continue
             if self._is_stale or waiting.cancelled_caught:
                 self._is_stale = False
                 self._reader.close()

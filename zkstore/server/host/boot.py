@@ -8,9 +8,10 @@ import secrets
 import shutil
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -27,19 +28,24 @@ from zkstore.replica.member import Member
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
 from zkstore.server.config.declaration import values_for
-from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.host import lone_start, startup, transfer_files
+from zkstore.server.host import lone_start, startup
 from zkstore.server.runtime import network_interfaces, start_memory
 from zkstore.storage import directory as directory_
-from zkstore.storage import history_archive, quarantine, restored_epochs
+from zkstore.storage import restored_epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
+
+if TYPE_CHECKING:
+    from zkstore.server.config.ensemble_config import EnsembleConfig
 
 logger = logging.getLogger("zkstore.server.member.boot")  # Released configurations name it.
 
 _HISTORY_DISK_DIVISOR: Final = 8
 """History gets 1/8 of a small disk. The log's file can grow to three times that, and snapshots need space too."""
 
+HTTP_SNAPSHOT: Final = ".snapshot-for-http"
+HTTP_RESTORE: Final = ".restore-from-http"
+"""The temporary files of two HTTP commands. They can be as large as the tree, so each start removes any leftovers."""
 
 _CONNECT_TIMEOUT_S: Final = 1.0
 _QUORUM_POLL_S: Final = 0.5
@@ -114,6 +120,8 @@ def open_store(
     ensemble = config.ensemble
     if ensemble is None or not ensemble.membership.voters - {ensemble.server_id}:
         return _open_and_recover(config)
+    from zkstore.storage import history_archive, quarantine  # Only a server with peers sets its data aside.
+
     directory = directory_.locate(config.data_dir, config.data_log_dir)
     if history_archive.unfinished_move(directory) and not (directory.log / "data.mdb").exists():
         history_archive.move(directory)  # A crash has interrupted a reset, or this server as it gave way.
@@ -161,7 +169,10 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
         snapshots_kept=config.snapshots_kept,
         has_peers=config.ensemble is not None and any(member.is_voter for member in config.ensemble.others),
     )
-    transfer_files.remove_leftovers(config.data_dir)
+    # Only now that the directory is locked can no other server be using these.
+    shutil.rmtree(config.data_dir / HTTP_SNAPSHOT, ignore_errors=True)
+    with suppress(OSError):
+        (config.data_dir / HTTP_RESTORE).unlink()
     try:
         with start_memory.watched(store.directory.tree, config.memory_bytes_max):
             return store, _recover(config, store)

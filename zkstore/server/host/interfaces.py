@@ -20,9 +20,8 @@ from zkstore.storage.damage import KnownDamage, Place
 from zkstore.storage.directory import VersionState
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.paced_io import Urgency
-from zkstore.storage.rechaining import RewrittenRange
 from zkstore.storage.recovery import Recovered
-from zkstore.storage.segment_chain import SegmentEnd
+from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 _Result = TypeVar("_Result")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from functools import partial
+from pathlib import Path
 from typing import final
 
 import trio
@@ -15,7 +16,7 @@ from zkstore.native.primitives import wake_and_wait
 from zkstore.server.host.disk import Disk
 from zkstore.server.host.interfaces import Lock
 from zkstore.server.runtime import memory
-from zkstore.storage import backup_markers, history_archive, missing_files, repair
+from zkstore.storage import backup_markers, missing_files
 from zkstore.storage.marker_writer import MarkerWriter
 from zkstore.storage.paced_io import Pacer
 from zkstore.storage.store import Store
@@ -35,9 +36,21 @@ class RealMachine:
         self.lacks_files = partial(missing_files.any_missing, store)
         self.report_missing_checkpoint = partial(missing_files.report_checkpoint, store)
         self.restore_files = partial(missing_files.restore, store)
-        self.remove_damaged_snapshots = partial(repair.remove_damaged_snapshots, store)
-        self.rebuild_log = lambda: repair.rebuild_log(store, Pacer(self.urgency))
-        self.set_data_aside = partial(history_archive.copy_all, store.directory)
+
+    def remove_damaged_snapshots(self) -> None:
+        from zkstore.storage import repair  # Few servers ever need the code for repairs.
+
+        repair.remove_damaged_snapshots(self.store)
+
+    def rebuild_log(self) -> None:
+        from zkstore.storage import repair
+
+        repair.rebuild_log(self.store, Pacer(self.urgency))
+
+    def set_data_aside(self) -> Path:
+        from zkstore.storage import history_archive
+
+        return history_archive.copy_all(self.store.directory)
 
     def open_marker(self) -> MarkerWriter:
         """Keep the file `committed` up to date, so that a member still knows its commit point after a crash.

@@ -21,7 +21,7 @@ from zkstore.common.clock import wall_ms
 from zkstore.errors import DamageError, GivenUpError, StorageError
 from zkstore.server.health.scrubs import ScrubStatus
 from zkstore.server.host.checkpoints import CHECK_SHARE, Checkpoints
-from zkstore.storage import checked_json, missing_files, repair, scrub
+from zkstore.storage import checked_json, missing_files
 from zkstore.storage.damage import SMALL_FILES, Place
 from zkstore.storage.durable_files import replace_file
 from zkstore.storage.paced_io import Pacer, Urgency
@@ -89,6 +89,8 @@ class Scrubber:
 
     async def scrub(self, share: float = CHECK_SHARE) -> bool:
         """Read all files with this share of a core, and repair them. Return False if one could not be checked."""
+        from zkstore.storage import scrub  # The first scrub imports it.
+
         status, damage = self._status, self._store.damage
         if status.is_requested or damage.is_suspected:
             self._done = []
@@ -121,6 +123,8 @@ class Scrubber:
         return not failure
 
     async def _check(self, place: Place, share: float) -> None:
+        from zkstore.storage import scrub
+
         try:
             self._checkpoints.scrubbed = place
             await trio.to_thread.run_sync(lambda: scrub.check(self._store, place, Pacer(self._stopping, share)))
@@ -134,6 +138,8 @@ class Scrubber:
 
     def _check_under_lock(self, place: Place) -> float:
         """Report the place if it is damaged, and return the CPU time that this took."""
+        from zkstore.storage import scrub
+
         began_s = time.thread_time()
         with self._checkpoints.lock:
             if not self._checkpoints.may_continue():
@@ -153,6 +159,8 @@ class Scrubber:
             if is_missing and not await self._checkpoints.write():
                 return False
             for place in filter(damage.__contains__, SMALL_FILES):
+                from zkstore.storage import repair  # Few servers ever need it.
+
                 try:
                     await trio.to_thread.run_sync(repair.rewrite_small_file, self._store, place)
                 except StorageError as error:

@@ -21,7 +21,6 @@ import trio
 
 from zkstore import native
 from zkstore.admin import side_services
-from zkstore.admin.four_letter_words import word_handlers
 from zkstore.common import failpoints
 from zkstore.common.failpoints import FAILPOINTS, InjectedCrash, Injection
 from zkstore.errors import ConfigError, ZkStoreError
@@ -439,7 +438,7 @@ class _ServerThread:
         store, recovered = boot.open_store(self._config)
         service: Service | None = None
         try:
-            service = assemble(self._config, auth, store, recovered, partial(word_handlers, self._config))
+            service = assemble(self._config, auth, store, recovered)
             self._service = service
             if self._shunned:
                 _shun(service, self._shunned)
