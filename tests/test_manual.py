@@ -14,6 +14,7 @@ import pytest
 
 from tests import documented
 from tests.offline.backup.apache_server import require_apache
+from tools.harness.checkers.definitions import INVARIANTS
 from tools.release import command_tables, manual_tables
 from tools.sim.exploration.leases import LEASE_SCENARIOS
 from tools.sim.exploration.scenarios import SCENARIOS
@@ -23,7 +24,6 @@ from zkstore.cli.main import COMMANDS
 from zkstore.cli.manual import program
 from zkstore.cli.manual.layout import laid_out
 from zkstore.cli.manual.program import contents, main
-from zkstore.consensus.invariants import INVARIANTS
 from zkstore.consensus.leading.discovery import Discovery
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.leading.synchronisation import Synchronisation

@@ -265,7 +265,7 @@ class GivenUpError(StorageError):
 class InvariantError(ZkStoreError):
     """An invariant of consensus is violated, and this server must stop.
 
-    `invariant` is its name (see `consensus.invariants`), and `zxid` is where it failed. `evidence` is the location of
+    `invariant` is its name (`zkstore manual consensus`), and `zxid` is where it failed. `evidence` is the location of
     the saved evidence, once it has been written.
     """
 

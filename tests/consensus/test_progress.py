@@ -6,8 +6,7 @@ import pytest
 
 from tests.consensus.harness import World
 from tests.consensus.peer.slow_disks import ensemble, recover, warnings, write
-from zkstore.consensus.learning.catch_up import CatchUpMeter
-from zkstore.consensus.progress import StallKind
+from zkstore.consensus.progress import CatchUpMeter, StallKind
 from zkstore.protocol import messages
 from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING
 

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from zkstore.consensus.learning.catch_up import CatchUpMeter, Received
+from zkstore.consensus.progress import CatchUpMeter, Received
 from zkstore.server.events import Events
 
 LOGGER = logging.getLogger(__name__)

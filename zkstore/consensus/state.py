@@ -11,12 +11,11 @@ from zkstore.common.summary import Summary
 from zkstore.consensus import lineage, local_config
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.leader import Leader
-from zkstore.consensus.learning.catch_up import Received
 from zkstore.consensus.learning.learner import Learner
 from zkstore.consensus.local_config import Addresses
 from zkstore.consensus.log_reader import SegmentChain
 from zkstore.consensus.membership import Membership, ServerLine
-from zkstore.consensus.progress import CatchUp, Stall, StallKind
+from zkstore.consensus.progress import CatchUp, Received, Stall, StallKind
 from zkstore.consensus.settings import DurableState, PeerSettings
 from zkstore.protocol.messages import (
     FOLLOWING,
@@ -131,11 +130,11 @@ class PeerState(Core):
 
     def caught_up(self) -> Received | None:
         """Return what this server has needed to catch up, if it is a learner."""
-        return None if self.learner is None else self.learner.caught_up()
+        return None if self.learner is None else self.learner.meter.received
 
     def catch_up(self) -> CatchUp | None:
         """Return how far this server has got, if it is catching up with a leader."""
-        return None if self.learner is None else self.learner.catch_up()
+        return self.learner.meter.read(self.now_ms) if self.learner and self.is_catching_up else None
 
     # --- as the leader ----------------------------------------------------------------------------
 
@@ -147,7 +146,7 @@ class PeerState(Core):
     @property
     def commit_age_ms(self) -> int | None:
         """How long ago this server has last committed a txn, or None unless it leads."""
-        return None if self.leader is None else self.leader.commit_age_ms
+        return None if self.leader is None else self.leader.watchdog.commit_age_ms
 
     @property
     def needed_zxid(self) -> int | None:
@@ -157,7 +156,7 @@ class PeerState(Core):
     @property
     def is_handing_over(self) -> bool:
         """Whether this server leads, and has stopped proposing for a handover."""
-        return self.leader is not None and self.leader.is_handing_over
+        return self.leader is not None and self.leader.handover.is_in_progress
 
     def learners(self) -> list[LearnerStatus]:
         """Return the status of each learner, or an empty list if this server does not lead."""

@@ -1,8 +1,10 @@
 """Commits txns that a quorum has on disk: applies each one, sends its watch events, and then replies.
 
 Because of this order, a client receives a watch event before any reply that shows the change, including the reply to
-the write itself. ZooKeeper's clients rely on that. Events for crowds of watchers are held back (`fan_out`), so a
-connection catches up on those before it is sent anything else, or is closed.
+the write itself. ZooKeeper's clients rely on that. Where many clients watch one path, `fan_out` batches their events.
+So a connection first receives its batched events (`catch_up`), before it is sent anything else or is closed.
+
+Every server runs this code. Follow one txn through `commit_to`, `commit_all`, `commit` and `_change`.
 """
 
 from __future__ import annotations
@@ -72,7 +74,7 @@ class Committer:
     """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor.
 
     Attributes:
-        held_writes: during a failover, the writes whose txns may come without a claim.
+        held_writes: this server's writes that were in flight at an election. A new leader cannot say whose they are.
     """
 
     __slots__ = (
@@ -100,7 +102,7 @@ class Committer:
 
     @compiled
     def commit_to(self, zxid: int, replies_early: bool) -> None:
-        """Implement `Replica.commit_to`."""
+        """Commit the pending segments up to `zxid`, and check each one's digest against the tree's."""
         replica, tree, pending = self._replica, self._tree, self._replica.pending
         segment: Segment
         proposals: list[Proposal]

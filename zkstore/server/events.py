@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from zkstore.common.clock import monotonic_ms, wall_ms
 from zkstore.common.sizes import size_text
-from zkstore.consensus.learning.catch_up import Received
+from zkstore.consensus.progress import Received
 from zkstore.model.sessions import without_tombstones
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store

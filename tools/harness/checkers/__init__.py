@@ -9,7 +9,7 @@ watches           an independent model of watches
 history_reads     an independent model of who may read history; `tree_states` holds its past trees
 local_sessions    checks the expiry of local sessions
 reconfig          checks that a reconfig did what was requested
-invariants        checks the consensus invariants across all servers, at every step
+invariants        checks the consensus invariants across all servers, at every step; `definitions` states them
 mixed_versions    checks ensembles of different releases; `outages` finds their gaps in service
 verdict           the violations, and how often each rule was checked
 

@@ -1,6 +1,6 @@
 """Checks the consensus invariants across all servers, with a global view of every disk, message and role.
 
-`zkstore.consensus.invariants` defines them. Each check is counted, because a check that never ran proves nothing. The
+`definitions` states them. Each check is counted, because a check that never ran proves nothing. The
 checker is notified of each step and does not depend on the simulator, so the exhaustive exploration of small
 configurations can use it too.
 """
@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, Protocol
 
+from tools.harness.checkers import definitions
 from tools.harness.checkers.verdict import RECIPE_RULES, RULES
-from zkstore.consensus import invariants
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.model.zxid import counter_of, epoch_of
@@ -40,17 +40,17 @@ VERSIONS: Final = {
 }
 """The invariants of ensembles that mix releases. `mixed_versions` checks them."""
 
-FORKS: Final = {name: invariants.INVARIANTS[name] for name in ("F1", "F2", "F3", "F4")}
+FORKS: Final = {name: definitions.INVARIANTS[name] for name in ("F1", "F2", "F3", "F4")}
 """The invariants about forks. `sim.world.slips` makes forks, and checks the last two."""
 
-PROGRESS: Final = {name: invariants.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}
+PROGRESS: Final = {name: definitions.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}
 """The invariants that hold while a fault lasts. `sim.world.lasting` checks them."""
 
-FAILOVER: Final = {name: invariants.INVARIANTS[name] for name in ("S1", "S2", "S3", "S4", "S5", "S6")}
+FAILOVER: Final = {name: definitions.INVARIANTS[name] for name in ("S1", "S2", "S3", "S4", "S5", "S6")}
 """The invariants of sessions and connections that outlive an election. `failover` checks them."""
 
 INVARIANTS: Final = {
-    **{name: invariants.INVARIANTS[name] for name in _SEEN.split()},
+    **{name: definitions.INVARIANTS[name] for name in _SEEN.split()},
     **VERSIONS,
     **FORKS,
     **PROGRESS,

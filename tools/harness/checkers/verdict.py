@@ -37,7 +37,7 @@ RULES: Final = {
     "bounds": "every queue stays within its bound, and so does the work of every step",
     "final state": "at the end all servers have the same state, with every acknowledged write (I4, I15, I21)",
 }
-"""Each rule by name, with the invariants that it covers (see `zkstore.consensus.invariants`)."""
+"""Each rule by name, with the invariants that it covers (see `definitions`)."""
 
 RECIPE_RULES: Final = {
     "one holder": "no more programs believe that they are holders than the recipe allows",

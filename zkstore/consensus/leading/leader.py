@@ -71,8 +71,8 @@ class Leader:
     """
 
     __slots__ = (
-        "_discovery", "_disk_monitor", "_handles", "_handover", "_is_epoch_asked", "_is_first_try", "_sync",
-        "_watchdog", "broadcast", "core", "heartbeats", "is_read_only", "is_standalone", "phase",
+        "_discovery", "_disk_monitor", "_handles", "_is_epoch_asked", "_is_first_try", "_sync",
+        "broadcast", "core", "handover", "heartbeats", "is_read_only", "is_standalone", "phase", "watchdog",
     )  # fmt: skip
 
     def __init__(self, core: Core, *, is_successor: bool = False, is_first_try: bool = False) -> None:
@@ -83,11 +83,11 @@ class Leader:
         self._handles: OrderedDict[int, LearnerHandler] = OrderedDict()  # by link, in the order of sending
         self._discovery = Discovery(core, self._handles)
         self._sync: Synchronisation | None = None
-        self._handover = Handover(core, self.broadcast, self._handles)
-        self._disk_monitor = DiskMonitor(core, self.broadcast, self._handles, self._handover, is_successor=is_successor)
+        self.handover = Handover(core, self.broadcast, self._handles)
+        self._disk_monitor = DiskMonitor(core, self.broadcast, self._handles, self.handover, is_successor=is_successor)
         self._is_first_try = is_first_try
         self.heartbeats = Heartbeats(core, self._handles)
-        self._watchdog = Watchdog(core)
+        self.watchdog = Watchdog(core)
 
     # --- beginning --------------------------------------------------------------------------------
 
@@ -120,7 +120,7 @@ class Leader:
             core.adopt(self.epoch, enrols=True)
         self.broadcast.begin(self.epoch)
         core.commit_to(core.end[0])
-        self._watchdog.tick()
+        self.watchdog.tick()
         core.effects.append(Lead(self.epoch))
 
     @property
@@ -186,7 +186,7 @@ class Leader:
         self.core.evidence.link_heard_ms[handle.link] = self.core.now_ms
         # A learner replies only to what has reached it, so here even a Pong shows that the history is flowing.
         if self.phase == SYNCING and handle.has_vote and handle.stage >= PLACED and not handle.has_adopted:
-            self._watchdog.note_progress()
+            self.watchdog.note_progress()
 
     @compiled
     def _dispatch(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
@@ -281,7 +281,7 @@ class Leader:
         """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
         core = self.core
         self.phase = SYNCING
-        self._watchdog.note_progress()
+        self.watchdog.note_progress()
         self._sync = Synchronisation(core, self._handles, self.broadcast, self.epoch)
         if self._discovery.has_own_vote:
             self._sync.adopted.add(core.server_id)
@@ -341,7 +341,7 @@ class Leader:
         is_here = handle.has_adopted and handle.committed_limit >= handle.serve_from_zxid
         if self.phase != ACTIVE or handle.is_up_to_date or not is_here:
             return
-        if self._watchdog.lag_ms(handle) > self.core.settings.sync_ms // 2:
+        if self.watchdog.lag_ms(handle) > self.core.settings.sync_ms // 2:
             return
         handle.is_up_to_date = True
         committed = min(self.core.known_committed, handle.committed_limit)
@@ -370,7 +370,7 @@ class Leader:
         """Whether another segment may be proposed now."""
         return (
             self.phase == ACTIVE
-            and not self._handover.is_in_progress
+            and not self.handover.is_in_progress
             and self.broadcast.has_room
             and (not self._discovery.epoch or not self.broadcast.is_epoch_full)
         )
@@ -378,7 +378,7 @@ class Leader:
     @compiled
     def propose(self, segment: Segment, claims: Mapping[int, Claims] | None, new_config: Membership | None) -> None:
         """Log a segment, and send it to every voter that has been sent all earlier ones."""
-        assert self.phase == ACTIVE and not self._handover.is_in_progress, "only an established leader proposes"
+        assert self.phase == ACTIVE and not self.handover.is_in_progress, "only an established leader proposes"
         if self.is_standalone and self.core.adopted_epoch < self._discovery.epoch and not self._is_epoch_asked:
             self._is_epoch_asked = True
             if self.core.settings.leaves_ensemble:
@@ -409,7 +409,7 @@ class Leader:
             self._serve_read_only()
             return True
         is_unseen = self._sync is not None and self._sync.sent_zxid <= core.end[0]
-        if not self.is_standalone and not (decides and is_unseen and not self._handover.is_in_progress):
+        if not self.is_standalone and not (decides and is_unseen and not self.handover.is_in_progress):
             return False
         self._is_epoch_asked = False
         self.broadcast.clear()
@@ -442,7 +442,7 @@ class Leader:
         assert self._sync is not None, "what is acknowledged was sent"
         self._sync.acked(handle, zxid)
         self.broadcast.count(handle)
-        if zxid > self.core.known_committed or self._handover.is_in_progress:
+        if zxid > self.core.known_committed or self.handover.is_in_progress:
             self._commit()
         lacks_nothing = handle.is_up_to_date and handle.sent == self.core.end
         return None if lacks_nothing or handle.link not in self._handles else self._catch_up(handle)
@@ -465,8 +465,8 @@ class Leader:
                     self._enrol(handle)
         if core.config is not config:
             self._hand_over_if_not_voter()
-        if self._handover.is_in_progress:
-            self._handover.advance()
+        if self.handover.is_in_progress:
+            self.handover.advance()
 
     @compiled
     def done(self, effect: DiskEffect) -> None:
@@ -504,8 +504,8 @@ class Leader:
         if self.is_standalone:
             return None
         core, handles = self.core, self._handles.values()
-        is_busy = self._handover.is_in_progress or core.evidence.stuck_links(core.now_ms)
-        are_in_sync = all(handle.is_up_to_date and not self._watchdog.lag_ms(handle) for handle in handles)
+        is_busy = self.handover.is_in_progress or core.evidence.stuck_links(core.now_ms)
+        are_in_sync = all(handle.is_up_to_date and not self.watchdog.lag_ms(handle) for handle in handles)
         if is_busy or not are_in_sync or not core.has_quorum(self._connected_voters()):
             return min(self.heartbeats.due_ms, core.now_ms + core.settings.poll_ms)
         heard_ms = min(core.evidence.link_heard_ms.values(), default=core.now_ms)
@@ -523,7 +523,7 @@ class Leader:
         if core.now_ms >= self.heartbeats.due_ms:
             self.heartbeats.ping()
         if self.phase == ACTIVE:
-            self._watchdog.tick()
+            self.watchdog.tick()
         self._drop_useless()
         if self.phase == DISCOVERING:
             if self._is_disk_in_the_way():
@@ -543,16 +543,16 @@ class Leader:
         elif (stall := self._stall()) is not None:
             text = core.leave(*stall)
             core.log(f"this server steps down, so that another one can lead: {text}", is_warning=True)
-            core.last_stall = StallKind.NO_COMMITS, core.now_ms - self._watchdog.waited_ms
-        elif self._handover.is_in_progress:
-            self._handover.tick()
+            core.last_stall = StallKind.NO_COMMITS, core.now_ms - self.watchdog.waited_ms
+        elif self.handover.is_in_progress:
+            self.handover.tick()
         else:
             self._check_counter()
             self._disk_monitor.tick()
 
     def _stall(self) -> tuple[Reason, object] | None:
         """Return how this leader fails, although a quorum is alive, or None."""
-        core, waited_ms = self.core, self._watchdog.waited_ms
+        core, waited_ms = self.core, self.watchdog.waited_ms
         if waited_ms >= core.settings.silence_ms and not core.has_quorum({core.server_id}):
             return Reason.NO_COMMITS, waited_ms
         if (stuck := core.evidence.stuck_links(core.now_ms)) and core.has_quorum(stuck):
@@ -562,7 +562,7 @@ class Leader:
     @property
     def has_failed(self) -> bool:
         """Whether this leader has got nowhere for long, and another one might do better. Ask it when the role ends."""
-        core, waited_ms = self.core, self._watchdog.waited_ms
+        core, waited_ms = self.core, self.watchdog.waited_ms
         if self.is_standalone or not core.has_quorum(set(core.voters) - {core.server_id}):
             return False
         if self.phase == DISCOVERING:  # Its votes got through, so the others may be unable to dial it.
@@ -610,7 +610,7 @@ class Leader:
         for handle in list(self._handles.values()):
             if core.now_ms - core.evidence.link_heard_ms[handle.link] >= limit_ms:
                 self._drop(handle, f"server {handle.server_id} was silent for {limit_ms} ms")
-            elif handle.is_up_to_date and self._watchdog.lag_ms(handle) >= limit_ms:
+            elif handle.is_up_to_date and self.watchdog.lag_ms(handle) >= limit_ms:
                 reason = f"server {handle.server_id} is {limit_ms} ms behind: its disk or its link is too slow"
                 core.log(f"{reason}. It counts as missing until it has caught up", is_warning=True)
                 core.send(handle.link, Refusal(REFUSAL, reason))
@@ -626,20 +626,15 @@ class Leader:
             self.core.effects.append(Relay(handle.link, handle.server_id, pong))
         return None
 
-    @property
-    def is_handing_over(self) -> bool:
-        """Whether proposals have stopped for a handover."""
-        return self._handover.is_in_progress
-
     def offer_leadership(self, server_id: int) -> None:
         """Hand over to this follower if it has all txns within a moment, and go on leading otherwise."""
         if self.phase == ACTIVE:
-            self._handover.offer({server_id})
+            self.handover.offer({server_id})
 
     def hand_over(self) -> None:
         """Stop proposing, and transfer leadership once nothing is in flight."""
         if self.phase == ACTIVE:
-            self._handover.begin()
+            self.handover.begin()
         else:
             self.core.leave(Reason.HANDED_OVER_EARLY)
 
@@ -649,11 +644,6 @@ class Leader:
         """Send a message from the state machine, if the link is still open."""
         if link in self._handles:
             self.core.send(link, message)
-
-    @property
-    def commit_age_ms(self) -> int | None:
-        """See `Watchdog.commit_age_ms`."""
-        return self._watchdog.commit_age_ms
 
     @property
     def needed_zxid(self) -> int | None:

@@ -38,9 +38,8 @@ from zkstore.consensus.effects import (
     TruncateLog,
 )
 from zkstore.consensus.learning import validation
-from zkstore.consensus.learning.catch_up import CatchUpMeter, Received
 from zkstore.consensus.log_reader import LogPosition
-from zkstore.consensus.progress import CatchUp, StallKind
+from zkstore.consensus.progress import CatchUpMeter, Received, StallKind
 from zkstore.consensus.reasons import Reason
 from zkstore.consensus.settings import RETRY_MS, STALLED_DISK_MS
 from zkstore.errors import DamageError, FormatTooNewError
@@ -116,9 +115,9 @@ class Learner:
 
     __slots__ = (
         "_acked_epoch", "_arriving", "_began_ms", "_deposed_ms", "_dial_at_ms", "_dial_ms", "_dials", "_had_room_ms",
-        "_joined_zxid", "_joins_ahead", "_lacking", "_leader_acked_zxid", "_leader_lineage", "_meter",
+        "_joined_zxid", "_joins_ahead", "_lacking", "_leader_acked_zxid", "_leader_lineage",
         "_ponged_ms", "_probe", "_reported_ms", "_serve_from_zxid", "core", "epoch", "is_established",
-        "leader", "link", "next_link", "stage",
+        "leader", "link", "meter", "next_link", "stage",
     )  # fmt: skip
 
     def __init__(self, core: Core, leader: int, first_link: int, dial_ms: int) -> None:
@@ -142,17 +141,14 @@ class Learner:
         self._joined_zxid = core.end[0] if self._joins_ahead else 0
         self._had_room_ms = self._ponged_ms = self._reported_ms = core.now_ms
         self._probe = 0
-        self._meter = CatchUpMeter(Received(core.end[0], core.now_ms), is_snapshot=False)
+        self.meter = CatchUpMeter(Received(core.end[0], core.now_ms), is_snapshot=False)
         self._deposed_ms: int | None = None  # when a vote has shown that the leader has stepped down
         self._lacking: tuple[int, int] | None = None  # when a vote has named a commit that is not here, and its zxid
 
     # --- the link ---------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Dial the leader."""
-        self._dial()
-
-    def _dial(self) -> None:
+        """Dial the leader, for the first time or again."""
         self._dial_at_ms = None
         self._dials += 1
         self.link = self.next_link
@@ -201,14 +197,6 @@ class Learner:
         """Whether this server is catching up with the leader."""
         return self.stage >= SYNCING and not self.is_established
 
-    def caught_up(self) -> Received:
-        """Return what this server has needed to catch up."""
-        return self._meter.received
-
-    def catch_up(self) -> CatchUp | None:
-        """Return how far this server has got, if it is catching up."""
-        return self._meter.read(self.core.now_ms) if self.is_catching_up else None
-
     def _first_timeout(self) -> tuple[int, Reason, tuple[int, ...]]:
         """Return when the role ends unless the leader acts, with the reason and its facts."""
         settings, leader = self.core.settings, self.leader
@@ -239,7 +227,7 @@ class Learner:
         elif self._joins_ahead and self.stage < SYNCING and core.is_disk_idle:
             self._disconnect(Reason.CAN_VOTE_AGAIN)
         elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
-            self._dial()
+            self.begin()
         else:
             self._check_disk()
             self._report_progress()
@@ -258,7 +246,7 @@ class Learner:
         elif leads and self.is_established:
             self._lacking = self._lacking or (core.now_ms, lineage.committed_zxid)
         elif leads and self.stage in _FEEDABLE:
-            self._meter.set_left(txns_between(core.end[0], max(core.end[0], lineage.committed_zxid)), core.now_ms)
+            self.meter.set_left(txns_between(core.end[0], max(core.end[0], lineage.committed_zxid)), core.now_ms)
 
     def _check_lag(self, committed_zxid: int) -> None:
         core, self._lacking = self.core, None
@@ -275,7 +263,7 @@ class Learner:
             self._pong()
         if self.is_catching_up and core.now_ms - self._reported_ms >= _REPORT_MS:
             self._reported_ms = core.now_ms
-            core.log(f"this server is catching up: it has {self.catch_up()}")
+            core.log(f"this server is catching up: it has {self.meter.read(core.now_ms)}")
 
     def _check_disk(self) -> None:
         """Leave if the disk hangs. Do so early if no more txns fit, because the clients would hang here too."""
@@ -403,7 +391,7 @@ class Learner:
         point = validation.truncation_point(core, self.leader, self.epoch, message.zxid)
         if point is not None:
             self.stage = TRUNCATING
-            self._meter.received.from_zxid = point[0]
+            self.meter.received.from_zxid = point[0]
             core.truncate(point)
         return None
 
@@ -414,13 +402,13 @@ class Learner:
                 return None
             self.stage = RECEIVING
             self._arriving = (message.zxid, message.crc)
-            self._meter = CatchUpMeter(self._meter.received, is_snapshot=True)
+            self.meter = CatchUpMeter(self.meter.received, is_snapshot=True)
             if message.size_bytes is not None:
-                self._meter.set_left(message.size_bytes, core.now_ms)
+                self.meter.set_left(message.size_bytes, core.now_ms)
             core.install_begin(message.zxid, message.crc, message.digest)
         elif isinstance(message, SnapshotRows) and self.stage == RECEIVING:
             size_bytes = core.install_rows(message.rows)
-            self._meter.add(size_bytes, size_bytes)
+            self.meter.add(size_bytes, size_bytes)
         elif isinstance(message, SnapshotEnd) and self.stage == RECEIVING:
             self.stage = INSTALLING
             core.install(self._arriving, message.sessions, self._leader_lineage)
@@ -446,7 +434,7 @@ class Learner:
         core.effects.append(Learned(segment, message.claims))
         core.append(segment)
         if not self.is_established:
-            self._meter.add(len(segment.data), segment.last_zxid - segment.first_zxid + 1)
+            self.meter.add(len(segment.data), segment.last_zxid - segment.first_zxid + 1)
         return self._committed(message.committed_zxid)
 
     @compiled
@@ -488,7 +476,7 @@ class Learner:
         """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
         core = self.core
         if self.stage == SERVING and not self.is_established and core.committed_zxid >= self._serve_from_zxid:
-            self.is_established, self._meter.received.ended_ms = True, core.now_ms
+            self.is_established, self.meter.received.ended_ms = True, core.now_ms
             assert self.link is not None
             core.effects.append(Follow(self.epoch, self.leader, self.link, core.is_voter(core.server_id)))
 
@@ -555,7 +543,7 @@ class Learner:
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
                 self._ack_epoch()
             case TruncateLog() | Install() if self.stage in (TRUNCATING, INSTALLING):
-                self.stage, self._meter = SYNCING, CatchUpMeter(self._meter.received, is_snapshot=False)
+                self.stage, self.meter = SYNCING, CatchUpMeter(self.meter.received, is_snapshot=False)
                 self._reply(Position(POSITION, *core.durable))
             case Adopt() if self.stage == ADOPTING:
                 self._ack_new_leader()

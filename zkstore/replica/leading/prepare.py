@@ -3,6 +3,7 @@
 This is where a write can fail; applying a txn cannot. Requests are validated against the tree as it will be once all
 earlier proposals are applied. The checks run in ZooKeeper's order, because the client sees the first failure. Each
 method either raises a RequestError with the error code, or returns the txn and records its effect in `outstanding`.
+Start with `set_data`, the simplest write.
 
 ClickHouse Keeper's writes are checked in Keeper's order, and become the same txns as ZooKeeper's. One that changes
 nothing becomes an empty multi, like a multi of checks.
