@@ -11,6 +11,7 @@ from typing import Any
 from tools.harness.turns import SteppingClock
 from zkstore.common.summary import Summary
 from zkstore.consensus import membership
+from zkstore.consensus.state import LearnerStatus
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree
@@ -30,9 +31,7 @@ from zkstore.server.stats import (
     EnsembleStats,
     ExpiryBucket,
     LastSnapshot,
-    LearnerStats,
     Overview,
-    QuotaStats,
     SessionStats,
     WatchTotals,
 )
@@ -127,9 +126,6 @@ class RecordedServer:
     def history(self) -> HistoryExtent:
         return HistoryExtent(4_096, 1 << 30, 0, None)
 
-    def quotas(self) -> Mapping[str, QuotaStats]:
-        return {"secret": QuotaStats(1, -1, 1, -1)}
-
     def connections(self) -> Iterable[ConnectionStats]:
         return [ASKING, FIRST_CLIENT, SECOND_CLIENT]
 
@@ -205,7 +201,7 @@ class MemberOfThree(EmptyServer):
     def __init__(self, server_id: int, mode: str, leader_id: int = 2) -> None:
         super().__init__(settings=Config(data_dir=Path("/srv/data"), ensemble=EnsembleConfig(server_id, MEMBERS)))
         self.server_id, self.mode, self.leader_id = server_id, mode, leader_id
-        self.learners: tuple[LearnerStats, ...] = ()
+        self.learners: tuple[LearnerStatus, ...] = ()
         self.members = MEMBERS
 
     def overview(self) -> Overview:

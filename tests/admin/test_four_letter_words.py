@@ -14,7 +14,8 @@ from tests.admin.route_calls import ask as http_ask
 from zkstore.admin import java_format
 from zkstore.admin.four_letter_words import WORDS, FourLetterWords
 from zkstore.consensus import membership
-from zkstore.server.stats import ExpiryBucket, LearnerStats
+from zkstore.consensus.state import LearnerStatus
+from zkstore.server.stats import ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
@@ -343,10 +344,10 @@ def test_sessions_that_only_one_server_knows_are_dumped_before_the_others() -> N
 def test_a_leader_counts_its_learners() -> None:
     view = MemberOfThree(2, "leader")
     view.learners = (
-        LearnerStats(1, is_voter=True, is_in_step=True, acked_zxid=0x10000000E, silent_ms=0),
-        LearnerStats(3, is_voter=False, is_in_step=True, acked_zxid=0x100000010, silent_ms=0),
-        LearnerStats(7, is_voter=False, is_in_step=True, acked_zxid=0x100000011, silent_ms=0),
-        LearnerStats(8, is_voter=False, is_in_step=False, acked_zxid=0x3F, silent_ms=0),
+        LearnerStatus(1, 0, votes=True, is_up_to_date=True, acked_zxid=0x10000000E, silent_ms=0),
+        LearnerStatus(3, 0, votes=False, is_up_to_date=True, acked_zxid=0x100000010, silent_ms=0),
+        LearnerStatus(7, 0, votes=False, is_up_to_date=True, acked_zxid=0x100000011, silent_ms=0),
+        LearnerStatus(8, 0, votes=False, is_up_to_date=False, acked_zxid=0x3F, silent_ms=0),
     )
 
     stats = mntr(view)

@@ -20,10 +20,9 @@ from zkstore.model.sessions import tombstone_of
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.host.role_metrics import RoleMetrics
-from zkstore.server.metrics.metric import GAUGE, Scrape
+from zkstore.server.metrics.metric import GAUGE, QuotaStats, Scrape, quotas_in_use
 from zkstore.server.metrics.reading import for_web_ui, measured
-from zkstore.server.stats import QuotaStats
-from zkstore.server.view import ServerView, quotas_in_use
+from zkstore.server.view import ServerView
 
 
 @pytest.fixture
@@ -199,7 +198,7 @@ def test_a_leader_knows_its_learners_and_they_know_their_leader() -> None:
     stats = view_of(ensemble, leader).ensemble()
     assert stats is not None
     assert (stats.server_id, stats.leader_id, stats.epoch) == (leader, leader, 1)
-    assert sorted((each.server_id, each.is_voter, each.is_in_step) for each in stats.learners) == sorted(
+    assert sorted((each.server_id, each.votes, each.is_up_to_date) for each in stats.learners) == sorted(
         (server_id, server_id != 4, True) for server_id in {1, 2, 3, 4} - {leader}
     )
     assert {each.acked_zxid for each in stats.learners} == {stats.logged_zxid}

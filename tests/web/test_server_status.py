@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from tests.admin.recorded_server import MemberOfThree
 from zkstore.consensus.membership import PeerAddress
+from zkstore.consensus.state import LearnerStatus
 from zkstore.server.config import observed_ensemble
 from zkstore.server.config.observed_ensemble import ObservedVoter
-from zkstore.server.stats import LearnerStats
 from zkstore.web.server_status import _members
 
 
 def test_a_learner_that_has_acknowledged_nothing_of_this_epoch_lags_by_what_is_in_it() -> None:
     server = MemberOfThree(2, "leader")
-    server.learners = (LearnerStats(1, True, False, 0x5, 10), LearnerStats(3, False, True, 0x10000000F, 10))
+    server.learners = (LearnerStatus(1, 0, True, False, 0x5, 10), LearnerStatus(3, 0, False, True, 0x10000000F, 10))
 
     found = _members(server.ensemble())
 

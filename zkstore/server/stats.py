@@ -9,6 +9,7 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from zkstore.consensus.membership import Membership
+from zkstore.consensus.state import LearnerStatus
 from zkstore.model import zxid as zxids
 
 
@@ -96,16 +97,6 @@ class WatchTotals(NamedTuple):
     watches: int
 
 
-class LearnerStats(NamedTuple):
-    """A leader's stats for one learner."""
-
-    server_id: int
-    is_voter: bool
-    is_in_step: bool
-    acked_zxid: int
-    silent_ms: int
-
-
 class EnsembleStats(NamedTuple):
     """The ensemble's state as seen by one serving member.
 
@@ -124,25 +115,25 @@ class EnsembleStats(NamedTuple):
     logged_zxid: int
     pending_syncs: int
     proposal_bytes: tuple[int, int, int]
-    learners: tuple[LearnerStats, ...]
+    learners: tuple[LearnerStatus, ...]
     members: Membership
 
     @property
     def synced_followers(self) -> int:
         """The number of voting learners that are in sync."""
-        return sum(learner.is_in_step and learner.is_voter for learner in self.learners)
+        return sum(learner.is_up_to_date and learner.votes for learner in self.learners)
 
     @property
     def synced_observers(self) -> int:
         """The number of configured observers that are in sync."""
-        return sum(learner.is_in_step and learner.server_id in self.members.observers for learner in self.learners)
+        return sum(learner.is_up_to_date and learner.server_id in self.members.observers for learner in self.learners)
 
     @property
     def synced_non_voting_followers(self) -> int:
         """The number of other learners that are in sync. A reconfig has yet to make them voters."""
-        return sum(learner.is_in_step for learner in self.learners) - self.synced_followers - self.synced_observers
+        return sum(learner.is_up_to_date for learner in self.learners) - self.synced_followers - self.synced_observers
 
-    def lag_of(self, learner: LearnerStats) -> int:
+    def lag_of(self, learner: LearnerStatus) -> int:
         """Return how many txns of this epoch a learner has not acknowledged.
 
         Txns of earlier epochs are left out, because zxids do not reveal how many there were.
@@ -156,15 +147,6 @@ class DirectorySizes(NamedTuple):
 
     data_bytes: int
     log_bytes: int
-
-
-class QuotaStats(NamedTuple):
-    """Quota usage and limits at and below one top-level znode. -1 means no limit."""
-
-    znodes: int
-    znodes_max: int
-    bytes: int
-    bytes_max: int
 
 
 class LastSnapshot(NamedTuple):

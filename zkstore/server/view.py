@@ -9,15 +9,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import partial
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from zkstore.common.background import DiskGauge
 from zkstore.common.summary import Summary
-from zkstore.model import quotas
 from zkstore.model.acl import Acl
 from zkstore.model.sessions import SessionTracker, without_tombstones
-from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import ClientSocket
 from zkstore.protocol.opcodes import ABBREVIATIONS
@@ -40,9 +37,7 @@ from zkstore.server.stats import (
     EnsembleStats,
     ExpiryBucket,
     LastSnapshot,
-    LearnerStats,
     Overview,
-    QuotaStats,
     SessionStats,
     WatchTotals,
 )
@@ -50,8 +45,6 @@ from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
 
 if TYPE_CHECKING:
     from zkstore.net.peers.queries import PeerQueries
-
-_QUOTAS_MAX: Final = 1000
 
 
 class ServerView:
@@ -129,10 +122,6 @@ class ServerView:
         """Return what this server knows about its health."""
         return self.own_facts.read(self._mode() if self.is_serving() else "looking")
 
-    def records(self) -> Mapping[bytes, bytes]:
-        """Return the live mapping from path to znode record."""
-        return self._replica.tree.records
-
     def acls(self) -> Iterable[tuple[bytes, tuple[Acl, ...]]]:
         """Return the path and ACL of each znode whose ACL may not be the open one. Any thread may iterate."""
         return ((path, extras.acl) for path, extras in self._replica.tree.special.copy().items())
@@ -165,31 +154,22 @@ class ServerView:
         """Return the ensemble's stats, or None if this server is standalone or has no leader."""
         if self._config.ensemble is None or self.is_read_only() or not self.is_serving():
             return None
-        peer = self.member.peer
-        assert peer.state.leader_id is not None, "a serving member has a leader"
+        state = self.member.peer.state
+        assert state.leader_id is not None, "a serving member has a leader"
         return EnsembleStats(
             server_id=self._config.ensemble.server_id,
-            epoch=peer.state.epoch,
-            leader_id=peer.state.leader_id,
-            logged_zxid=peer.state.logged_zxid,
+            epoch=state.epoch,
+            leader_id=state.leader_id,
+            logged_zxid=state.logged_zxid,
             pending_syncs=len(self._replica.syncs.waiting),
             proposal_bytes=(-1, -1, -1) if self.role_metrics is None else self.role_metrics.proposal_bytes,
-            learners=tuple(
-                LearnerStats(
-                    learner.server_id, learner.votes, learner.is_up_to_date, learner.acked_zxid, learner.silent_ms
-                )
-                for learner in peer.state.learners()
-            ),
+            learners=tuple(state.learners()),
             members=self.member.members,
         )
 
     def history(self) -> HistoryExtent:
         """Return how far back the history goes, and the disk space that it uses."""
         return self._history.read()
-
-    def quotas(self) -> Mapping[str, QuotaStats]:
-        """See `quotas_in_use`."""
-        return quotas_in_use(self._replica.tree)
 
     def connections(self) -> Iterable[ConnectionStats]:
         """Return the stats of every client connection. Each is read when the iteration reaches it."""
@@ -264,16 +244,9 @@ class ServerView:
         self.traffic.reset()
         self._replica.load.namespaces.reset()
         self.transfers.clear()
-        for summary in (
-            self.stalls_ms,
-            self.fsync_ms,
-            self.checkpoints_ms,
-            self.recovery_ms,
-            self.recovered_txns,
-            self.restore_ms,
-            *(learner.acks_ms for learner in self.member.peer.state.learners() if learner.acks_ms),
-        ):
-            summary.reset()
+        for each in (*vars(self).values(), *(learner.acks_ms for learner in self.member.peer.state.learners())):
+            if isinstance(each, Summary):
+                each.reset()
         self._replica.stats.sent = -sum(connection.stats.sent for connection in self._replica.connections)
         if self.role_metrics is not None:
             self.role_metrics.reset()
@@ -322,24 +295,3 @@ def _session(connection: ClientConnection) -> SessionStats:
         latency_avg_ms=round(connection.stats.latency_total_ms / reply_count, 4),
         latency_max_ms=connection.stats.latency_max_ms,
     )
-
-
-def quotas_in_use(tree: Tree) -> dict[str, QuotaStats]:
-    """Return limits and usage by top-level znode, summed over all quotas at and below it."""
-    by_name: dict[str, QuotaStats] = {}
-    for path in islice(tree.quotas, _QUOTAS_MAX):
-        name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
-        most, used = quotas.limits(tree, path), quotas.usage(tree, path) or quotas.Quota()
-        stats = (
-            used.znodes,
-            most.znodes if most.znodes_hard < 0 else most.znodes_hard,
-            used.data_bytes,
-            most.data_bytes if most.data_bytes_hard < 0 else most.data_bytes_hard,
-        )
-        by_name[name] = QuotaStats(*map(_add_quotas, stats, by_name.get(name, (-1,) * len(stats))))
-    return by_name
-
-
-def _add_quotas(number: int, other: int) -> int:
-    """Add two quota values, where a negative value means "none"."""
-    return max(number, 0) + max(other, 0) if number >= 0 or other >= 0 else -1

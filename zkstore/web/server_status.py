@@ -77,7 +77,9 @@ def _members(ensemble: EnsembleStats, *, is_apaches: bool = False) -> list[dict[
                 "is_this": is_this,
                 "role": "leader" if is_leader else "observer" if not member.is_voter else "follower",
                 "lag": None if learner is None else ensemble.lag_of(learner),
-                "is_in_step": is_leader or is_this or (learner is not None and learner.is_in_step if leads else None),
+                "is_in_step": is_leader
+                or is_this
+                or (learner is not None and learner.is_up_to_date if leads else None),
                 "silent_ms": None if learner is None else learner.silent_ms,
             }
         )

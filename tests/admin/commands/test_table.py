@@ -12,7 +12,8 @@ import pytest
 from tests.admin.recorded_server import EXPIRY_MS, FIRST, FIRST_CLIENT, SECOND, MemberOfThree, RecordedServer
 from tests.admin.route_calls import ask
 from zkstore.admin.commands.table import COMMANDS
-from zkstore.server.stats import ConnectionStats, LastSnapshot, LearnerStats
+from zkstore.consensus.state import LearnerStatus
+from zkstore.server.stats import ConnectionStats, LastSnapshot
 from zkstore.version import ZOOKEEPER_VERSION
 
 CONNECTION = {
@@ -178,7 +179,7 @@ def test_paths_stay_text() -> None:
 
 def test_a_leader_reports_its_learners() -> None:
     leader = MemberOfThree(1, "leader", leader_id=1)
-    leader.learners = (LearnerStats(2, True, True, 9, 0), LearnerStats(3, False, True, 8, 0))
+    leader.learners = (LearnerStatus(2, 0, True, True, 9, 0), LearnerStatus(3, 0, False, True, 8, 0))
     assert ask(leader, "/lead").fields.items() >= {"is_leader": True, "leader_id": 1, "leader_ip": "127.0.0.1"}.items()
     observers = ask(leader, "/obsr").fields
     assert observers["synced_observers"] == 1

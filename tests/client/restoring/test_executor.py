@@ -65,13 +65,13 @@ def seen(live: LiveWebUi, top: str) -> dict[bytes, object]:
     """Return the data, ACL and next sequence number of every znode."""
     return {
         path[len(top) :]: (records_.data_of(record), acl_of(record), records_.children_ever(record))
-        for path, record in live.view.records().items()
+        for path, record in live.view.member.replica.tree.records.items()
         if (path + b"/").startswith(top.encode() + b"/")
     }
 
 
 async def delete_all(live: LiveWebUi) -> None:
-    paths = sorted(path.decode() for path in live.view.records() if (path + b"/").startswith(b"/t/"))
+    paths = sorted(path.decode() for path in live.view.member.replica.tree.records if (path + b"/").startswith(b"/t/"))
     for path in paths:
         await live.client.set_acl(path, acls.OPEN_ACL)
     for path in reversed(paths):
@@ -266,7 +266,9 @@ async def test_another_users_znode_is_opened_only_to_the_writer(user: bytes | No
             await live.client.add_auth("digest", user)
         meanwhile = []
         plan = new(a=znode(theirs), a_b=znode(theirs))
-        await executor.execute(live.client, plan, lambda _: meanwhile.append(acl_of(live.view.records()[b"/a"])))
+        await executor.execute(
+            live.client, plan, lambda _: meanwhile.append(acl_of(live.view.member.replica.tree.records[b"/a"]))
+        )
         writer = ("digest", acls.digest_id(user)) if user else ("ip", "127.0.0.1")
         assert meanwhile == [(*theirs, Acl(planner.OPENING_PERMS, *writer))]
         assert seen(live, "/a") == {b"": (b"", theirs, 1), b"/b": (b"", theirs, 0)}

@@ -6,8 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zkstore.consensus.membership import ServerLine, host_and_port
+from zkstore.consensus.state import LearnerStatus
 from zkstore.model import zxid as zxids
-from zkstore.server.stats import EnsembleStats, LearnerStats
+from zkstore.server.stats import EnsembleStats
 from zkstore.server.view import ServerView
 
 _ANY: Final = "0.0.0.0"
@@ -39,7 +40,7 @@ def observers(view: ServerView, _: object) -> Mapping[str, object]:
     """Return this server's non-voting learners that are in sync."""
     ensemble = view.ensemble()
     observing = (
-        [] if ensemble is None else [each for each in ensemble.learners if each.is_in_step and not each.is_voter]
+        [] if ensemble is None else [each for each in ensemble.learners if each.is_up_to_date and not each.votes]
     )
     return {
         "synced_observers": len(observing),
@@ -47,7 +48,7 @@ def observers(view: ServerView, _: object) -> Mapping[str, object]:
     }
 
 
-def _observer(ensemble: EnsembleStats, learner: LearnerStats) -> Mapping[str, object]:
+def _observer(ensemble: EnsembleStats, learner: LearnerStatus) -> Mapping[str, object]:
     """Describe one observer. Each learner reads the log at its own pace, so the queue sizes are always 0."""
     member = ensemble.members.by_id.get(learner.server_id)
     return {

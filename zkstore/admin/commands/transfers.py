@@ -280,7 +280,7 @@ class RestoreCommand:
             try:
                 await _receive(request, temp_path)
                 wanted = await trio.to_thread.run_sync(_read, temp_path)
-                now = dict(self._view.records().items())
+                now = dict(self._view.member.replica.tree.records.items())
                 await _require_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
                 plan = await trio.to_thread.run_sync(_plan, now, wanted)
                 executor.check_request_sizes(plan, config.frame_bytes_max)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cached_property
+from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.common.summary import Summary
+from zkstore.model import quotas
+from zkstore.model.tree import Tree
 from zkstore.server.health.facts import Facts
 from zkstore.server.health.judgement import Health, judge
-from zkstore.server.stats import EnsembleStats, QuotaStats
+from zkstore.server.stats import EnsembleStats
 from zkstore.server.view import ServerView
 from zkstore.storage.directory import BROKEN_PREFIX
 from zkstore.storage.store import HistoryExtent
@@ -18,6 +21,8 @@ GAUGE: Final = "gauge"
 COUNTER: Final = "counter"
 SUMMARY: Final = "summary"
 
+_QUOTAS_MAX: Final = 1000
+
 
 class Scrape:
     """A server's state at one point in time, in any role. Values that several metrics need are computed once.
@@ -25,6 +30,7 @@ class Scrape:
     The counters keep changing, so read a scrape in the same loop iteration that created it.
 
     Attributes:
+        consensus, replica, requests, tree, traffic: the live objects, so that a row can read any of their fields.
         roles: None on a standalone server.
         ensemble: None on a standalone server, and on a member without a leader.
         leads: whether this server orders writes, as a leader or a standalone server.
@@ -38,6 +44,7 @@ class Scrape:
         self.roles = view.role_metrics
         self.traffic = view.traffic
         self.member = view.member
+        self.consensus = view.member.peer.state
         self.replica = replica = view.member.replica
         self.tree = replica.tree
         self.requests = replica.stats
@@ -69,8 +76,8 @@ class Scrape:
 
     @cached_property
     def quotas(self) -> Mapping[str, QuotaStats]:
-        """See `ServerView.quotas`."""
-        return self.view.quotas()
+        """See `quotas_in_use`."""
+        return quotas_in_use(self.tree)
 
     @cached_property
     def operation_counts(self) -> Mapping[int, int]:
@@ -138,3 +145,33 @@ def zero(_: Scrape) -> Value:
 def empty_summary(_: Scrape) -> Value:
     """Return an empty summary, for a metric that has nothing to measure."""
     return Summary()
+
+
+class QuotaStats(NamedTuple):
+    """Quota usage and limits at and below one top-level znode. -1 means no limit."""
+
+    znodes: int
+    znodes_max: int
+    bytes: int
+    bytes_max: int
+
+
+def quotas_in_use(tree: Tree) -> dict[str, QuotaStats]:
+    """Return limits and usage by top-level znode, summed over all quotas at and below it."""
+    by_name: dict[str, QuotaStats] = {}
+    for path in islice(tree.quotas, _QUOTAS_MAX):
+        name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
+        most, used = quotas.limits(tree, path), quotas.usage(tree, path) or quotas.Quota()
+        stats = (
+            used.znodes,
+            most.znodes if most.znodes_hard < 0 else most.znodes_hard,
+            used.data_bytes,
+            most.data_bytes if most.data_bytes_hard < 0 else most.data_bytes_hard,
+        )
+        by_name[name] = QuotaStats(*map(_add_quotas, stats, by_name.get(name, (-1,) * len(stats))))
+    return by_name
+
+
+def _add_quotas(number: int, other: int) -> int:
+    """Add two quota values, where a negative value means "none"."""
+    return max(number, 0) + max(other, 0) if number >= 0 or other >= 0 else -1

@@ -108,9 +108,7 @@ def _joins(role: str) -> Source:
 
 
 def _acks(server: Scrape) -> Mapping[str, Value]:
-    return {
-        str(learner.server_id): learner.acks_ms for learner in server.member.peer.state.learners() if learner.acks_ms
-    }
+    return {str(learner.server_id): learner.acks_ms for learner in server.consensus.learners() if learner.acks_ms}
 
 
 def _lags(server: Scrape) -> Mapping[str, Value]:
@@ -197,13 +195,13 @@ _OWN: Final = (
     Metric("zkstore_fsync_seconds", SUMMARY, "time to write and fsync a group of writes",
            lambda server: server.view.fsync_ms, divisor=1000),
     Metric("zkstore_disk_wait_seconds", GAUGE, "how long the log's disk has been busy without finishing a write",
-           lambda server: server.member.peer.state.disk_wait_ms / 1000),
+           lambda server: server.consensus.disk_wait_ms / 1000),
     Metric("zkstore_disk_free_bytes", GAUGE, "free space on the disk of dataDir (data), and of a dataLogDir (log)",
            lambda server: {name: each.free_bytes for name, each in _disks(server).items()}, label="disk"),
     Metric("zkstore_disk_size_bytes", GAUGE, "the size of that disk",
            lambda server: {name: each.total_bytes for name, each in _disks(server).items()}, label="disk"),
     Metric("zkstore_slow_disk_handovers_total", COUNTER, "leaderships that this server gave up because of its disk",
-           lambda server: server.member.peer.state.slow_disk_handovers),
+           lambda server: server.consensus.slow_disk_handovers),
     Metric("zkstore_group_txns", SUMMARY, "txns per group commit",
            lambda server: server.requests.segment_txns),
     Metric("zkstore_ensemble_version", GAUGE, "the protocol version between servers; see zkstore manual upgrade",
@@ -552,9 +550,9 @@ MNTR_LINES: Final = (
     _line(11, "leader_id", lambda server: server.ensemble and server.ensemble.leader_id),
     _line(17, "learner_lag", _lags),
     _line(18, "ensemble_version", lambda server: server.member.members.ensemble_version),
-    _line(19, "version_least", lambda server: server.member.peer.state.settings.ability.versions.least),
-    _line(20, "version_most", lambda server: server.member.peer.state.settings.ability.versions.most),
-    _line(21, "version_held", lambda server: int(server.member.peer.state.settings.ability.holds)),
+    _line(19, "version_least", lambda server: server.consensus.settings.ability.versions.least),
+    _line(20, "version_most", lambda server: server.consensus.settings.ability.versions.most),
+    _line(21, "version_held", lambda server: int(server.consensus.settings.ability.holds)),
     _line(22, "downgrade_ordered", lambda server: int(downgrade_request.ORDER in server.tree.records)),
     _line(23, "can_go_back", _can_go_back),
     _line(39, "old_servers_running", lambda server: server.requests.old_servers or None),
