@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from zkstore.common.background import DiskGauge
@@ -29,7 +29,6 @@ from zkstore.server.health.warnings import Warnings
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.peers import MODES
 from zkstore.server.host.role_metrics import RoleMetrics
-from zkstore.server.rebalancing import Rebalancing
 from zkstore.server.stats import (
     TRACE_MASK,
     ConnectionStats,
@@ -45,6 +44,7 @@ from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
 
 if TYPE_CHECKING:
     from zkstore.net.peers.queries import PeerQueries
+    from zkstore.server.rebalancing import Rebalancing
 
 
 class ServerView:
@@ -90,7 +90,6 @@ class ServerView:
         self.events = Events()
         self.queries: PeerQueries | None = None
         self.reporters: dict[str, Callable[..., Awaitable[dict[str, Any]]]] = {}
-        self.rebalancing = Rebalancing(replica)
         self.started_ms = replica.now_ms
         self.trace_mask = TRACE_MASK
         self.is_recovering = False
@@ -101,6 +100,13 @@ class ServerView:
         self.restore_ms = Summary()
         self.warnings = Warnings(replica, self.config)
         self.own_facts = OwnFacts(member, self.config, self.warnings)
+
+    @cached_property
+    def rebalancing(self) -> Rebalancing:
+        """Moves clients to other servers. Only commands over HTTP need it."""
+        from zkstore.server.rebalancing import Rebalancing
+
+        return Rebalancing(self._replica)
 
     def config(self) -> Config:
         """Return the server's configuration, with the ports that it actually listens on."""

@@ -56,8 +56,7 @@ from zkstore.net.clients.timeouts import DRAIN_MS, Timeouts
 from zkstore.net.clients.traffic import Traffic
 from zkstore.net.listeners import Encryption, Listener
 from zkstore.net.local_sockets import is_loopback
-from zkstore.net.tls.channel import TLS_FIRST_BYTE
-from zkstore.net.tls.revocations import REVOKED, Revocations
+from zkstore.net.tls.channel import REVOKED, TLS_FIRST_BYTE
 from zkstore.replica.client_log import name_of
 from zkstore.replica.clients import pending_connections
 from zkstore.replica.clients.authentication import add_identities
@@ -69,6 +68,7 @@ from zkstore.replica.waiting import ConnectionState, Hold
 
 if TYPE_CHECKING:
     from zkstore.net.tls.certificates import Certificates
+    from zkstore.net.tls.revocations import Revocations
 
 logger = logging.getLogger(__name__)
 

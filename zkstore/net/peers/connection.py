@@ -25,8 +25,8 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.peers.frames import Frame, FrameReader, split, urgent_frame
 from zkstore.net.peers.handshake import IncomingHandshake, OutgoingHandshake
 from zkstore.net.peers.tls import CertificateNames, PeerTls
-from zkstore.net.tls.channel import TLS_FIRST_BYTE
-from zkstore.net.tls.revocations import REVOKED, Revocations
+from zkstore.net.tls.channel import REVOKED, TLS_FIRST_BYTE
+from zkstore.net.tls.revocations import Revocations
 from zkstore.protocol import message_codec
 from zkstore.protocol.messages import COMMIT, Commit, LinkMessage, Ping, Pong
 

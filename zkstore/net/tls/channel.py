@@ -13,6 +13,9 @@ from typing import ClassVar, Final
 from zkstore.errors import ProtocolError
 from zkstore.native import compiled, i64, use_compiled
 
+REVOKED: Final = "TLS: its certificate was revoked"
+"""Why such a connection is closed."""
+
 TLS_FIRST_BYTE: Final = 0x16
 """The first byte of a TLS connection. In the ZooKeeper protocol, it would start a frame of 369 MB."""
 

@@ -10,8 +10,6 @@ from typing import Final
 from zkstore.net.tls.expiry import Expiry
 from zkstore.net.tls.pem import Block
 
-REVOKED: Final = "TLS: its certificate was revoked"
-"""Why such a connection is closed."""
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
 
 
