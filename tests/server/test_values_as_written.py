@@ -15,6 +15,7 @@ from zkstore.server.config import value_parsers
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
 from zkstore.server.config.value_cleanup import QUOTES, clean_value, split_words, strip_invisible
+from zkstore.settings import plain
 
 pytestmark = pytest.mark.thorough
 
@@ -51,10 +52,10 @@ def test_invisible_characters_at_the_ends_are_not_part_of_a_value(value: str, in
 def test_variables_hold_items_with_blanks_between_and_quotes_round_any_part(
     items: list[tuple[str, str]], between: str
 ) -> None:
-    plain = [f"{key}={value}" for key, value in items]
-    assert split_words(between.join(f'"{item}"' for item in plain)) == plain
-    assert split_words(between.join(f"{key}='{value}'" for key, value in items)) == plain
-    without_blanks = [item for item in plain if " " not in item]
+    bare = [f"{key}={value}" for key, value in items]
+    assert split_words(between.join(f'"{item}"' for item in bare)) == plain
+    assert split_words(between.join(f"{key}='{value}'" for key, value in items)) == bare
+    without_blanks = [item for item in bare if " " not in item]
     assert split_words(f'"{between.join(without_blanks)}"') == without_blanks
 
 
@@ -180,7 +181,7 @@ def test_a_number_that_means_no_limit_is_not_taken_as_the_smallest_limit(tmp_pat
 @settings(deadline=None)
 @given(st.integers(1, 2**31 - 1))
 def test_numbers_are_read_as_java_reads_them(number: int) -> None:
-    read = value_parsers.whole_number(1)
+    read = plain.whole_number(1)
     arabic = str(number).translate({48 + digit: 0x660 + digit for digit in range(10)})
     assert read(f"+{number}") == read(f"{number:012}") == read(hex(number)) == read(arabic) == number
 
@@ -189,7 +190,7 @@ def test_numbers_are_read_as_java_reads_them(number: int) -> None:
 @given(st.floats(0, 1))
 def test_a_ratio_is_read_in_every_notation(value: float) -> None:
     for text in (repr(value), f"{value}d", f"+{value}", f"{value:e}"):
-        assert value_parsers.ratio(text) == pytest.approx(value)
+        assert plain.ratio(text) == pytest.approx(value)
 
 
 @settings(deadline=None)

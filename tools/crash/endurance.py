@@ -30,7 +30,7 @@ from tools.harness import load
 from tools.harness.load_requests import create_request, delete_request, set_request
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import RunningServer, ServerUnderTestError, scratch
-from zkstore.server.config.value_parsers import byte_count
+from zkstore.settings.plain import byte_count
 from zkstore.storage.durable_files import disk_usage_bytes
 
 _ROOT: Final = b"/endurance"

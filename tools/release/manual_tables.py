@@ -22,10 +22,10 @@ from zkstore.admin.metrics import FILES
 from zkstore.cli.main import BY_TASK
 from zkstore.manual.differences import CONFIGURATION, DIFFERENCES, KnownDifference
 from zkstore.server.config import settings
-from zkstore.server.config.declaration import Setting
 from zkstore.server.config.unsupported_settings import UNSUPPORTED, UNSUPPORTED_ON_MEMBERS, Handling, Unsupported
 from zkstore.server.metrics.metric import Metric
 from zkstore.server.metrics.table import SECTIONS
+from zkstore.settings.declaration import Setting
 
 _GENERATED: Final = re.compile(r"^(<!-- generated: ([^\n]+) -->)$.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
 _MARKUP: Final = re.compile(r"`[^`]*`|[^\s`]*[*<\[][^\s`]*(?<![.,;:])")

@@ -15,7 +15,7 @@ from zkstore.provisioning.changes import Changes
 from zkstore.provisioning.inventory import Inventory
 from zkstore.provisioning.server_files import DEPLOYER, EMPTY_LIST, INSTALLER, LISTS
 from zkstore.provisioning.wheels import WHEELS
-from zkstore.server.config import value_parsers
+from zkstore.settings import plain
 
 KUBERNETES: Final = "kubernetes"
 KUBERNETES_SECRET: Final = f"{KUBERNETES}/secret.yaml"
@@ -175,7 +175,7 @@ class ServerFolders:
         present = server_files.value_in(text, where, _DIGEST)
         algorithm = server_files.value_in(text, where, "DigestAuthenticationProvider.digestAlg")
         with self._files.parsing(name, "Correct its digestAlg"):
-            algorithm = value_parsers.digest_algorithm(algorithm) if algorithm else DIGEST_ALGORITHM
+            algorithm = plain.digest_algorithm(algorithm) if algorithm else DIGEST_ALGORITHM
         digest = digest_id(self._keys.credential.encode(), algorithm)
         if keys.LOGIN in self._files.pending:
             kept = text.replace(present, digest) if present else text

@@ -10,8 +10,8 @@ from zkstore import limits
 from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
-from zkstore.protocol.keeper import Feature
 from zkstore.replica.sasl import SaslSettings
+from zkstore.settings.core import CoreSettings
 
 OWN_WRITE_RETRY_MS: Final = 5_000
 """The pause before a server repeats a write of its own. Without it, every tick would fail on a full disk, and log."""
@@ -54,11 +54,8 @@ class SliceLimits:
 
 
 @dataclass(frozen=True, slots=True)
-class ReplicaSettings:
-    """The settings of the state machine. Each part receives all of them.
-
-    A server fills each field from the field of its `Config` that has the same name, and that also describes it.
-    Only the other fields are described here.
+class ReplicaSettings(CoreSettings):
+    """The operator's settings, plus what a server derives from its other settings. Each part receives all of them.
 
     Attributes:
         acl_schemes: the schemes that ACLs may use besides `world` and `auth`. Without `digest`, digest logins fail.
@@ -75,59 +72,18 @@ class ReplicaSettings:
     """
 
     server_id: int = 1
-    tick_ms: int = limits.TICK_MS
-    session_timeout_ms_min: int = limits.TICK_MS * limits.SESSION_TIMEOUT_TICKS_MIN
-    session_timeout_ms_max: int = limits.TICK_MS * limits.SESSION_TIMEOUT_TICKS_MAX
-    frame_bytes_max: int = limits.FRAME_BYTES_MAX
-    outstanding_requests_max: int = limits.OUTSTANDING_REQUESTS_MAX
-    super_digest: str | None = None
-    digest_algorithm: str = acls.DIGEST_ALGORITHM
-    x509_super_user: str | None = None
     acl_schemes: frozenset[str] = acls.DEFAULT_SCHEMES
-    ensemble_names: frozenset[str] = frozenset()  # If it is empty, any name matches.
     required_schemes: frozenset[str] = frozenset()
     sasl: SaslSettings | None = None
-    sasl_any_user: str | None = None
-    skip_acl: bool = False
     is_owner: Callable[[Iterable[str], str], bool] | None = None
-    close_root: bool = False  # It applies only to znodes whose ACL has never been set.
-    inherit_acl: bool = False
-    extended_types: bool = True
-    enforce_quota: bool = False
-    keeper_features_off: frozenset[Feature] = frozenset()
-    availability_zone: str | None = None
-    reconfig_enabled: bool = False
     standalone_enabled: bool = True
-    checks_acl_early: bool = False
-    read_only_mode: bool = False
-    local_sessions: bool = False
-    local_sessions_upgrading: bool = False
     go_over_ms: int = field(default_factory=lambda: limits.VERSION_SWITCH_DELAY_MS)
     given_up_zxids: tuple[int, int] = (0, 0)
-    container_check_ms: int = limits.CONTAINER_CHECK_MS
-    container_unused_ms: int = limits.CONTAINER_UNUSED_MS
-    container_reaps: int = limits.CONTAINER_REAPS_PER_MINUTE
-    throttle_tokens: int = 0
-    throttle_fill_ms: int = 1
-    throttle_fill_count: int = 1
-    throttle_freeze_ms: int | None = None
-    throttle_drop_increase: float = 0.02
-    throttle_drop_decrease: float = 0.002
-    throttle_decrease_ratio: float = 0.0
-    throttle_weighs: bool = False
-    throttle_new_weight: int = 3
-    throttle_renewed_weight: int = 2
-    throttle_local_weight: int = 1
     chance: Callable[[], float] = lambda: 1.0
-    requests_max: int = 0
-    request_wait_ms_max: int = 0
-    drop_stale_requests: bool = True
-    check_request_age: bool = False
     turn_ns: int = limits.TURN_NS
     window_ns: int = limits.WINDOW_NS
     output_bytes_max: int = limits.OUTPUT_BYTES_MAX
     deferred_bytes_max: int = limits.DEFERRED_BYTES_MAX
-    close_session_ephemerals_max: int = limits.CLOSE_SESSION_PATHS_MAX
     closing_batch_paths: int = limits.CLOSING_BATCH_PATHS
     crowd_watchers_min: int = limits.CROWD_WATCHERS_MIN
     slices: SliceLimits = field(default_factory=SliceLimits)

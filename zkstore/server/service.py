@@ -37,7 +37,6 @@ from zkstore.server.access import owner_token
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.client_ports import move_ports, open_ports, with_committed_addresses
 from zkstore.server.config.config import Config
-from zkstore.server.config.declaration import values_for
 from zkstore.server.health import access_rules
 from zkstore.server.host import boot, crash_dump
 from zkstore.server.host.checkpoints import Checkpoints
@@ -53,6 +52,7 @@ from zkstore.server.load.load_monitor import LoadMonitor
 from zkstore.server.reports.health_word import HealthWord
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.view import ServerView
+from zkstore.settings.declaration import values_for
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store

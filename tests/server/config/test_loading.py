@@ -1,6 +1,5 @@
 """Loading a server's configuration from files, variables and flags."""
 
-import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,10 +12,11 @@ from zkstore.replica.connection_throttle import TokenBucket
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.server.access import authentication
 from zkstore.server.config.config import Config
-from zkstore.server.config.declaration import values_for
 from zkstore.server.config.loading import load
 from zkstore.server.config.settings import ENSEMBLE_FIELDS, SETTINGS
 from zkstore.server.service import replica_settings
+from zkstore.settings.core import CoreSettings
+from zkstore.settings.declaration import settings_of, values_for
 
 
 def zoo_cfg(directory: Path, *lines: str, name: str = "zoo.cfg") -> Path:
@@ -385,12 +385,9 @@ def test_by_default_nothing_is_throttled_and_sessions_have_no_weights() -> None:
     assert TokenBucket(of_replica(Config(throttle_tokens=1, throttle_freeze_ms=0))).take(0)
 
 
-def test_each_field_of_a_replica_is_a_setting_with_the_same_default_or_is_described() -> None:
-    """A misspelled field would silently keep its default."""
-    shared = values_for(ReplicaSettings, Config())
-    assert ReplicaSettings(**shared) == ReplicaSettings()
-    described = set(re.findall(r"(\w+)[,:]", ReplicaSettings.__doc__ or ""))
-    assert ReplicaSettings.__annotations__.keys() - shared.keys() - described == {"server_id", "slices"}
+def test_every_core_setting_reaches_the_replica() -> None:
+    values = {each.field: object() for each in settings_of(CoreSettings)}
+    assert values_for(ReplicaSettings, Config(**values)) == values
 
 
 def test_unsupported_settings_that_users_would_miss_get_a_warning(tmp_path: Path) -> None:

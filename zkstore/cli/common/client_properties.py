@@ -19,7 +19,8 @@ from zkstore.errors import ConfigError
 from zkstore.net.tls.key_stores import read_password
 from zkstore.server.config import properties
 from zkstore.server.config.properties import Property
-from zkstore.server.config.value_parsers import Adjusted, ciphers, tls_version, tls_versions
+from zkstore.server.config.value_parsers import ciphers, tls_version, tls_versions
+from zkstore.settings.plain import Adjusted
 
 _COMMENT: Final = re.compile(r"\s+(?:[#!]|//).*")
 _MENTIONS_TLS: Final = re.compile("ssl|tls|secure")

@@ -189,10 +189,10 @@ def non_negative(word: str) -> int:
 
 def byte_count(word: str) -> int:
     """Parse a size as a setting would have it. Raises ArgumentTypeError."""
-    from zkstore.server.config import value_parsers  # Few commands need it.
+    from zkstore.settings import plain  # Few commands need it.
 
     try:
-        return value_parsers.byte_count(word)
+        return plain.byte_count(word)
     except ValueError as error:
         raise argparse.ArgumentTypeError(f"{word!r} is no size; give {error}") from None
 

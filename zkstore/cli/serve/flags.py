@@ -10,10 +10,11 @@ from typing import Final
 from zkstore.cli.common.parsing import Parser
 from zkstore.server.access.authentication import HOW_TO_LOG_IN
 from zkstore.server.config import value_parsers
-from zkstore.server.config.declaration import Setting
 from zkstore.server.config.settings import SETTINGS
 from zkstore.server.config.sources import PREFIX
 from zkstore.server.process import UNTIL_STDIN_ENDS
+from zkstore.settings import plain
+from zkstore.settings.declaration import Setting
 
 HELP_ALL: Final = "--help-all"
 
@@ -28,15 +29,18 @@ _COMMON: Final = frozenset(
 _HEADINGS: Final = {
     "data_dir": "directories and the client port",
     "secure_client_host": "TLS with clients",
-    "listen_backlog": "connections, requests and sessions",
+    "listen_backlog": "connections",
     "checkpoint_txns": "disk, history, memory and speed",
-    "throttle_tokens": "throttling",
-    "container_check_ms": "containers, TTL znodes and quotas",
-    "reconfig_enabled": "access control",
-    "four_letter_words": "monitoring, local sessions, read-only mode, and logging",
+    "digest_enabled": "logins",
+    "four_letter_words": "monitoring and logging",
     "admin_enabled": "the HTTP port",
     "metrics_enabled": "the metrics port for Prometheus",
     "audit_enabled": "the audit log",
+    "tick_ms": "sessions and requests",
+    "throttle_tokens": "throttling",
+    "container_check_ms": "containers, TTL znodes and quotas",
+    "keeper_features_off": "ClickHouse",
+    "reconfig_enabled": "access control",
     "observe": "observing an Apache ZooKeeper ensemble",
     "my_id": "members of an ensemble",
     "quorum_tls": "TLS between servers",
@@ -48,20 +52,20 @@ _WITHOUT_FLAG: Final = "ensemble_secret"  # Every local user can read a command 
 _METAVARS: Final[dict[object, str]] = {
     value_parsers.directory: "DIR",
     value_parsers.listening_host: "ADDRESS",
-    value_parsers.ratio: "RATIO",
+    plain.ratio: "RATIO",
     value_parsers.log_level: "LEVEL",
     **dict.fromkeys((value_parsers.file, value_parsers.store, value_parsers.audit_file), "FILE"),
-    **dict.fromkeys((value_parsers.byte_count, value_parsers.frame_bytes), "SIZE"),
-    **dict.fromkeys((value_parsers.boolean, value_parsers.yes_or_no), "BOOL"),
+    **dict.fromkeys((plain.byte_count, plain.frame_bytes), "SIZE"),
+    **dict.fromkeys((plain.boolean, plain.yes_or_no), "BOOL"),
     **dict.fromkeys((value_parsers.tls_version, value_parsers.tls_versions), "VERSION"),
-    **dict.fromkeys((value_parsers.name, value_parsers.digest_algorithm), "NAME"),
-    **dict.fromkeys((value_parsers.names, value_parsers.host_names), "NAMES"),
-    **dict.fromkeys((value_parsers.words, value_parsers.auth_providers), "SCHEMES"),
+    **dict.fromkeys((plain.name, plain.digest_algorithm), "NAME"),
+    **dict.fromkeys((plain.names, value_parsers.host_names), "NAMES"),
+    **dict.fromkeys((plain.words, value_parsers.auth_providers), "SCHEMES"),
     value_parsers.four_letter_words: "WORDS",
     value_parsers.ciphers: "CIPHERS",
     value_parsers.client_auth: "MODE",
     value_parsers.peer_type: "ROLE",
-    value_parsers.super_digest: "DIGEST",
+    plain.super_digest: "DIGEST",
     value_parsers.passwords: "USERS",
     value_parsers.kerberos_rules: "RULES",
     value_parsers.url_path: "PATH",

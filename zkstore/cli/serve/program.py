@@ -29,6 +29,7 @@ from zkstore.server.health.warnings import expiry_warnings
 from zkstore.server.host import lone_start
 from zkstore.server.process import serve, stop_on_stdin_eof
 from zkstore.server.runtime import late_imports, logs, output
+from zkstore.settings import plain
 
 logger = logging.getLogger(__name__)
 
@@ -173,7 +174,7 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
             directory = value_parsers.directory(
                 flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", default_directory()))
             )
-            port = value_parsers.whole_number(1, 65535)(flags.pop("client_port", str(CLIENT_PORT)))
+            port = plain.whole_number(1, 65535)(flags.pop("client_port", str(CLIENT_PORT)))
             servers = prepare(directory, count, port, claims)
         except (ConfigError, ValueError) as error:
             reason = error if isinstance(error, ConfigError) else f"--data-dir and --client-port: give {error}"

@@ -1,6 +1,6 @@
 """Reads a server's flags, variables and files, validates them, and combines them into one `Config`.
 
-config                `Config`, whose fields declare the settings; `declaration` has the helper for that
+config                `Config`, whose fields declare the settings; it inherits some from `zkstore.settings`
 ensemble_settings     the settings of ensemble members, declared in the same way
 settings              the index of all supported settings; `value_parsers` parses their values
 unsupported_settings  ZooKeeper's other settings, and how each is handled

@@ -1,8 +1,8 @@
 """`Config`, the immutable configuration of a server. `loading.load` builds it from flags, variables and a file.
 
 To add a setting, add a field here, or to `EnsembleSettings` if it only concerns members of an ensemble. The flag, the
-variable, the help and the manual's table are all derived from the field. The packages below `server` cannot import
-`Config`. To use a setting there, give `ReplicaSettings`, `PeerSettings` or `PortSettings` a field of the same name.
+variable, the help and the manual's table are all derived from the field. A setting that the replica reads belongs in
+`CoreSettings`. `PeerSettings` and `PortSettings` get the values of the fields that have the same names.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Final
 
 from zkstore import limits
 from zkstore.model import size_warnings
-from zkstore.model.acl import DIGEST_ALGORITHM
 from zkstore.net.listeners import ClientAuth
-from zkstore.protocol.keeper import Feature
 from zkstore.server.config import value_parsers as parse
-from zkstore.server.config.declaration import setting
+from zkstore.settings import plain
+from zkstore.settings.core import CoreSettings
+from zkstore.settings.declaration import setting
 
 if TYPE_CHECKING:
     from zkstore.net.tls.certificates import TlsSettings
@@ -36,7 +36,7 @@ _ALL_TLS_VERSIONS: Final = frozenset(parse.TLS_VERSIONS.values())
 
 
 @dataclass(frozen=True, slots=True)
-class Config:
+class Config(CoreSettings):
     """The configuration of a server. The settings are in the order in which `--help-all` lists them."""
 
     # fmt: off
@@ -54,7 +54,7 @@ class Config:
     secure_client_host: str = setting("0.0.0.0", "secureClientPortAddress", parse.listening_host,
         "address to listen on for TLS clients")
     secure_client_port: int | None = setting(None, "secureClientPort", parse.port, "port for TLS clients")
-    port_unification: bool = setting(False, "client.portUnification", parse.boolean,
+    port_unification: bool = setting(False, "client.portUnification", plain.boolean,
         "accept TLS as well as plain connections at clientPort")
     tls_certificate_file: Path | None = setting(None, "ssl.keyStore.location", parse.store,
         "the server's certificate chain and private key: PEM, PKCS12 or JKS")
@@ -82,195 +82,102 @@ class Config:
     tls_ciphers: tuple[str, ...] = setting((), "ssl.ciphersuites", parse.ciphers,
         "TLS ciphers for clients, by their standard names")
 
-    # Connections, requests and sessions.
-    listen_backlog: int | None = setting(None, "clientPortListenBacklog", parse.backlog,
+    # Connections.
+    listen_backlog: int | None = setting(None, "clientPortListenBacklog", plain.backlog,
         "most connections that may wait to be accepted; by default the system's limit")
-    connections_per_address_max: int = setting(limits.CONNECTIONS_PER_ADDRESS_MAX, "maxClientCnxns", parse.limit,
+    connections_per_address_max: int = setting(limits.CONNECTIONS_PER_ADDRESS_MAX, "maxClientCnxns", plain.limit,
         "most connections from one address; 0: no limit")
-    connections_max: int = setting(0, "maxCnxns", parse.limit, "most client connections in all; 0: no limit")
+    connections_max: int = setting(0, "maxCnxns", plain.limit, "most client connections in all; 0: no limit")
     handshake_timeout_ms: int = setting(
-        limits.HANDSHAKE_TIMEOUT_MS, "nio.sessionlessCnxnTimeout", parse.whole_number(1),
+        limits.HANDSHAKE_TIMEOUT_MS, "nio.sessionlessCnxnTimeout", plain.whole_number(1),
         "ms that a new connection may take to ask for a session")
-    slow_request_ms: int = setting(100, "zkstore.slowRequestMs", parse.whole_number(0),
+    slow_request_ms: int = setting(100, "zkstore.slowRequestMs", plain.whole_number(0),
         "ms from which a request is in the slow log (`zkstore top --slow`); 0: no slow log")
-    frame_bytes_max: int = setting(limits.FRAME_BYTES_MAX, "jute.maxbuffer", parse.frame_bytes,
-        "largest request, in bytes; must be the same on all servers")
-    close_session_ephemerals_max: int = setting(
-        limits.CLOSE_SESSION_PATHS_MAX, "zkstore.closeSessionEphemeralsMax", parse.whole_number(1, 1_000_000),
-        "most ephemerals that go in one txn when their session ends; more go in several, newest first")
-    outstanding_requests_max: int = setting(
-        limits.OUTSTANDING_REQUESTS_MAX, "globalOutstandingLimit", parse.at_least(1),
-        "most writes in progress for one server's clients before further ones wait")
-    tick_ms: int = setting(limits.TICK_MS, "tickTime", parse.whole_number(1),
-        "ms of one tick, the unit of session timeouts; 3000 with a zoo.cfg that omits it")
-    session_timeout_ms_min: int = setting(
-        limits.SESSION_TIMEOUT_TICKS_MIN * limits.TICK_MS, "minSessionTimeout", parse.number_or_default(1),
-        "shortest session timeout, in ms; by default 2 ticks")
-    session_timeout_ms_max: int = setting(
-        limits.SESSION_TIMEOUT_TICKS_MAX * limits.TICK_MS, "maxSessionTimeout", parse.number_or_default(1),
-        "longest session timeout, in ms; by default 20 ticks")
 
     # Disk, history, memory and speed.
-    checkpoint_txns: int = setting(limits.CHECKPOINT_TXNS, "snapCount", parse.at_least(2),
+    checkpoint_txns: int = setting(limits.CHECKPOINT_TXNS, "snapCount", plain.at_least(2),
         "transactions between two checkpoints; up to three times as many in a large tree")
-    snapshots_kept: int = setting(3, "autopurge.snapRetainCount", parse.at_least(1),
+    snapshots_kept: int = setting(3, "autopurge.snapRetainCount", plain.at_least(1),
         "most snapshots to keep; at least 1")
-    history_bytes_max: int | None = setting(None, "zkstore.historyBytesMax", parse.byte_count,
+    history_bytes_max: int | None = setting(None, "zkstore.historyBytesMax", plain.byte_count,
         "disk space for history: the old log and its snapshots")
-    history_enabled: bool = setting(False, "zkstore.historyEnabled", parse.boolean,
+    history_enabled: bool = setting(False, "zkstore.historyEnabled", plain.boolean,
         "let clients read past states and events")
-    scrub_interval_hours: float = setting(24, "zkstore.scrubIntervalHours", parse.hours,
+    scrub_interval_hours: float = setting(24, "zkstore.scrubIntervalHours", plain.hours,
         "how often to read all files back, and repair them; 0: only for `zkstore scrub`")
-    memory_bytes_max: int | None = setting(None, "zkstore.memoryBytesMax", parse.byte_count,
+    memory_bytes_max: int | None = setting(None, "zkstore.memoryBytesMax", plain.byte_count,
         "the server's memory limit; by default the container's or the machine's")
-    compiled: bool = setting(True, "zkstore.compiled", parse.boolean,
+    compiled: bool = setting(True, "zkstore.compiled", plain.boolean,
         "use the C extension if it is built; false runs pure Python")
 
     # Warnings.
     size_warning_percent: int = setting(size_warnings.DEFAULT_PERCENT, "zkstore.sizeWarningPercent",
-        parse.whole_number(0, 100),
+        plain.whole_number(0, 100),
         "warn of a value or a list of children from this share of jute.maxbuffer on; 0: never")
-    certificate_warning_days: int = setting(21, "zkstore.certificateWarningDays", parse.whole_number(0),
+    certificate_warning_days: int = setting(21, "zkstore.certificateWarningDays", plain.whole_number(0),
         "warn this many days before a certificate expires; 0: never")
-    backup_warning_hours: float | None = setting(None, "zkstore.backupWarningHours", parse.hours,
+    backup_warning_hours: float | None = setting(None, "zkstore.backupWarningHours", plain.hours,
         "warn if no backup is this recent; 0: never; by default 48, and only after a first backup")
 
-    # Throttling.
-    throttle_tokens: int = setting(0, "connection_throttle_tokens", parse.limit,
-        "tokens of the connection throttle: how many sessions may connect in a burst; 0: no limit")
-    throttle_fill_ms: int = setting(1, "connection_throttle_fill_time", parse.at_least(1),
-        "ms between two refills of the connection throttle")
-    throttle_fill_count: int = setting(1, "connection_throttle_fill_count", parse.at_least(1),
-        "tokens that each refill adds to the connection throttle")
-    throttle_freeze_ms: int | None = setting(None, "connection_throttle_freeze_time", parse.number_or_default(0),
-        "ms between two changes of the chance that the throttle drops a connection at random; -1: no random drops")
-    throttle_drop_increase: float = setting(0.02, "connection_throttle_drop_increase", parse.ratio,
-        "how much the chance of a random drop rises while the throttle has no tokens")
-    throttle_drop_decrease: float = setting(0.002, "connection_throttle_drop_decrease", parse.ratio,
-        "how much the chance of a random drop falls while the throttle is full")
-    throttle_decrease_ratio: float = setting(0.0, "connection_throttle_decrease_ratio", parse.ratio,
-        "share of its tokens that the throttle may lack and still count as full")
-    throttle_weighs: bool = setting(False, "connection_throttle_weight_enabled", parse.boolean,
-        "let new, renewed and local sessions cost different numbers of tokens")
-    throttle_new_weight: int = setting(3, "connection_throttle_global_session_weight", parse.at_least(1),
-        "tokens that a new session costs, if the throttle uses weights")
-    throttle_renewed_weight: int = setting(2, "connection_throttle_renew_session_weight", parse.at_least(1),
-        "tokens that a reconnecting session costs, if the throttle uses weights")
-    throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", parse.at_least(1),
-        "tokens that a local session costs, if the throttle uses weights")
-    requests_max: int = setting(0, "request_throttle_max_requests", parse.limit,
-        "most writes in progress before further ones have to wait; 0: no limit")
-    request_wait_ms_max: int = setting(0, "throttled_op_wait_time", parse.limit,
-        "ms that a request may wait for admission before it is refused; 0: no limit")
-    drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", parse.boolean,
-        "close a connection whose request has gone stale while it waited for admission")
-    check_request_age: bool = setting(False, "request_stale_latency_check", parse.boolean,
-        "count a request as stale when it has waited longer than its session's timeout")
-
-    # Containers, TTL znodes and quotas.
-    container_check_ms: int = setting(
-        limits.CONTAINER_CHECK_MS, "znode.container.checkIntervalMs", parse.whole_number(1),
-        "ms between two searches for empty containers and expired TTL znodes")
-    container_reaps: int = setting(
-        limits.CONTAINER_REAPS_PER_MINUTE, "znode.container.maxPerMinute", parse.whole_number(1),
-        "most containers and TTL znodes to delete in a minute")
-    container_unused_ms: int = setting(
-        limits.CONTAINER_UNUSED_MS, "znode.container.maxNeverUsedIntervalMs", parse.whole_number(0),
-        "ms after which a container that never had a child is deleted; 0: never")
-    extended_types: bool = setting(True, "extendedTypesEnabled", parse.boolean, "allow TTL znodes")
-    enforce_quota: bool = setting(False, "enforceQuota", parse.boolean, "refuse writes beyond a hard quota")
-
-    # ClickHouse.
-    keeper_features_off: frozenset[Feature] = setting(frozenset(), "zkstore.keeperFeaturesOff", parse.keeper_features,
-        "ClickHouse Keeper's feature flags to switch off, with commas; * for all")
-    availability_zone: str | None = setting(None, "zkstore.availabilityZone", parse.name,
-        "this server's zone, for ClickHouse servers that prefer their own")
-
-    # Access control.
-    reconfig_enabled: bool = setting(False, "reconfigEnabled", parse.boolean,
-        "let clients change the ensemble's members with reconfig")
-    skip_acl: bool = setting(False, "skipACL", parse.yes_or_no, "do not check ACLs")
-    close_root: bool = setting(False, "zkstore.closeRoot", parse.boolean,
-        "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, until it gives them another ACL")
-    inherit_acl: bool = setting(False, "zkstore.inheritAcl", parse.boolean,
-        "a znode that is created with the open ACL gets its parent's; set it on all servers")
-    digest_enabled: bool = setting(True, "DigestAuthenticationProvider.enabled", parse.boolean,
+    # Logins.
+    digest_enabled: bool = setting(True, "DigestAuthenticationProvider.enabled", plain.boolean,
         "allow logins and ACLs of the scheme digest")
-    # The value is hashlib's name for the algorithm.
-    digest_algorithm: str = setting(DIGEST_ALGORITHM, "DigestAuthenticationProvider.digestAlg", parse.digest_algorithm,
-        "hash for digests, the same on all servers: SHA1 (default), SHA-256, SHA3-256 and others")
-    super_digest: str | None = setting(None, "DigestAuthenticationProvider.superDigest", parse.super_digest,
-        "digest of the user who passes every ACL; `zkstore digest super` makes it", secret=True)
-    x509_super_user: str | None = setting(None, "X509AuthenticationProvider.superUser", parse.name,
-        "subject of the certificate that passes every ACL")
     auth_providers: frozenset[str] = setting(frozenset(), "authProvider", parse.auth_providers,
         "further authentication schemes: sasl, x509, ensemble", several=True)
-    ensemble_names: frozenset[str] = setting(frozenset(), "ensembleAuthName", parse.names,
-        "names of this ensemble; with authProvider ensemble, a client that asks for another name is refused")
-    enforce_auth: bool = setting(False, "enforce.auth.enabled", parse.boolean,
+    enforce_auth: bool = setting(False, "enforce.auth.enabled", plain.boolean,
         "serve only clients that have logged in by a scheme of enforce.auth.schemes")
-    enforce_auth_schemes: frozenset[str] = setting(frozenset(), "enforce.auth.schemes", parse.words,
+    enforce_auth_schemes: frozenset[str] = setting(frozenset(), "enforce.auth.schemes", plain.words,
         "schemes that count as a login for enforce.auth.enabled")
-    require_sasl: bool = setting(False, "sessionRequireClientSASLAuth", parse.boolean,
+    require_sasl: bool = setting(False, "sessionRequireClientSASLAuth", plain.boolean,
         "serve only clients that have logged in by SASL")
     sasl_users_file: Path | None = setting(None, "java.security.auth.login.config", parse.file,
         "file of SASL users: JAAS, or lines of user = password")
-    sasl_section: str = setting("Server", "sasl.serverconfig", parse.name, "section of the JAAS file to read")
-    sasl_super_users: frozenset[str] = setting(frozenset(), "superUser", parse.names,
+    sasl_section: str = setting("Server", "sasl.serverconfig", plain.name, "section of the JAAS file to read")
+    sasl_super_users: frozenset[str] = setting(frozenset(), "superUser", plain.names,
         "SASL users who pass every ACL", several=True)
-    sasl_any_user: str | None = setting(None, "letAnySaslUserDoX", parse.name,
-        "a name that stands for every SASL user in ACLs, such as anyone for sasl:anyone:r")
     sasl_super_password: str | None = setting(None, "SASLAuthenticationProvider.superPassword", parse.password,
         "password of the SASL user named super", secret=True)
     sasl_passwords: tuple[tuple[str, str], ...] = setting((), "zkstore.saslPasswords", parse.passwords,
         "SASL users in addition to those of the file: alice=secret,bob=other", secret=True)
-    allow_sasl_failed: bool = setting(False, "allowSaslFailedClients", parse.boolean,
+    allow_sasl_failed: bool = setting(False, "allowSaslFailedClients", plain.boolean,
         "keep a client connected, without an identity, after its SASL login fails")
     kerberos_file: Path | None = setting(None, "java.security.krb5.conf", parse.file,
         "Kerberos configuration to read in place of /etc/krb5.conf")
     kerberos_rules: str = setting("DEFAULT", "security.auth_to_local", parse.kerberos_rules,
         "rules that turn Kerberos principals into user names: RULE:[1:$1](alice)s/a/b/")
-    kerberos_no_host: bool = setting(False, "kerberos.removeHostFromPrincipal", parse.boolean,
+    kerberos_no_host: bool = setting(False, "kerberos.removeHostFromPrincipal", plain.boolean,
         "drop the host from Kerberos principals before ACLs are checked")
-    kerberos_no_realm: bool = setting(False, "kerberos.removeRealmFromPrincipal", parse.boolean,
+    kerberos_no_realm: bool = setting(False, "kerberos.removeRealmFromPrincipal", plain.boolean,
         "drop the realm from Kerberos principals before ACLs are checked")
 
-    # Monitoring, local sessions, read-only mode and logging.
+    # Monitoring and logging.
     four_letter_words: frozenset[str] = setting(ALWAYS_ALLOWED_WORDS, "4lw.commands.whitelist", parse.four_letter_words,
         "four-letter words to answer, or * for all")
-    local_sessions: bool = setting(False, "localSessionsEnabled", parse.boolean,
-        "in an ensemble, keep each new session on its own server only")
-    local_sessions_upgrading: bool = setting(False, "localSessionsUpgradingEnabled", parse.boolean,
-        "make a local session global when it creates an ephemeral znode; otherwise that create fails")
-    checks_acl_early: bool = setting(False, "enableEagerACLCheck", parse.boolean,
-        "in an ensemble, check the ACL of a write before it goes to the leader")
-    read_only_mode: bool = setting(False, "readonlymode.enabled", parse.boolean,
-        "without a leader, serve reads to read-only clients; also answer the word isro")
     log_level: str = setting("info", "zkstore.logLevel", parse.log_level,
         "lowest level to log: debug, info, warning or error")
 
     # The HTTP port, which ZooKeeper calls its AdminServer.
-    admin_enabled: bool = setting(True, "admin.enableServer", parse.boolean,
+    admin_enabled: bool = setting(True, "admin.enableServer", plain.boolean,
         "open the HTTP port for the web UI, metrics, probes and admin commands")
     admin_host: str = setting("127.0.0.1", "admin.serverAddress", parse.listening_host,
         "address to listen on for HTTP; 0.0.0.0 is every interface")
-    admin_port: int = setting(8080, "admin.serverPort", parse.whole_number(0, 65535),
+    admin_port: int = setting(8080, "admin.serverPort", plain.whole_number(0, 65535),
         "port for HTTP; 0 picks a free one")
     admin_names: frozenset[str] = setting(frozenset(), "zkstore.adminNames", parse.host_names,
         "host names under which a proxy on this machine reaches the HTTP port, with commas; * allows all")
-    admin_idle_timeout_ms: int = setting(30_000, "admin.idleTimeout", parse.timeout,
+    admin_idle_timeout_ms: int = setting(30_000, "admin.idleTimeout", plain.timeout,
         "ms after which an idle HTTP connection is closed; 0: never")
     admin_command_url: str = setting("/commands", "admin.commandURL", parse.url_path, "URL path of the admin commands")
-    admin_port_unification: bool = setting(False, "admin.portUnification", parse.boolean,
+    admin_port_unification: bool = setting(False, "admin.portUnification", plain.boolean,
         "accept HTTPS as well as HTTP at the HTTP port")
-    admin_force_https: bool = setting(False, "admin.forceHttps", parse.boolean, "accept only HTTPS at the HTTP port")
-    admin_needs_client_auth: bool = setting(False, "admin.needClientAuth", parse.boolean,
+    admin_force_https: bool = setting(False, "admin.forceHttps", plain.boolean, "accept only HTTPS at the HTTP port")
+    admin_needs_client_auth: bool = setting(False, "admin.needClientAuth", plain.boolean,
         "require a certificate from HTTPS callers")
-    admin_snapshot_enabled: bool = setting(True, "admin.snapshot.enabled", parse.boolean,
+    admin_snapshot_enabled: bool = setting(True, "admin.snapshot.enabled", plain.boolean,
         "allow the admin command snapshot")
-    admin_restore_enabled: bool = setting(True, "admin.restore.enabled", parse.boolean,
+    admin_restore_enabled: bool = setting(True, "admin.restore.enabled", plain.boolean,
         "allow the admin command restore")
-    admin_command_interval_ms: int = setting(300_000, "admin.rateLimiterIntervalInMS", parse.limit,
+    admin_command_interval_ms: int = setting(300_000, "admin.rateLimiterIntervalInMS", plain.limit,
         "minimum ms between two snapshots, or two restores, over HTTP; 0: no limit")
 
     # The port that Prometheus scrapes.
@@ -279,9 +186,9 @@ class Config:
         "true, or a class name that ends in PrometheusMetricsProvider, opens the metrics port")
     metrics_host: str = setting("0.0.0.0", "metricsProvider.httpHost", parse.listening_host,
         "address to listen on for the metrics port")
-    metrics_port: int | None = setting(None, "metricsProvider.httpPort", parse.whole_number(0, 65535),
+    metrics_port: int | None = setting(None, "metricsProvider.httpPort", plain.whole_number(0, 65535),
         "port that serves /metrics over HTTP; 7000 if metricsProvider.className enables it without a port")
-    metrics_secure_port: int | None = setting(None, "metricsProvider.httpsPort", parse.whole_number(0, 65535),
+    metrics_secure_port: int | None = setting(None, "metricsProvider.httpsPort", plain.whole_number(0, 65535),
         "port that serves /metrics over HTTPS")
     metrics_certificate_file: Path | None = setting(None, "metricsProvider.ssl.keyStore.location", parse.store,
         "certificate and private key of the HTTPS metrics port")
@@ -291,20 +198,20 @@ class Config:
         "authorities that issue scrapers' certificates")
     metrics_ca_password: str | None = setting(None, "metricsProvider.ssl.trustStore.password", str,
         "password of the metrics port's trust store", secret=True)
-    metrics_needs_client_auth: bool | None = setting(None, "metricsProvider.ssl.need.client.auth", parse.boolean,
+    metrics_needs_client_auth: bool | None = setting(None, "metricsProvider.ssl.need.client.auth", plain.boolean,
         "require a certificate from scrapers; true by default if the metrics port has a trust store")
-    metrics_wants_client_auth: bool = setting(True, "metricsProvider.ssl.want.client.auth", parse.boolean,
+    metrics_wants_client_auth: bool = setting(True, "metricsProvider.ssl.want.client.auth", plain.boolean,
         "ask scrapers for an optional certificate, and check it if they show one")
     metrics_protocols: frozenset[ssl.TLSVersion] = setting(
         _ALL_TLS_VERSIONS, "metricsProvider.ssl.enabledProtocols", parse.tls_versions,
         "TLS versions of the metrics port")
     metrics_ciphers: tuple[str, ...] = setting((), "metricsProvider.ssl.ciphersuites", parse.ciphers,
         "TLS ciphers of the metrics port, by their standard names")
-    metrics_java_names: bool = setting(True, "metricsProvider.exportJvmInfo", parse.boolean,
+    metrics_java_names: bool = setting(True, "metricsProvider.exportJvmInfo", plain.boolean,
         "also show memory and threads under Java's metric names, jvm_*")
 
     # The audit log.
-    audit_enabled: bool = setting(False, "audit.enable", parse.boolean, "write an audit log of who changes what")
+    audit_enabled: bool = setting(False, "audit.enable", plain.boolean, "write an audit log of who changes what")
     # None means the server's own log.
     audit_file: Path | None = setting(Path("zookeeper_audit.log"), "zkstore.auditFile", parse.audit_file,
         "file of the audit log, relative to dataDir; `log` means the server's own log")

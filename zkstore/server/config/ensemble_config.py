@@ -12,9 +12,9 @@ from zkstore.consensus.membership import WILDCARDS, Membership, ServerLine
 from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
-from zkstore.server.config.declaration import values_for
 from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.config.value_parsers import ensemble_secrets
+from zkstore.settings.declaration import values_for
 
 if TYPE_CHECKING:
     from zkstore.net.peers.authentication import EnsembleSecret

@@ -9,8 +9,9 @@ from pathlib import Path
 from zkstore.consensus.membership import SERVER_ID_MAX
 from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
 from zkstore.server.config import value_parsers as parse
-from zkstore.server.config.declaration import setting
 from zkstore.server.config.observed_ensemble import ObservedVoter, observed_voters
+from zkstore.settings import plain
+from zkstore.settings.declaration import setting
 
 
 @dataclass(eq=False, repr=False)  # It only lives during loading, and generating those methods slows down the start.
@@ -28,39 +29,39 @@ class EnsembleSettings:
         "password of zkstore.observeUser", secret=True)
 
     # Members of an ensemble.
-    my_id: int | None = setting(None, "zkstore.myId", parse.whole_number(0, SERVER_ID_MAX),
+    my_id: int | None = setting(None, "zkstore.myId", plain.whole_number(0, SERVER_ID_MAX),
         "this server's id, the N of its server.N line; the file myid can give it too")
     peer_type: str | None = setting(None, "peerType", parse.peer_type,
         "this server's role, participant or observer; its server.N line overrides it")
     dynamic_config_file: Path | None = setting(None, "dynamicConfigFile", parse.file,
         "file with the server.N lines that the ensemble starts with")
-    standalone_enabled: bool = setting(True, "standaloneEnabled", parse.boolean,
+    standalone_enabled: bool = setting(True, "standaloneEnabled", plain.boolean,
         "run standalone if there is only one server.N line; false makes an ensemble of one")
     founders: frozenset[int] | None = setting(None, "zkstore.founders", parse.server_ids,
         "ids of the servers that may begin a new ensemble, or none; by default all. The others wait to join one")
-    init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", parse.whole_number(1),
+    init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", plain.whole_number(1),
         "ticks for each step in which an elected leader agrees on an epoch with a quorum")
-    sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", parse.whole_number(1),
+    sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", plain.whole_number(1),
         "ticks without a message, or without progress, after which a server counts as missing")
-    quorum_listens_everywhere: bool = setting(False, "quorumListenOnAllIPs", parse.boolean,
+    quorum_listens_everywhere: bool = setting(False, "quorumListenOnAllIPs", plain.boolean,
         "listen for other servers on every interface")
     ensemble_secret: tuple[str, ...] | None = setting(None, "zkstore.ensembleSecret", parse.ensemble_secrets,
         "secret by which the servers authenticate, the same on all; a second one after a comma is accepted too",
         secret=True)
     ensemble_secret_file: Path | None = setting(None, "zkstore.ensembleSecretFile", parse.file,
         "file with the secret by which the servers authenticate; or set ZKSTORE_ENSEMBLE_SECRET")
-    ensemble_secret_optional: bool = setting(False, "zkstore.ensembleSecretOptional", parse.boolean,
+    ensemble_secret_optional: bool = setting(False, "zkstore.ensembleSecretOptional", plain.boolean,
         "also accept servers without the ensemble's secret, while you roll it out")
-    ensemble_proof: bool = setting(False, "quorum.auth.enableSasl", parse.boolean,
+    ensemble_proof: bool = setting(False, "quorum.auth.enableSasl", plain.boolean,
         "refuse to start without an ensemble secret or sslQuorum")
-    upgrade_hold: bool = setting(False, "zkstore.upgradeHold", parse.boolean,
+    upgrade_hold: bool = setting(False, "zkstore.upgradeHold", plain.boolean,
         "keep the ensemble at its version of the formats; set on all servers, it goes back to that of release 0.1.0")
-    keep_connections: bool = setting(True, "zkstore.keepConnections", parse.boolean,
+    keep_connections: bool = setting(True, "zkstore.keepConnections", plain.boolean,
         "let clients stay connected through a change of leader; false on any member gives ZooKeeper's behaviour")
 
     # TLS between servers.
-    quorum_tls: bool = setting(False, "sslQuorum", parse.boolean, "use TLS between servers")
-    quorum_port_unification: bool = setting(False, "portUnification", parse.boolean,
+    quorum_tls: bool = setting(False, "sslQuorum", plain.boolean, "use TLS between servers")
+    quorum_port_unification: bool = setting(False, "portUnification", plain.boolean,
         "accept other servers both with and without TLS")
     quorum_tls_certificate_file: Path | None = setting(None, "ssl.quorum.keyStore.location", parse.store,
         "certificate and private key for TLS between servers: PEM, PKCS12 or JKS")
@@ -84,8 +85,8 @@ class EnsembleSettings:
         None, "ssl.quorum.enabledProtocols", parse.tls_versions, "TLS versions between servers")
     quorum_tls_ciphers: tuple[str, ...] = setting((), "ssl.quorum.ciphersuites", parse.ciphers,
         "TLS ciphers between servers, by their standard names")
-    quorum_tls_checks_names: bool = setting(True, "ssl.quorum.hostnameVerification", parse.boolean,
+    quorum_tls_checks_names: bool = setting(True, "ssl.quorum.hostnameVerification", plain.boolean,
         "check that a server's certificate names its host")
-    quorum_tls_checks_callers: bool = setting(True, "ssl.quorum.clientHostnameVerification", parse.boolean,
+    quorum_tls_checks_callers: bool = setting(True, "ssl.quorum.clientHostnameVerification", plain.boolean,
         "also check the host in the certificate of a server that connects to this one")
     # fmt: on

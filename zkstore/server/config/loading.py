@@ -26,7 +26,7 @@ from zkstore.server.config.validation import (
     peer_auth_requirement,
     supported_settings,
 )
-from zkstore.server.config.value_parsers import INT_MAX
+from zkstore.settings.plain import INT_MAX
 
 
 def load(

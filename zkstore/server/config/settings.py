@@ -6,12 +6,15 @@ import re
 from typing import Final
 
 from zkstore.server.config.config import Config
-from zkstore.server.config.declaration import Setting, settings_of
 from zkstore.server.config.ensemble_settings import EnsembleSettings
+from zkstore.settings.core import CoreSettings
+from zkstore.settings.declaration import Setting, settings_of
 
 _ENSEMBLE_SETTINGS: Final = settings_of(EnsembleSettings)
+_CORE_SETTINGS: Final = settings_of(CoreSettings)
 
-SETTINGS: Final = settings_of(Config) + _ENSEMBLE_SETTINGS
+# A dataclass lists inherited fields first, but the help should begin with the data directory and the port.
+SETTINGS: Final = settings_of(Config)[len(_CORE_SETTINGS) :] + _CORE_SETTINGS + _ENSEMBLE_SETTINGS
 
 ENSEMBLE_FIELDS: Final = frozenset(setting.field for setting in _ENSEMBLE_SETTINGS)
 

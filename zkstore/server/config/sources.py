@@ -12,7 +12,8 @@ from zkstore.errors import ConfigError
 from zkstore.model.escaping import shorten
 from zkstore.server.config import properties, settings
 from zkstore.server.config.value_cleanup import clean_value, has_quotes_or_comment, strip_invisible
-from zkstore.server.config.value_parsers import directory, existing_data_dir, file, store, super_digest
+from zkstore.server.config.value_parsers import directory, existing_data_dir, file, store
+from zkstore.settings.plain import super_digest
 
 
 class RawSetting(NamedTuple):

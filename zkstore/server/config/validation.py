@@ -13,10 +13,11 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.errors import ConfigError
 from zkstore.server.config import settings, sources, unsupported_settings, value_parsers
-from zkstore.server.config.declaration import Setting
 from zkstore.server.config.sources import RawSetting
 from zkstore.server.config.unsupported_settings import OFF, Handling
-from zkstore.server.config.value_parsers import EMPTY, UNSET, Adjusted, directory, is_known_provider
+from zkstore.server.config.value_parsers import directory, is_known_provider
+from zkstore.settings.declaration import Setting
+from zkstore.settings.plain import EMPTY, UNSET, Adjusted
 
 logger = logging.getLogger(__name__)
 

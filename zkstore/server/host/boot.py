@@ -27,9 +27,9 @@ from zkstore.protocol import versions
 from zkstore.replica.member import Member
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
-from zkstore.server.config.declaration import values_for
 from zkstore.server.host import lone_start, startup
 from zkstore.server.runtime import network_interfaces, start_memory
+from zkstore.settings.declaration import values_for
 from zkstore.storage import directory as directory_
 from zkstore.storage import restored_epochs
 from zkstore.storage.recovery import Recovered

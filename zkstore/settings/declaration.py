@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import field, fields
 from enum import Enum
-from ssl import TLSVersion
+from inspect import get_annotations
 from typing import Any, NamedTuple, TypeVar
 
 from zkstore.common import durations
-from zkstore.server.config.value_parsers import ValueParser
+from zkstore.settings.plain import ValueParser
 
 _T = TypeVar("_T")
 
@@ -49,7 +49,7 @@ class Setting(NamedTuple):
             case bool(value):
                 return str(value).lower()
             case frozenset(items) | tuple(items):
-                names = (item.name.replace("_", ".") if isinstance(item, TLSVersion) else item for item in items)
+                names = (item.name.replace("_", ".") if isinstance(item, Enum) else item for item in items)
                 return ",".join(sorted(names))
             case value:
                 return str(value.value if isinstance(value, Enum) else value)
@@ -68,4 +68,5 @@ def settings_of(cls: type[Any]) -> tuple[Setting, ...]:
 
 def values_for(part: type[Any], *sources: object) -> dict[str, Any]:
     """Return the values for a part's record of settings: those that a source has under the same name."""
-    return {name: getattr(each, name) for each in sources for name in part.__annotations__ if hasattr(each, name)}
+    names = [name for base in part.__mro__ for name in get_annotations(base)]
+    return {name: getattr(each, name) for each in sources for name in names if hasattr(each, name)}

@@ -1,0 +1,116 @@
+"""The settings that the state machine reads. Both `ReplicaSettings` and a server's `Config` inherit them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from zkstore import limits
+from zkstore.model.acl import DIGEST_ALGORITHM
+from zkstore.protocol.keeper import Feature
+from zkstore.settings import plain
+from zkstore.settings.declaration import setting
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CoreSettings:
+    """A new field here gets its flag, its variable and its help, and reaches the replica as `settings.NAME`."""
+
+    # fmt: off
+    # Sessions and requests.
+    tick_ms: int = setting(limits.TICK_MS, "tickTime", plain.whole_number(1),
+        "ms of one tick, the unit of session timeouts; 3000 with a zoo.cfg that omits it")
+    session_timeout_ms_min: int = setting(
+        limits.SESSION_TIMEOUT_TICKS_MIN * limits.TICK_MS, "minSessionTimeout", plain.number_or_default(1),
+        "shortest session timeout, in ms; by default 2 ticks")
+    session_timeout_ms_max: int = setting(
+        limits.SESSION_TIMEOUT_TICKS_MAX * limits.TICK_MS, "maxSessionTimeout", plain.number_or_default(1),
+        "longest session timeout, in ms; by default 20 ticks")
+    local_sessions: bool = setting(False, "localSessionsEnabled", plain.boolean,
+        "in an ensemble, keep each new session on its own server only")
+    local_sessions_upgrading: bool = setting(False, "localSessionsUpgradingEnabled", plain.boolean,
+        "make a local session global when it creates an ephemeral znode; otherwise that create fails")
+    read_only_mode: bool = setting(False, "readonlymode.enabled", plain.boolean,
+        "without a leader, serve reads to read-only clients; also answer the word isro")
+    frame_bytes_max: int = setting(limits.FRAME_BYTES_MAX, "jute.maxbuffer", plain.frame_bytes,
+        "largest request, in bytes; must be the same on all servers")
+    close_session_ephemerals_max: int = setting(
+        limits.CLOSE_SESSION_PATHS_MAX, "zkstore.closeSessionEphemeralsMax", plain.whole_number(1, 1_000_000),
+        "most ephemerals that go in one txn when their session ends; more go in several, newest first")
+    outstanding_requests_max: int = setting(
+        limits.OUTSTANDING_REQUESTS_MAX, "globalOutstandingLimit", plain.at_least(1),
+        "most writes in progress for one server's clients before further ones wait")
+
+    # Throttling.
+    throttle_tokens: int = setting(0, "connection_throttle_tokens", plain.limit,
+        "tokens of the connection throttle: how many sessions may connect in a burst; 0: no limit")
+    throttle_fill_ms: int = setting(1, "connection_throttle_fill_time", plain.at_least(1),
+        "ms between two refills of the connection throttle")
+    throttle_fill_count: int = setting(1, "connection_throttle_fill_count", plain.at_least(1),
+        "tokens that each refill adds to the connection throttle")
+    throttle_freeze_ms: int | None = setting(None, "connection_throttle_freeze_time", plain.number_or_default(0),
+        "ms between two changes of the chance that the throttle drops a connection at random; -1: no random drops")
+    throttle_drop_increase: float = setting(0.02, "connection_throttle_drop_increase", plain.ratio,
+        "how much the chance of a random drop rises while the throttle has no tokens")
+    throttle_drop_decrease: float = setting(0.002, "connection_throttle_drop_decrease", plain.ratio,
+        "how much the chance of a random drop falls while the throttle is full")
+    throttle_decrease_ratio: float = setting(0.0, "connection_throttle_decrease_ratio", plain.ratio,
+        "share of its tokens that the throttle may lack and still count as full")
+    throttle_weighs: bool = setting(False, "connection_throttle_weight_enabled", plain.boolean,
+        "let new, renewed and local sessions cost different numbers of tokens")
+    throttle_new_weight: int = setting(3, "connection_throttle_global_session_weight", plain.at_least(1),
+        "tokens that a new session costs, if the throttle uses weights")
+    throttle_renewed_weight: int = setting(2, "connection_throttle_renew_session_weight", plain.at_least(1),
+        "tokens that a reconnecting session costs, if the throttle uses weights")
+    throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", plain.at_least(1),
+        "tokens that a local session costs, if the throttle uses weights")
+    requests_max: int = setting(0, "request_throttle_max_requests", plain.limit,
+        "most writes in progress before further ones have to wait; 0: no limit")
+    request_wait_ms_max: int = setting(0, "throttled_op_wait_time", plain.limit,
+        "ms that a request may wait for admission before it is refused; 0: no limit")
+    drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", plain.boolean,
+        "close a connection whose request has gone stale while it waited for admission")
+    check_request_age: bool = setting(False, "request_stale_latency_check", plain.boolean,
+        "count a request as stale when it has waited longer than its session's timeout")
+
+    # Containers, TTL znodes and quotas.
+    container_check_ms: int = setting(
+        limits.CONTAINER_CHECK_MS, "znode.container.checkIntervalMs", plain.whole_number(1),
+        "ms between two searches for empty containers and expired TTL znodes")
+    container_reaps: int = setting(
+        limits.CONTAINER_REAPS_PER_MINUTE, "znode.container.maxPerMinute", plain.whole_number(1),
+        "most containers and TTL znodes to delete in a minute")
+    container_unused_ms: int = setting(
+        limits.CONTAINER_UNUSED_MS, "znode.container.maxNeverUsedIntervalMs", plain.whole_number(0),
+        "ms after which a container that never had a child is deleted; 0: never")
+    extended_types: bool = setting(True, "extendedTypesEnabled", plain.boolean, "allow TTL znodes")
+    enforce_quota: bool = setting(False, "enforceQuota", plain.boolean, "refuse writes beyond a hard quota")
+
+    # ClickHouse.
+    keeper_features_off: frozenset[Feature] = setting(frozenset(), "zkstore.keeperFeaturesOff", plain.keeper_features,
+        "ClickHouse Keeper's feature flags to switch off, with commas; * for all")
+    availability_zone: str | None = setting(None, "zkstore.availabilityZone", plain.name,
+        "this server's zone, for ClickHouse servers that prefer their own")
+
+    # Access control.
+    reconfig_enabled: bool = setting(False, "reconfigEnabled", plain.boolean,
+        "let clients change the ensemble's members with reconfig")
+    skip_acl: bool = setting(False, "skipACL", plain.yes_or_no, "do not check ACLs")
+    close_root: bool = setting(False, "zkstore.closeRoot", plain.boolean,
+        "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, until it gives them another ACL")
+    inherit_acl: bool = setting(False, "zkstore.inheritAcl", plain.boolean,
+        "a znode that is created with the open ACL gets its parent's; set it on all servers")
+    # The value is hashlib's name for the algorithm.
+    digest_algorithm: str = setting(DIGEST_ALGORITHM, "DigestAuthenticationProvider.digestAlg", plain.digest_algorithm,
+        "hash for digests, the same on all servers: SHA1 (default), SHA-256, SHA3-256 and others")
+    super_digest: str | None = setting(None, "DigestAuthenticationProvider.superDigest", plain.super_digest,
+        "digest of the user who passes every ACL; `zkstore digest super` makes it", secret=True)
+    x509_super_user: str | None = setting(None, "X509AuthenticationProvider.superUser", plain.name,
+        "subject of the certificate that passes every ACL")
+    # If it is empty, any name matches.
+    ensemble_names: frozenset[str] = setting(frozenset(), "ensembleAuthName", plain.names,
+        "names of this ensemble; with authProvider ensemble, a client that asks for another name is refused")
+    sasl_any_user: str | None = setting(None, "letAnySaslUserDoX", plain.name,
+        "a name that stands for every SASL user in ACLs, such as anyone for sasl:anyone:r")
+    checks_acl_early: bool = setting(False, "enableEagerACLCheck", plain.boolean,
+        "in an ensemble, check the ACL of a write before it goes to the leader")
+    # fmt: on
