@@ -17,7 +17,8 @@ from zkstore.provisioning.inventory import PROGRAM
 STAND_INS = {
     "ssh": """shift $(($# - 2)); cd "$HOSTS/$1" || exit 255; exec sh -c "$(printf %s "$2" | sed s,/etc/,,g)" """,
     "scp": 'shift $(($# - 2)); cp -r "$1" "$HOSTS/${2%:*}/${2#*:}"',
-    "sudo": 'touch zkstore; tail -n 1 "${2%/*}/key-changes" > zkstore-change; echo "installed ${PWD##*/}"',
+    "sudo": """touch zkstore; tail -n 1 "${2%/*}/key-changes" > zkstore-change; shift 2; echo "installed ${PWD##*/} $*"
+        [ ! -e next-exit-code ] || exit $(cat next-exit-code; rm next-exit-code)""",
 }
 
 
@@ -82,6 +83,26 @@ def test_new_hosts_and_those_that_have_missed_a_change_go_first() -> None:
     change("--add zk4")
     change("--revoke zk3")
     assert deploy() == (0, "zk4 zk2 zk3 zk1")
+
+
+def test_a_postponed_restart_holds_up_only_the_second_round() -> None:
+    deploy()
+    change("--rotate secret")
+    for host, code in ("zk1", "5"), ("zk2", "3"), ("zk3", "3"):
+        Path(host, "next-exit-code").write_text(code)
+    assert deploy(says="not restarted: zk1, because") == (1, "zk1 zk2 zk3")
+    assert Path("ensemble/server-zk1/.former-secrets").exists()
+
+
+def test_hosts_wait_only_briefly_if_no_server_can_be_spared() -> None:
+    deploy(says="zk1 --first\n")
+    Path("zk3").rename("down")
+    assert deploy(says="zk1 --first --short-wait\n") == (1, "zk1 zk2")
+
+
+def test_a_new_authority_reaches_all_hosts_before_the_restarts() -> None:
+    Path("zk1/next-exit-code").write_text("4")
+    assert deploy() == (0, "zk1 zk2 zk3 zk1 zk2 zk3")
 
 
 def test_a_new_host_gets_the_running_servers_keys_until_a_majority_has_the_new_ones() -> None:

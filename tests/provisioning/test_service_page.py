@@ -393,3 +393,57 @@ def test_an_ensemble_goes_back_a_release_and_outlives_its_folder_and_two_hosts(
     )
     operator.run(f"zkstore init --upgrade --replace zk2 zk4 --replace zk3 zk3; {DEPLOY}; zkstore status --wait 1m")
     assert operator.run("zkstore shell --profile ensemble/client-shop --server zk4 get /shop") == "hello\n"
+
+
+@pytest.mark.long
+def test_changes_follow_each_other_while_a_host_is_dead_and_the_folder_is_lost(
+    machines: dict[str, Machine], operator: Operator
+) -> None:
+    operator.follow("Start the ensemble")
+    with load(operator):
+        machines["zk3"].power_off()
+        operator.run("mv ensemble lost")
+        code, output = operator.attempt(blocks_of("A lost ensemble folder", "recovery")[0][1].replace(" zk3", ""))
+        assert code == 1 and "not restarted: zk1 zk2, " in output and "--replace OLD NEW" in output, output
+        operator.run("zkstore init --client shop; zkstore shell --profile ensemble/client-shop --server zk2 ls /")
+
+        code, output = operator.attempt(f"zkstore init --rotate secret; zkstore init --revoke shop; {DEPLOY}")
+        assert (code, outcomes(output)) == (1, "1: reloaded, 2: reloaded"), output
+        ask = "openssl s_client -quiet -cert ensemble/client-shop/client.pem -connect zk2:2281"
+        assert "certificate revoked" in operator.attempt(ask)[1]
+
+        operator.run(f"zkstore init --upgrade --replace zk3 zk4; {DEPLOY}; zkstore status --wait 1m")
+        await_voters(operator, "zk1", "zk2", "zk4")
+        operator.run("zkstore shell create /by-super")
+
+
+@pytest.mark.long
+def test_a_host_returns_after_the_others_have_moved_to_a_new_authority(
+    machines: dict[str, Machine], operator: Operator
+) -> None:
+    operator.follow("Start the ensemble")
+    machines["zk3"].run("systemctl stop zkstore ssh", "root")
+    operator.run("mv ensemble lost")
+    operator.run(blocks_of("A lost ensemble folder", "recovery")[0][1].replace(" zk3", "").replace(DEPLOY, ""))
+    output = operator.attempt(f"zkstore init --renew; {DEPLOY} --force")[1]
+    assert outcomes(output) == "1: reloaded, 2: reloaded, 1: restarted, 2: restarted", output
+    output = operator.attempt(f"zkstore init --revoke former-authority; {DEPLOY}")[1]
+    assert outcomes(output) == "1: reloaded, 2: reloaded", output
+    machines["zk3"].run("systemctl start zkstore ssh", "root")
+    operator.run(f"{DEPLOY}; zkstore status --wait 1m")
+
+    # Halfway through a new password, the members differ in whom they admit, but the next one may restart.
+    operator.run(f"zkstore init --rotate password; {DEPLOY} zk1; zkstore status --ok-to-stop zk2 --wait 1m")
+    assert operator.attempt("zkstore status")[0] == 1
+    operator.run(f"{DEPLOY}; zkstore status --wait 1m")
+
+
+@pytest.mark.long
+def test_a_server_is_added_before_the_dead_one_is_removed(machines: dict[str, Machine], operator: Operator) -> None:
+    operator.follow("Start the ensemble")
+    with load(operator):
+        machines["zk3"].power_off()
+        code, output = operator.attempt(f"zkstore init --add zk4; {DEPLOY}")
+        assert code == 1 and "not restarted: zk1 zk2, " in output, output
+        operator.run(f"zkstore init --remove zk3; {DEPLOY}; zkstore status --wait 1m")
+        await_voters(operator, "zk1", "zk2", "zk4")

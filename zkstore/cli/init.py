@@ -52,7 +52,7 @@ def main(arguments: list[str]) -> int:
     if is_new and later:
         parser.error(f"{later[0]} is for an ensemble that exists; do not name its hosts again")
     if options.recover and (is_new or later):
-        parser.error("--recover finds the hosts in the servers' files; deploy its folders before you change more")
+        parser.error("--recover finds the hosts in the servers' files; make other changes in a separate run")
     if not is_new and (options.plain_port or options.program):
         parser.error("--plain-port and --program go with the hosts of a new ensemble; later, edit the servers' files")
     if not (is_new or later or options.recover or options.client or options.alias or options.wheels):

@@ -82,7 +82,7 @@ class Folder:
             raise DirectoryUnusableError(f"damaged: {error}", where=path / _INVENTORY, advice=RESTORE) from None
         change_log.record_edits(files, list(map(server_folder, self.former.servers)))
         holders = [*map(server_folder, self.former.servers), *map(client_folder, self.former.clients)]
-        self._keys = keys.Keys(files, lifetime, () if new is not None or recovers else holders)
+        self._keys = keys.Keys(files, lifetime, holders if new is None else ())
         self.inventory.templates = self.inventory.templates or dict(CHECKSUMS_OF_0_5)
         self._servers = ServerFolders(files, self._keys, self.inventory, self.former)
         if new is not None:

@@ -30,7 +30,7 @@ LOGIN: Final = "private/super.auth"
 SECRET: Final = "private/secret"
 _ISSUED: Final = "private/issued.json"
 _LIST: Final = "private/crl.pem"
-_UNKNOWN: Final = "unknown"  # It stands for those that 0.5.0 has issued, which kept no record.
+_UNKNOWN: Final = "unknown"  # It stands for certificates without a record: those of 0.5.0, or of a lost authority.
 
 
 def new_secret() -> str:

@@ -3,9 +3,9 @@
 #
 #   deploy.sh [--force] [--accept-older] [HOST...]
 #
-# It goes on past a host that it cannot reach, and stops at one that fails. After Ctrl-C, it finishes a restart that has
-# begun, and stops. In all three cases it exits with 1, and you can run it again. The options go to install.sh. Set users,
-# keys and ports in ~/.ssh/config.
+# It skips a host that it cannot reach, postpones a restart that would cost the quorum, and stops at a host that fails. After
+# Ctrl-C, it finishes a restart that has begun, and stops. In all these cases it exits with 1, and you can run it again. The
+# options go to install.sh. Set users, keys and ports in ~/.ssh/config.
 set -u
 cd "$(dirname "$0")" || exit 1
 all='@HOSTS@'
@@ -18,7 +18,7 @@ fail() {
     exit 1
 }
 
-stop() { fail "interrupted${host:+ at $host}; run this again to go on, or undo the change first"; }
+stop() { fail "interrupted${host:+ at $host}; run this again to continue, or undo the change first"; }
 
 count() { echo $#; }
 
@@ -72,7 +72,7 @@ install_on() {
     esac
     ! is_in "$host" "$down" || return 255
     # While an old server is missing, new ones must not become a majority: up to 0.6.0, they begin with an empty tree.
-    if [ -n "$missed" ] && is_in "$host" "$late" && is_in "$host" "$empty"; then return 255; fi
+    if [ -n "$missed$postponed$has_new_authority" ] && is_in "$host" "$late" && is_in "$host" "$empty"; then return 255; fi
     # scp 9 cannot create its target on RHEL 8, and a minimal RHEL has no tar.
     ssh -n $patience "$host" "rm -rf $copy && mkdir -m 700 $copy $copy/server-$host" || return
     if ! scp -qrp $patience "./server-$host" "$target:$copy"; then
@@ -92,10 +92,12 @@ install_on() {
 
 round() {
     for host in $hosts; do
-        install_on "$1" $options
+        install_on "$1" $options $short_wait
         case $? in
         0) reached="$reached $host" ;;
         3) reached="$reached $host" unfinished="$unfinished $host" ;;
+        4) has_new_authority=yes ;;
+        5) postponed="$postponed $host" short_wait=--short-wait ;;
         130) stop ;;
         255) missed="$missed $host" ;;
         *) fail "stopped at $host; correct that, and run this again" ;;
@@ -103,7 +105,14 @@ round() {
     done
 }
 
-options= hosts= down= empty= reached= missed= unfinished= left= host= terminal=
+first_round() {
+    reached= missed= unfinished= postponed= has_new_authority= short_wait=
+    # If the hosts that are up have no server to spare, waiting is unlikely to help.
+    [ -z "$down" ] || [ $((2 * ($(count $down) + 1))) -lt "$(count $all)" ] || short_wait=--short-wait
+    round --first
+}
+
+options= hosts= down= empty= left= host= terminal=
 [ ! -t 0 ] || terminal=-t # sudo may ask for a password.
 for word; do
     case "$word, $all " in
@@ -116,7 +125,12 @@ trap '[ -z "$host" ] || remove_copy; stop' HUP INT TERM
 
 record_edits
 survey
-round --first
+first_round
+[ -z "$has_new_authority" ] || first_round
+[ -z "$postponed" ] || fail "not restarted:$postponed, because the ensemble could lose its quorum${down:+ (unreachable:$down)}." \
+    "These hosts have the new certificates and the list of revoked clients; all other changes wait. Run this again when the" \
+    "other servers are in sync, or after \`zkstore init --replace OLD NEW\` if a host is gone for good. To accept a pause" \
+    "of the service during each restart, add --force"
 if [ "$(count $hosts)" = "$(count $all)" ] && [ $((2 * $(count $reached))) -gt "$(count $all)" ]; then
     rm -f server-*/.former-secrets server-*/.former-crl.pem # A majority has the new keys.
     hosts=$unfinished

@@ -3,13 +3,15 @@
 # A new program or new settings restart the server; a new certificate does not. If the server does not come up, the former
 # files come back. A file that was edited in place is never overwritten. `zkstore init` replaces this script.
 #
-# A running server must not shut out the others before they have their new folders. So it goes on accepting the former
+# A running server must not shut out the others before they have their new folders. So it keeps accepting the former
 # secret and revoked servers until a second round.
 #
-#   --first          exit with 3 if a second round is needed
+#   --first          deploy.sh's first round: exit with 3 if a second round is needed. If a restart must wait, install only
+#                    the TLS files, and exit with 4 (until all hosts trust a new authority) or 5 (until the quorum allows it)
 #   --second         the second round, once every host has had its folder
-#   --force          go on even if the settings fail their check, or the ensemble would pause
-#   --accept-older   go on even if this folder lacks a change that the host has, and so undo that change
+#   --short-wait     wait five seconds for the other servers, instead of a minute
+#   --force          continue even if the settings fail their check, or the ensemble would pause
+#   --accept-older   continue even if this folder lacks a change that the host has, and so undo that change
 #
 # After Ctrl-C it finishes a restart that has begun, and exits with 130. It uses only what GNU, uutils and busybox share.
 set -eu
@@ -89,11 +91,14 @@ move_in() {
     sync "$1.part" && mv "$1.part" "$1"
 }
 
+# A host that was down while the authority was replaced shares only its change log with this folder.
+was_left_behind() { ! is_serving && [ -s $last_change ] && grep -qF -e "$(cat $last_change)" key-changes; }
+
 check_host() {
     for file in zoo.cfg secret ca.pem server.pem myid key-changes zkstore.service zkstore-backup.service zkstore-backup.timer; do
         [ -s "$file" ] || refuse "$PWD/$file is missing or empty; copy the whole folder"
     done
-    [ ! -e $conf/ca.pem ] || grep -qF -e "$(sed -n 2p $conf/ca.pem | tr -d '\r')" ca.pem ||
+    [ ! -e $conf/ca.pem ] || grep -qF -e "$(sed -n 2p $conf/ca.pem | tr -d '\r')" ca.pem || was_left_behind ||
         refuse "$conf belongs to another ensemble, whose ca.pem differs; use that ensemble's folder. If it is lost," \
             "see \`zkstore manual recovery\`"
     if [ -s $conf/key-changes ] && [ -z "$accepts_older" ]; then
@@ -156,6 +161,8 @@ stage_files() {
     fi
     # A server of 0.5.0's folder has no list yet. It begins with the empty one.
     [ -e $conf/quorum-crl.pem ] && list=$conf/quorum-crl.pem || list=.empty-crl.pem
+    # The installed file has no list from a new authority, so it would reject all of that authority's certificates.
+    ! is_new ca.pem || list=.former-crl.pem
     if [ -e quorum-crl.pem ] && [ -e $list ] && is_new quorum-crl.pem && ! cmp -s quorum-crl.pem $list; then
         cat $list > $new/quorum-crl.pem
         is_unfinished=yes
@@ -198,7 +205,7 @@ check_settings() {
     for file in $(cd $conf && find . -name '.?*' -prune -o ! -type d -print | cut -c 3-); do
         [ -e "$new/$file" ] || { mkdir -p "$(dirname "$new/$file")" && ln -s "$conf/$file" "$new/$file"; }
     done
-    sed "s,$conf/,$new/,g" zoo.cfg | put 640 root:zkstore $new/.zoo.cfg
+    sed "s,$conf/,$new/,g" $new/zoo.cfg | put 640 root:zkstore $new/.zoo.cfg
     for each in $(find $new -type d); do make_directory 750 root:zkstore "$each"; done
     code=0
     said=$(as_server "$new_program" serve $new/.zoo.cfg --my-id "$id" --check 2>&1 > /dev/null) || code=$?
@@ -214,6 +221,21 @@ check_settings() {
     fi
 }
 
+# Installs only the files that a running server reloads, so that no renewal or revocation waits for the restart.
+postpone_restart() {
+    postponed=$1 reloadable=
+    for file in $files; do
+        case $file in
+        ca.pem | server.pem | crl.pem | quorum-crl.pem | key-changes) reloadable=$reloadable$file$nl ;;
+        *) rm "$new/$file" ;;
+        esac
+    done
+    files=$reloadable changed= action= is_unfinished=
+    check_files
+    check_settings
+    remark="; its restart is postponed $2"
+}
+
 # Then a restart stops nothing, and the server may not serve before the next hosts have their folders.
 has_no_leader() {
     env -i "$ask" status --ok-to-stop "$id" 2>&1 | grep -q 'no server is known to lead' || return 1
@@ -223,6 +245,10 @@ has_no_leader() {
 
 check_majority() {
     [ "$action" = restart ] && [ -n "$was_serving" ] || return 0
+    if [ "$round" = --first ] && is_new ca.pem; then
+        postpone_restart 4 "until all hosts trust the same authorities"
+        return 0
+    fi
     runs $program && ask=$program || ask=$new_program
     lines=$(server_lines zoo.cfg)
     # Fewer than three servers cannot restart without a pause.
@@ -237,7 +263,7 @@ check_majority() {
     if [ -n "$moved" ] && ! env -i "$ask" status --ok-to-stop "$id" > /dev/null 2>&1; then
         env -i "$ask" lead "$(echo "$staying" | grep -vx "$id" | head -n 1)" || true
     fi
-    if said=$(env -i "$ask" status --ok-to-stop "$id" --wait 1m); then
+    if said=$(env -i "$ask" status --ok-to-stop "$id" --wait $patience); then
         printf '%s\n' "${said##*"$nl"}" # The lines before the verdict describe the half-done rollout as faults.
         return 0
     fi
@@ -248,8 +274,12 @@ check_majority() {
         say "server $leaving cannot stand in, so writes pause during this restart"
         return 0
     fi
+    if [ "$round" = --first ]; then
+        postpone_restart 5 "because it could stop the ensemble"
+        return 0
+    fi
     refuse "a restart of this server could stop the ensemble. Run this again when the others are in sync. If this" \
-        "folder mends one, deploy to that host first. If one is gone for good, use \`zkstore init --replace OLD NEW\`." \
+        "folder repairs a server, deploy to that host first. If a host is gone for good, use \`zkstore init --replace OLD NEW\`." \
         "To accept the pause, add --force"
 }
 
@@ -300,14 +330,14 @@ comes_up() {
     done
 }
 
-go_back() {
+roll_back() {
     journalctl -u zkstore -n 10 --no-pager >&2 || true
     if [ ! -e $originals/zoo.cfg ]; then
         keep_files
         fail "the server does not start; correct that, and run this again"
     fi
     restore_files || fail "the server does not come up, and the former files cannot be copied back from $former/files"
-    comes_up || fail "the server does not come up, neither with the former files, which are back; see \`journalctl -u zkstore\`"
+    comes_up || fail "the server does not come up, even after the rollback to the former files; see \`journalctl -u zkstore\`"
     fail "the server did not come up with this folder, so it runs with its former program and files again"
 }
 
@@ -332,10 +362,11 @@ tidy_programs() {
     done
 }
 
-round= force= accepts_older= was_active= was_serving= is_unfinished= action= changed= remark=
+round= force= accepts_older= was_active= was_serving= is_unfinished= action= changed= remark= postponed= patience=1m
 for option; do
     case $option in
     --first | --second) round=$option ;;
+    --short-wait) patience=5s ;;
     --force) force=yes ;;
     --accept-older) accepts_older=yes ;;
     *) refuse "there is no option $option; the first lines of this script list them" ;;
@@ -383,7 +414,7 @@ trap 'is_interrupted=yes' INT
     trap '[ ! -e $former/list ] || restore_files; say "the files cannot be copied; the server keeps its own"' EXIT
     copy_files
     trap - EXIT
-    comes_up || go_back
+    comes_up || roll_back
     tidy_programs
     keep_files
     systemctl enable -q zkstore.service zkstore-backup.timer
@@ -392,7 +423,7 @@ trap 'is_interrupted=yes' INT
 )
 trap - EXIT
 
-outcome=${action:+${action}ed} code=0
+outcome=${action:+${action}ed} code=${postponed:-0}
 case $is_unfinished$round in
 yes--first) remark="$remark; a second round follows" code=3 ;;
 yes) remark="$remark; it accepts the former secret and revoked servers until you run install.sh --second on all hosts" ;;
