@@ -136,12 +136,12 @@ def test_the_authoritys_key_and_supers_password_stay_with_the_operator(init: Ini
         ("3", "the name or the IP address"),
         ("zk1 ZK1", "zk1 is server 1 already"),
         ("zk1 localhost", "other machines cannot reach"),
-        ("zk1 --client ../x", "no name for a client"),
+        ("zk1 --client ../x", "not a client name"),
         ("zk1 --client a --client-dir here", "absolute path"),
         ("zk1 --valid-for 90", "with its unit"),
         ("zk1 --program /home/me/zkstore", "cannot see home"),
         ("zk1 --kubernetes default", "server 1 is zkstore-1"),
-        ("--kubernetes ''", "no namespace"),
+        ("--kubernetes ''", "not a namespace"),
         ("zk1 --wheels nowhere", "no wheel of zkstore"),
         ("zk1 --revoke shop", "--revoke is for an ensemble that exists"),
         ("--add zk4 --rotate secret", "change the servers first"),
@@ -247,7 +247,7 @@ def test_a_replacement_keeps_the_id_and_the_edits_and_shuts_the_old_host_out(ini
     init("zk1 zk2 zk3")
     (ENSEMBLE / "server-zk1/users").write_text("bob = builder")
     assert "zk2 is server 2 already" in init("--replace zk3 zk2", 2)
-    assert "zk9 is no server" in init("--replace zk9 zk4", 2)
+    assert "zk9 is not a server" in init("--replace zk9 zk4", 2)
     init("--replace zk3 zk4")
     init("--replace zk4 fd00::5 --renew")
     new = {name.removeprefix("server-fd00::5/"): content for name, content in files().items()}

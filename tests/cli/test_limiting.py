@@ -147,7 +147,7 @@ def test_a_restored_directory_starts_without_limits(server: Server, capsys: Capt
     ("words", "said"),
     [
         (["limit", "/a", "0"], "the rate is"),
-        (["limit", "/a", "5", "--for", "5"], "no duration"),
+        (["limit", "/a", "5", "--for", "5"], "not a duration"),
         (["refuse", "/a"], "only an address"),
         (["end", "bob"], "named by its id"),
     ],

@@ -390,13 +390,13 @@ def test_a_wrong_setting_is_no_failure_of_the_program(capsys: pytest.CaptureFixt
     ("line", "message"),
     [
         ("--", "name the program"),
-        ("-- /missing", "is no program"),
+        ("-- /missing", "is not a program"),
         ("--faults=fire -- true", "choose from request-lost"),
         ("--only=3 -- true", "is no case"),
         ("--check= -- true", "--check is empty"),
         ("--set=tick -- true", "write NAME=VALUE"),
         ("--set=tock=1 -- true", "has no setting 'tock'"),
-        ("--server=127.0.0.1:1 --servers=3 -- true", "do not go with --server"),
+        ("--server=127.0.0.1:1 --servers=3 -- true", "exclude --server"),
         ("--server=127.0.0.1:1 --faults=server-crash -- true", "crashes no server of yours"),
     ],
 )

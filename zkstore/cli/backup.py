@@ -39,18 +39,19 @@ the passwords of sessions.
 
 The backup of a running server has every write that was acknowledged before the command began.
 A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
-behind it is. --allow-stale takes what it has, for a rescue.
+behind it is. --allow-stale copies the member's data anyway, for an emergency.
 
-With --keep, FILE is a directory. The new backup is verified and named by its time, host and zxid. Then older ones
-are deleted as --keep and --keep-bytes say, and if that ends a shortage of space. Damaged files and those of another
-history neither count nor go. A member that is stopped or behind fails, so the newest name has the newest data.
+With --keep, FILE is a directory. The new backup is verified and named by its time, host and zxid. Older backups are
+then deleted to satisfy --keep and --keep-bytes, or if deleting them ends a shortage of disk space. Damaged files and
+backups of another history are neither counted nor deleted. The command fails on a member that is stopped or behind, so
+the newest name has the newest data.
 
-The server is told of the backup, unless it is stale or you give --at, and warns when its newest backup gets too old.
-`zkstore manual backup` shows how to make backups on a schedule.
+The command reports the backup to the server, unless the backup is stale or you give --at. The server warns when its
+newest backup gets too old. `zkstore manual backup` shows how to make backups on a schedule.
 
 The directory of a member that has crashed may end with txns that were never committed; the command warns of that.
 The command fails if it finds damage in SOURCE, and it reads the new file back. It cannot see what arrives through a
-pipe, so run `zkstore verify` there. The file is compressed, and each of its parts has a checksum.
+pipe, so run `zkstore verify` at the receiving end. The file is compressed, and each of its parts has a checksum.
 `zkstore inspect FILE` shows a backup's contents, and `zkstore restore FILE ...` restores it.
 
 Exit code 0: the backup is complete and on disk; 1: it failed, and there is no file; 2: wrong usage.
@@ -85,9 +86,9 @@ def main(arguments: list[str]) -> int:
     if options.source is not None and options.is_server_named:
         parser.error("--server takes the place of SOURCE, so name only the new FILE beside it")
     if options.keep_bytes and not options.keep:
-        parser.error("--keep-bytes goes with --keep COUNT")
+        parser.error("--keep-bytes requires --keep COUNT")
     if options.keep and (options.at or options.allow_stale or str(options.file) == "-"):
-        parser.error("--keep adds a current backup to a directory, so it does not go with --at, --allow-stale or -")
+        parser.error("--keep adds a current backup to a directory, so it excludes --at, --allow-stale or -")
     return conclude("backup", partial(_back_up, options), stopped="stopped; nothing was written")
 
 
@@ -245,7 +246,7 @@ def _parser() -> Parser:
         "--keep-bytes",
         type=byte_count,
         metavar="SIZE",
-        help="their budget, such as 5G (default: a quarter of the disk)",
+        help="the space for all backups, such as 5G (default: a quarter of the disk)",
     )
     add_allow_stale(parser)
     parser.add_log_directory()

@@ -30,15 +30,17 @@ from zkstore.testing.crash_test.ledger import Ledger
 _NAME: Final = "zkstore crash-test"
 _LOCAL_S: Final = 30.0
 _EPILOG: Final = """\
-With DIR, it starts a server in a new folder there, kills it under load and at failpoints, and checks the acknowledged
-writes after each recovery. It removes the folder unless the test fails, and touches nothing else in DIR.
+With DIR, the command starts a server in a new folder there, kills it under load and at failpoints, and checks the
+acknowledged writes after each recovery. The command removes the folder unless the test fails, and touches nothing else
+in DIR.
 
-With --server or --profile, it kills nothing. It writes at full speed below a new znode, and remembers on this machine
-what was acknowledged. Cut the power of a server that you can spare, and start it again; end the test with Ctrl-C.
-DIR is then optional, and gets the ledger if the test fails. ZKSTORE_SERVER alone never selects this mode.
+With --server or --profile, the command kills nothing. It writes at full speed below a new znode, and remembers on this
+machine what was acknowledged. Cut the power of a server that you can spare, and start it again; end the test with
+Ctrl-C. DIR is then optional, and receives the list of acknowledged writes if the test fails. ZKSTORE_SERVER alone never
+selects this mode.
 
 Exit code 0: nothing is lost; 1: a write is lost, or the server has not recovered; 2: the test could not begin;
-3: the disk has become full or unfit during the test.
+3: the disk has become full or unusable during the test.
 
 examples:
   zkstore crash-test /mnt/ssd --duration 5m
@@ -64,7 +66,7 @@ def main(arguments: list[str]) -> int:
     if options.server is None and (options.directory is None or options.profile):
         parser.error("name a directory on the disk to test, or a running server with --server")
     if options.directory is not None and not options.directory.is_dir():
-        parser.error(f"{options.directory} is no directory; name one that exists on the disk to test")
+        parser.error(f"{options.directory} is not a directory; name one that exists on the disk to test")
     if options.duration is not None and options.duration <= 0:
         parser.error("--duration has to be longer than 0s")
     try:

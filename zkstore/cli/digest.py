@@ -19,7 +19,7 @@ _ALGORITHM: Final = "digest_algorithm"
 _BYTES_MAX: Final = 1 << 16
 _EPILOG: Final = """\
 On a terminal the command asks for the password. Otherwise it reads the password from standard input, as one line.
-The algorithm has to be the server's. The command finds it as the server does: in the flag, the variables and the file.
+The algorithm must match the server's. Like the server, the command takes it from the flag, the environment or zoo.cfg.
 
 examples:
   echo "DigestAuthenticationProvider.superDigest=$(zkstore digest super)" >> zoo.cfg

@@ -16,7 +16,7 @@ from zkstore.errors import ZkStoreError
 _EPILOG: Final = """\
 This command installs nothing and stops no server. It makes the servers write only what release 0.1.0 can read.
 You can then replace them one at a time; `zkstore manual upgrade` has the steps. Release 0.1.0 is the last
-one with an older format. You don't need this command to go back to 0.2.0.
+one with an older format. You don't need this command to roll back to 0.2.0 or later.
 
 The ensemble stays at the lower version until you run --cancel, or until all servers but one are replaced. A
 standalone server stays there until you start this release again. If something prevents the downgrade, nothing changes:
@@ -27,7 +27,7 @@ standalone server stays there until you start this release again. If something p
 You must be the user super (`zkstore manual security`). Without that password, set zkstore.upgradeHold=true on all
 servers and restart them one by one. The leader lowers the version when the last one is back.
 
-Exit code 0: servers can go back; 1: they cannot; 2: wrong usage.
+Exit code 0: the servers can be rolled back; 1: they cannot; 2: wrong usage.
 
 examples:
   zkstore downgrade zk1:2181,zk2:2181,zk3:2181 --auth-file super.auth
@@ -54,8 +54,8 @@ def main(arguments: list[str]) -> int:
 
 
 def _parser() -> Parser:
-    parser = Parser("downgrade", "Prepare a running ensemble for going back to release 0.1.0.", epilog=_EPILOG)
+    parser = Parser("downgrade", "Prepare a running ensemble for a rollback to release 0.1.0.", epilog=_EPILOG)
     parser.add_flag("--cancel", text="cancel the downgrade: the ensemble moves to its newest version again")
-    parser.add_timeout("-timeout", "--timeout", default_ms=10_000, text="how long to wait until it becomes possible")
+    parser.add_timeout("-timeout", "--timeout", default_ms=10_000, text="how long to wait until a rollback is possible")
     server_options.add_arguments(parser, server_options.LOCALHOST, is_positional=True)
     return parser

@@ -27,7 +27,7 @@ from zkstore.storage.log_metadata import Epochs
 _EPILOG: Final = """\
 SOURCE is a data directory (its server may be running), a folder below its snapshots/, or a backup.
 A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
-behind it is. --allow-stale takes what it has.
+behind it is. --allow-stale exports the member's data anyway.
 
   --format apache  OUT becomes the dataDir of an Apache ZooKeeper server (3.4 to 3.9), with a snapshot and the epochs.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
@@ -87,7 +87,7 @@ def _write_apache(
     if written.strangers:
         notes.append(
             f"{counted(written.strangers, 'session')} with passwords that Apache does not derive: their clients start"
-            " new ones, and their ephemerals go when they expire"
+            " new ones, and their ephemerals are deleted on expiry"
         )
     if written.data_bytes_max > JUTE_MAXBUFFER:
         notes.append(

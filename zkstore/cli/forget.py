@@ -29,8 +29,8 @@ This erases the earlier data of PATH from every file of every server. The curren
 a leaked password, write the new one first. History still shows who changed the znode and when, and that data was
 forgotten.
 
-You must be the user super (`zkstore manual security`). A server that is down forgets when it is back. --data-dir works
-on the directory of a stopped server; in an ensemble, run it on each server's directory.
+You must be the user super (`zkstore manual security`). A server that is down erases the data when it returns.
+--data-dir works on the directory of a stopped server; in an ensemble, run it on each server's directory.
 
 Backups, exports and copies keep the old data. The disk may keep it for a while, too: the files are rewritten, but
 the space of the old ones is not wiped.

@@ -27,7 +27,7 @@ backup timer. All ports speak TLS, clients need a certificate, and only the user
 contacts no machine: the script deploy.sh, which it writes, does that. `zkstore manual service` has the steps.
 
 Exit code 0: the files are written; 1: the folder cannot be used; 2: wrong usage; 3: the files are written, but a
-server's settings keep --revoke from counting there.
+server's settings prevent --revoke from taking effect there.
 
 examples:
   zkstore init zk1 zk2 zk3
@@ -54,7 +54,7 @@ def main(arguments: list[str]) -> int:
     if options.recover and (is_new or later):
         parser.error("--recover finds the hosts in the servers' files; make other changes in a separate run")
     if not is_new and (options.plain_port or options.program):
-        parser.error("--plain-port and --program go with the hosts of a new ensemble; later, edit the servers' files")
+        parser.error("--plain-port and --program are only for a new ensemble; later, edit the servers' files")
     if not (is_new or later or options.recover or options.client or options.alias or options.wheels):
         parser.error("name the hosts of a new ensemble, such as zk1 zk2 zk3; or use --add, --client or --renew")
     if options.client_dir and not options.client:
@@ -126,11 +126,11 @@ def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
     inventory, new_clients = folder.inventory, options.client
     yield f"Wrote {', '.join(changed) or 'nothing'} in {folder.path}."
     if folder.revoked:
-        yield f"Revoked the certificates of {', '.join(folder.revoked)}. That counts once the servers have the list."
+        yield f"Revoked the certificates of {', '.join(folder.revoked)}. This takes effect once you deploy it."
     if is_new or options.recover:
         yield f"{folder.path} has the authority's key and super's password. Keep it to yourself, and keep a copy."
     elif changed:
-        yield f"Renew your copy of {folder.path}: an older one lacks this change."
+        yield f"Update your copy of {folder.path}: an older one lacks this change."
     if is_new and inventory.has_plain_port:
         yield f"Port {PORT} has no TLS. Anybody who reaches it can list /, and use each znode whose ACL is open."
     if (count := len(inventory.servers)) % 2 == 0 and (is_new or count != len(folder.former.servers)):
@@ -177,7 +177,7 @@ def _commands(heading: str, *lines: str) -> str:
 def _host_steps(folder: Folder, changed: Sequence[str], options: argparse.Namespace, is_new: bool) -> Iterator[str]:
     inventory, former = folder.inventory, folder.former
     if WHEELS in changed:
-        back = f" To go back, use --wheels {quote(str(folder.path / FORMER_WHEELS))}." * (FORMER_WHEELS in changed)
+        back = f" To roll back, use --wheels {quote(str(folder.path / FORMER_WHEELS))}." * (FORMER_WHEELS in changed)
         yield f"The servers' folders carry {wheels.describe(folder.program)}.{back}"
     elif not folder.program and (is_new or options.add or options.replace):
         otherwise = ", or run `zkstore init --upgrade`" * (inventory.program == PROGRAM and not is_new)
@@ -193,7 +193,7 @@ def _host_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
             "When that has worked, and unless the host is dead, run", *(f"ssh -t {host} {_STOP}" for host in gone)
         )
     if options.remove or options.replace:
-        yield "The old machine knows the servers' secret. If others can get at it, go on with --rotate secret."
+        yield "The old machine knows the servers' secret. If others can access it, also use --rotate secret."
     if options.recover:
         yield "Then give each client a new folder, as `zkstore manual recovery` shows."
 
@@ -234,7 +234,9 @@ def _parser() -> Parser:
     parser = Parser(
         "init", "Write the files of a secured ensemble, or of one server.", epilog=_EPILOG, usage="[HOST...] [options]"
     )
-    parser.add_argument("hosts", nargs="*", metavar="HOST", help="the name or IP address by which all reach a server")
+    parser.add_argument(
+        "hosts", nargs="*", metavar="HOST", help="the name or IP address by which clients and servers reach it"
+    )
     parser.add_argument("--dir", type=Path, default="ensemble", help="the folder for all files (default: %(default)s)")
     parser.add_argument(
         "--client", action="append", default=[], metavar="NAME", help="issue a client's certificate and settings"
@@ -256,11 +258,11 @@ def _parser() -> Parser:
         "--wheels",
         type=Path,
         metavar="DIR",
-        help="carry the program in these wheels, for other hosts or another release",
+        help="install zkstore from these wheels, for other platforms or another release",
     )
     new = parser.add_argument_group("for a new ensemble")
     new.add_argument("--plain-port", action="store_true", help=f"also open port {PORT}, for programs without TLS")
-    new.add_argument("--program", metavar="PATH", help="carry no program: the hosts have zkstore at this path")
+    new.add_argument("--program", metavar="PATH", help="install no program: the hosts have zkstore at this path")
     new.add_argument("--kubernetes", metavar="NAMESPACE", help="write the Secret for the manifest's pods instead")
     later = parser.add_argument_group("later")
     members = later.add_mutually_exclusive_group()
@@ -286,6 +288,6 @@ def _parser() -> Parser:
         choices=("secret", "password"),
         help="make a new secret for the servers, or a new password for super",
     )
-    later.add_argument("--upgrade", action="store_true", help="carry this zkstore as the servers' program")
-    later.add_argument("--recover", action="store_true", help="begin a lost folder anew, from the servers' files")
+    later.add_argument("--upgrade", action="store_true", help="upgrade the servers to this zkstore")
+    later.add_argument("--recover", action="store_true", help="rebuild a lost folder from the servers' files")
     return parser

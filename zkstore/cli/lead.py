@@ -13,9 +13,9 @@ from zkstore.control import members
 from zkstore.control.admin_ports import AdminClient
 
 _EPILOG: Final = f"""\
-The leader stops writes until that server has them all, and steps down in its favour. Clients stay connected, unless
-`zkstore status` says that an election closes their connections. If the server does not catch up within half a second,
-the leader goes on and nothing changes.
+The leader pauses writes until the chosen server has caught up, and then steps down in its favour. Clients stay
+connected, unless `zkstore status` says that an election closes their connections. If the server does not catch up
+within half a second, the leader resumes writes and nothing changes.
 
 {admin_options.HELP}
 Exit code 0: that server leads; 1: it does not; 2: wrong usage.

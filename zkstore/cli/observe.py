@@ -52,7 +52,7 @@ def main(arguments: list[str]) -> int:
         return serve.main([HELP_ALL], command="observe", usage=_ARGUMENTS)
     target, *flags = arguments
     if target.startswith("-"):
-        print(f"{_USAGE.splitlines()[0]}; --help tells all", file=sys.stderr)
+        print(f"{_USAGE.splitlines()[0]}; see --help", file=sys.stderr)
         name = target.partition("=")[0]
         is_known = name in (_NEW, "--host") or name.removeprefix("--").replace("-", "_") in settings.BY_NAME
         advice = f"name the servers before {name}: zk1:2888,zk2:2888, or a zoo.cfg"

@@ -17,9 +17,10 @@ from zkstore.control.rebalancing import Row, rebalance
 
 _EPILOG: Final = f"""\
 Servers with more than their share close the surplus, idle connections first. Most clients reconnect with their
-sessions. ClickHouse opens a new one instead: it loses its ephemerals, and inserts may fail meanwhile. The servers
-that have enough send clients on. A client stays if it has a local session, or knows no address of a server that has
-room. The voters count. With two addresses or more, exactly those servers count, which may be observers.
+sessions. ClickHouse opens a new session instead: it loses its ephemerals, and inserts may fail meanwhile. Servers that
+already have their share turn these clients away. A client stays if it has a local session, or knows no address of a
+server that has room. By default, clients are spread over the voters. If you name two or more servers, which may be
+observers, clients are spread over exactly those.
 
 {admin_options.HELP}
 Exit code 0: the counts differ by one at most, or would with --dry-run; 1: they do not; 2: wrong usage.

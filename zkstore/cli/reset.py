@@ -25,7 +25,7 @@ def main(arguments: list[str]) -> int:
     description = "Set a stopped member's data aside. At its next start, it gets the tree from the other servers."
     parser = Parser("reset", description, epilog=_EPILOG)
     parser.add_argument("directory", type=Path, metavar="DIR", help="the member's data directory")
-    parser.add_log_directory("its dataLogDir, if it has one")
+    parser.add_log_directory("the member's dataLogDir, if it has one")
     options = parser.parse(arguments)
     try:
         lines = set_aside(options.directory, options.log_directory)

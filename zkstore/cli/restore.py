@@ -30,9 +30,9 @@ from zkstore.offline.inspection.source import Source
 
 _EPILOG: Final = """\
 SOURCE is a backup, a data directory (also that of a running server) or one folder below its snapshots/. --at chooses
-the zxid or time, as far as SOURCE reaches back. Without it, a running server is read up to its last committed txn.
+the zxid or time, as far as SOURCE reaches back. Without --at, a running server is read up to its last committed txn.
 A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
-behind it is. --allow-stale takes what it has.
+behind it is. --allow-stale uses the member's data anyway.
 
 A new directory gets everything: znodes with their Stats and ACLs, sessions, and ephemerals until their sessions expire.
 It does not get the members in /zookeeper/config: the configuration of the new servers names them. Clients resume their
@@ -44,8 +44,8 @@ Never restore a single member: start it on a directory that has only its myid. S
 A live server (--to), which may be Apache's, gets one subtree: data, ACLs, containers, TTLs and the counters of
 sequential names. Ephemerals are left out, and Stats are reset. If the path is in use, you need --overwrite, which also
 deletes znodes created since. An ACL that would refuse the writes gets a temporary entry for you. A large
-subtree goes in several transactions; if the command is interrupted, run it again to finish. For a subtree, SOURCE may
-be anything that `zkstore inspect` opens, such as the data directory of an Apache server.
+subtree is written in several transactions; if the command is interrupted, run it again to finish. For a subtree, SOURCE
+may be anything that `zkstore inspect` opens, such as the data directory of an Apache server.
 
 Exit code 0: it is done (or shown); 1: it could not be done; 2: wrong usage.
 
@@ -65,7 +65,7 @@ def main(arguments: list[str]) -> int:
     if (options.directory is None) == (options.server is None):
         parser.error("name a new directory, or a live server with --to HOST:PORT and --subtree PATH")
     if (options.server is None) != (options.subtree is None):
-        parser.error("--subtree PATH and --to HOST:PORT go together")
+        parser.error("--subtree PATH and --to HOST:PORT must be given together")
     if options.server is None and (options.dry_run or options.overwrite or options.target is not None):
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
     writes = options.server is not None and not options.dry_run

@@ -13,9 +13,9 @@ from zkstore.control.admin_ports import AdminClient
 from zkstore.control.scrubbing import scrub_all
 
 _EPILOG: Final = """\
-Each server reads its files back from the disk, and rewrites what is damaged. It does so by itself once a day
-(zkstore.scrubIntervalHours). It reads slowly, so that clients do not notice; a gigabyte takes some minutes. Ctrl-C ends
-only the waiting. For a stopped server or a backup, use `zkstore verify`.
+Each server reads its files back from the disk, and rewrites what is damaged. It does so automatically once a day
+(zkstore.scrubIntervalHours). It reads slowly, so that clients do not notice; a gigabyte takes some minutes. After
+Ctrl-C, the servers continue to scrub. For a stopped server or a backup, use `zkstore verify`.
 
 On a server's machine, you need no address and no login. From elsewhere, name the servers, whose HTTP ports must be open
 (admin.serverAddress), and log in as super.

@@ -37,10 +37,10 @@ from zkstore.server.health.stopping import Verdict
 from zkstore.version import VERSION
 
 _EPILOG: Final = """\
-Without addresses, it finds your zkstore servers on this machine, and shows all members of their ensembles. It also
-asks localhost:2181 if another program listens there, or if it finds no server. Below the table, it names each fault
-with its cause and its cure, and says how many more servers may fail. Then come the last recoveries, elections and
-catch-ups; --json has more of them.
+Without addresses, the command finds your zkstore servers on this machine, and shows all members of their ensembles. It
+also asks localhost:2181 if another program listens there, or if it finds no server. Below the table, it names each
+fault with its cause and its remedy, and says how many more servers may fail. Then come the last recoveries, elections
+and catch-ups; --json has more of them.
 
 columns:
   LAG      how many txns the server is behind the leader
@@ -54,9 +54,12 @@ Warnings follow the table: of little disk space, large znodes, certificates that
 They do not change the exit code. A server names the znodes only on its machine, or to a login that its HTTP port
 accepts; see `zkstore manual monitoring`.
 
+Between the restarts of a rollout, wait with --ok-to-stop. Without that option, the exit code is 1 as long as the
+members differ in their passwords, secrets or revoked certificates.
+
 exit codes:
-  0  one server leads, all members are in sync with it, and writes are taken; with --ok-to-stop, the others would go on
-  1  something is wrong, and the output says what; with --ok-to-stop, they would not go on, or that cannot be known
+  0  one server leads, all members are in sync with it, and writes succeed; with --ok-to-stop, the others keep a quorum
+  1  something is wrong, and the output says what; with --ok-to-stop, the others could lose their quorum
   2  wrong usage
 
 examples:
@@ -400,14 +403,14 @@ def _duration_s(text: str) -> float:
 def _parser() -> Parser:
     parser = Parser(
         "status",
-        "Show which server leads, what is wrong and what cures it, and how many more servers may fail.",
+        "Show which server leads, what is wrong and how to fix it, and how many more servers may fail.",
         epilog=_EPILOG,
     )
     parser.add_flag("--versions", text="always show the ensemble's version, and whether it can be downgraded")
     parser.add_argument(
         "--ok-to-stop",
         metavar="SERVER",
-        help="exit with 0 only if the others would go on writing without this server: its id, host or client address,"
+        help="exit with 0 only if the others would accept writes without this server: its id, host or client address,"
         " or several with commas",
     )
     parser.add_argument(

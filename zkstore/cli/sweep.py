@@ -35,7 +35,7 @@ _WORDING: Final = report.Wording(
 _EPILOG: Final = """\
 Each run gets a new, empty server. COMMAND has to connect to the address in ZK_ADDRESS, and to exit with 0 if all is
 well. ZK_DIRECT leads to the same server without faults, for its checks. With --check, COMMAND is a service that need
-not exit, and a run passes once the check holds after the fault. The faults are:
+not exit, and a run passes once the check succeeds after the fault. The faults are:
 
   request-lost        the connection breaks, and the server never gets the request
   reply-lost          the write is committed, and the connection breaks
@@ -47,10 +47,10 @@ not exit, and a run passes once the check holds after the fault. The faults are:
   silence             one client is cut off for longer than its session, which expires
   client-killed       the program is killed, and started again (a default only with --check)
   client-paused       the client's process stops for longer than its session (a default only with --check)
-  server-crash        the request is done, and the server crashes and recovers (no default)
+  server-crash        the request is done, and the server crashes and recovers (off by default)
 
 Exit code 0: no run has failed; 1: one has failed or hung, a write was never reached, or no fault has fired; 2: wrong
-usage, or the servers cannot be used. `zkstore manual crash-testing` tells more.
+usage, or the servers cannot be used. See `zkstore manual crash-testing`.
 
 examples:
   zkstore sweep -- node orders.js
@@ -68,7 +68,7 @@ def main(arguments: list[str]) -> int:
     if not command:
         parser.error("name the program to test, after --")
     if shutil.which(command[0]) is None:
-        parser.error(f"{command[0]!r} is no program that can be run; for a line of shell, write sh -c 'LINE'")
+        parser.error(f"{command[0]!r} is not a program that can be run; for a line of shell, write sh -c 'LINE'")
     try:
         plan = _plan_of(options)
     except ConfigError as error:
@@ -102,13 +102,13 @@ def _sweep(command: list[str], servers: Servers, plan: Plan, options: argparse.N
 
 def _plan_of(options: argparse.Namespace) -> Plan:
     if options.check is not None and not options.check.strip():
-        raise ConfigError("--check is empty; give it a line of shell that exits with 0 if the service is well")
+        raise ConfigError("--check is empty; give it a line of shell that exits with 0 if the service works")
     usual = (*DEFAULT_FAULTS, *PROGRAM_FAULTS) if options.check else DEFAULT_FAULTS
     faults = usual if options.faults is None else parse_faults(options.faults)
     only = None if options.only is None else parse_case(options.only)
     if options.server is not None:
         if options.settings or options.servers:
-            raise ConfigError("--set and --servers are for the sweep's own servers, so they do not go with --server")
+            raise ConfigError("--set and --servers are for the sweep's own servers, so they exclude --server")
         if Fault.SERVER_CRASH in (faults if only is None else dict(only)):
             raise ConfigError("the sweep crashes no server of yours; leave out server-crash or --server")
     elif options.auth:
@@ -211,8 +211,8 @@ def _parser() -> Parser:
         metavar="DURATION",
         help="the longest session timeout in a run whose fault lasts (default: 2s, or up to 5s if a client asks so)",
     )
-    add("--allow-unreached", action="store_true", help="pass even if no fault has hit some write")
-    add("--junit-xml", type=Path, metavar="FILE", help="write each case's result there")
+    add("--allow-unreached", action="store_true", help="pass even if a write was never hit by a fault")
+    add("--junit-xml", type=Path, metavar="FILE", help="write each case's result to this file")
     group = parser.add_argument_group("servers")
     add = group.add_argument
     add(

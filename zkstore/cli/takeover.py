@@ -25,7 +25,7 @@ _EPILOG: Final = """\
   start    check again and take over. Writes pause for about half a second, and no acknowledged write is lost.
            Clients reconnect and keep their sessions, ephemeral znodes and watches
   status   show the state of each new server, and warn of old servers that run after a takeover
-  abort    call off an unfinished takeover, as long as the old ensemble can go on
+  abort    cancel an unfinished takeover, as long as the old ensemble can continue
 
 First start the new servers beside the old ones, and give clients the addresses of both: see `zkstore manual migrate`.
 Log in as super (`zkstore manual security`), or run this on the machine of all new servers, as their user or as root.
@@ -33,16 +33,16 @@ Log in as super (`zkstore manual security`), or run this on the machine of all n
 HOW THE OLD SERVERS ARE REACHED
 --run is the command that runs a shell line on an old machine, as a user who may stop ZooKeeper. {host} and {id} stand
 for the server's host and number, also in --pid-file, --service and --container. ZooKeeper is stopped (SIGSTOP) for
---hold-ms at most, and continues by itself if this command dies. The automatic restart of a service or container is
+--hold-ms at most, and resumes automatically if this command dies. The automatic restart of a service or container is
 switched off. With --pid-file you must make sure that nothing restarts the process.
 
 If this machine cannot run commands on the others, give --listen HOST:PORT. `start` then prints a line for you to run on
-each old machine, and goes on when all of them have connected to that port.
+each old machine, and continues when all of them have connected to that port.
 
 IF SOMETHING FAILS
-  it takes too long     the old ensemble goes on; try again when the machines are less busy
+  it takes too long     the old ensemble continues; try again when the machines are less busy
   this command dies     the servers settle the outcome themselves, and `status` shows it
-  a new server dies     the takeover is called off; once the old voters have ended, the other new servers go on
+  a new server dies     the takeover is aborted; once the old voters have ended, the other new servers continue
   the old leader dies   the new servers take over if they have every acknowledged write; if not, the old voters elect
                         another leader, and a service or container that died is started again
 

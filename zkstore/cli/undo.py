@@ -30,16 +30,16 @@ from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.source import open_source
 
 _EPILOG: Final = """\
-`zkstore undo PATH` takes the last txn that changed this znode or one below it; with --since, all changes there.
+`zkstore undo PATH` reverts the last txn that changed this znode or one below it; with --since, all changes there.
 The history comes from your server on this machine. With --to or a profile, it comes from that server, where you must be
 super. Or name a SOURCE: a data directory (its server may be running), or a backup made with --history.
 
 Without --apply, the command only shows the writes. With --apply, it first compares every znode with the server, and
-writes nothing if somebody has changed one since. The writes go in one transaction if they fit in one request,
-and otherwise in several. If the command is interrupted, it says how to finish.
+writes nothing if somebody has changed one since. The writes are sent as one transaction if they fit in one request,
+and otherwise as several. If the command is interrupted, it says how to finish.
 
-Sequential names continue where they were. If an ACL in the subtree refuses the writes and you may change it, it gets a
-temporary entry for you. Ephemeral znodes belong to their sessions and stay as they are.
+Sequential names continue where they were. If an ACL in the subtree refuses the writes and you may change it, the ACL
+gets a temporary entry for you. Ephemeral znodes belong to their sessions and stay as they are.
 
 Exit code 0: shown, or done; 1: it failed, or somebody changed a znode meanwhile; 2: wrong usage.
 
@@ -171,8 +171,8 @@ def _parser() -> Parser:
     parser.add_argument(
         "--subtree", metavar="PATH", help="revert the changes at and below PATH: the last one, or all with --since"
     )
-    parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time that the subtree goes back to")
-    parser.add_flag("--apply", text="make the writes; without it, the server is only compared")
+    parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time to revert the subtree to")
+    parser.add_flag("--apply", text="make the writes; the default is a preview")
     add_advance_max(parser)
     server_options.add_arguments(
         parser, aliases=["--to"], is_online=lambda options: options.apply or options.profile or not options.source

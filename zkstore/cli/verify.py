@@ -31,15 +31,15 @@ from zkstore.storage.segment_chain import MEMBER_ADVICE
 _EPILOG = """\
 SOURCE is a data directory that no server is using, a folder below its snapshots/, or a backup. It is never changed.
 It may also be Apache ZooKeeper's data directory, snapshot or txn log, or a tar or zip archive of any of these.
-For Apache's directory, it names the obstacles to Apache's start that the files show, and what cures them.
+For Apache's directory, the command names what in the files prevents Apache from starting, and how to repair it.
 To compare the members of an ensemble, use `zkstore diff --members`.
 Exit code 0: no damage was found; 1: damage was found, or SOURCE is in use or cannot be read.
 
 --repair-to makes a new data directory with the newest tree that is provably correct: an intact checkpoint or snapshot,
-plus the intact part of the log. If a damaged one is newer than that, every readable znode of it is saved instead. The
-command lists what it leaves out. Never repair one member of an ensemble: while the others serve, start it with a data
-directory that has only its myid. For a running server, use `zkstore scrub`.
-From Apache's files, it makes a dataDir for Apache.
+plus the intact part of the log. If a damaged checkpoint or snapshot is newer than that tree, its readable znodes are
+saved instead. The command lists what it leaves out. Never repair one member of an ensemble: while the others serve,
+start it with a data directory that has only its myid. For a running server, use `zkstore scrub`. From Apache's files,
+the command makes a dataDir for Apache.
 Exit code 0: NEWDIR is proved to have every write; 1: it has only what could be saved, or it was not made.
 
 examples:

@@ -29,7 +29,7 @@ COMMIT_WAIT_S: Final = 5.0
 """How long a member gets for its sync, and then again for its log."""
 
 NO_QUORUM: Final = "this server cannot sync with a leader that has a quorum"
-STALE_ADVICE: Final = "Use another member (see `zkstore status`), or add --allow-stale to take what this one has"
+STALE_ADVICE: Final = "Use another member (see `zkstore status`), or add --allow-stale to copy this one anyway"
 _NO_ANSWER: Final = "this server does not answer: it is frozen, starting or cut off, or its disk takes no writes"
 _CANNOT_ASK: Final = "this server is starting, or is of an older release that cannot be asked to sync from here"
 _POLL_S: Final = 0.05

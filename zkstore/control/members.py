@@ -55,7 +55,7 @@ class Ensemble:
         """Return the members as they are now, by id. Raises AdminError."""
         rows = [row for row in self.run("share").get("servers", ()) if "name" in row]
         if not rows:
-            raise AdminError("it runs standalone, or is no member")
+            raise AdminError("it runs standalone, or is not a member")
         return {row["server_id"]: Member(**{key: row[key] for key in Member._fields if key in row}) for row in rows}
 
     def at_address(self, name: str) -> Member | None:
@@ -76,7 +76,7 @@ class Ensemble:
             if isinstance(port, str):
                 raise AdminError(port)
             if (member := self.at_address(name) or self.members.get(self._state(port)["myid"])) is None:
-                raise AdminError("it is no member of this ensemble")
+                raise AdminError("it is not a member of this ensemble")
         except AdminError as error:
             raise AdminError(f"{name}: {error}") from None
         return member

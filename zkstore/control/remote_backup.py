@@ -29,7 +29,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 
-_RESCUE_ADVICE: Final = "Name another member. To take what this one has, back up its directory with --allow-stale"
+_RESCUE_ADVICE: Final = "Name another member. To copy this one anyway, back up its directory with --allow-stale"
 
 
 class RemoteView:

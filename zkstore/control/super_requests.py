@@ -106,7 +106,7 @@ async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[s
         pass  # This command, or an earlier one that did not wait, has already made the request.
     except InvalidAclError:
         raise ClientError(
-            "the leader already runs release 0.1.0, or Apache ZooKeeper; go on with the other servers"
+            "the leader already runs release 0.1.0, or Apache ZooKeeper; continue with the other servers"
         ) from None
     hindrances: tuple[str, ...] | None = None
     with trio.move_on_after(wait_s):

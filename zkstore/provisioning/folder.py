@@ -48,7 +48,7 @@ def opened(path: Path, new: Inventory | None, lifetime: timedelta, *, recovers: 
     check_owner(path)
     if new is None and not (path if recovers else path / _INVENTORY).exists():
         advice = (
-            "Name the ensemble's folder with --dir, or begin one with `zkstore init HOST...`. If it is lost, see"
+            "Name the ensemble's folder with --dir, or create one with `zkstore init HOST...`. If it is lost, see"
             " `zkstore manual recovery`"
         )
         raise DirectoryUnusableError("there is no ensemble here", where=path.absolute(), advice=advice)

@@ -53,9 +53,9 @@ class Inventory:
 
     def __post_init__(self) -> None:
         if self.namespace is not None and not re.fullmatch(_LABEL, self.namespace):
-            raise ConfigError(f"{self.namespace!r} is no namespace; use lower-case letters, digits and hyphens")
+            raise ConfigError(f"{self.namespace!r} is not a namespace; use lower-case letters, digits and hyphens")
         if not re.fullmatch(r"(/[\w.+-]+)+/zkstore", self.program, re.ASCII):
-            raise ConfigError(f"{self.program!r}: give the command's absolute path without blanks, such as {PROGRAM}")
+            raise ConfigError(f"{self.program!r}: give the command's absolute path without spaces, such as {PROGRAM}")
         if self.program.startswith(("/home/", "/root/", "/tmp/", "/var/tmp/")):
             raise ConfigError(f"{self.program}: the service cannot see home and temporary directories; install in /opt")
 
@@ -103,7 +103,7 @@ class Inventory:
     def replace_server(self, old: str, new: str) -> None:
         """Give a server's id to another host, or to a new machine of the same name."""
         if self.namespace:
-            raise ConfigError("Kubernetes replaces a pod by itself, under the same name")
+            raise ConfigError("Kubernetes replaces a pod automatically, under the same name")
         if list(self.servers) == [old]:
             raise ConfigError(
                 f"{old} is the only server, so {new} would begin with an empty tree. If {old} runs, use --add and then"
@@ -118,7 +118,7 @@ class Inventory:
 
     def _drop(self, host: str) -> int:
         if host not in self.servers:
-            raise ConfigError(f"{host} is no server of this ensemble, which has {', '.join(self.servers)}")
+            raise ConfigError(f"{host} is not a server of this ensemble, which has {', '.join(self.servers)}")
         self.former_hosts.pop(host, None)
         return self.servers.pop(host)
 
@@ -201,5 +201,5 @@ def parse_host(text: str) -> str:
 
 def _client_name(text: str) -> str:
     if not re.fullmatch(r"\w[\w.@-]{0,63}", text, re.ASCII):
-        raise ConfigError(f"{text!r} is no name for a client; use up to 64 ASCII letters, digits and any of . _ @ -")
+        raise ConfigError(f"{text!r} is not a client name; use up to 64 ASCII letters, digits and any of . _ @ -")
     return text

@@ -210,13 +210,13 @@ class ServerFolders:
             files.put(name, lists)
             self.take_lists = self.take_lists and present == path
             if lacking and present in (None, path) and (present or self._keys.revoked):
-                harm = "all its certificates are refused" if present else "no revocation counts there"
+                harm = "all its certificates are refused" if present else "that server ignores revocations"
                 self._files.warnings.append(
                     f"Add the list of {lacking[0]} to {self._files.path / name}. Until then, {harm}"
                 )
             elif present not in (None, path) and self._keys.revoked:
                 self._files.warnings.append(
-                    f"{where} has its own {key}. Add {name} to that file, or no revocation counts there"
+                    f"{where} has its own {key}. Add {name} to that file, or that server ignores revocations"
                 )
         return text
 

@@ -129,7 +129,7 @@ def test_a_variable_for_other_commands_does_not_hinder_one_that_needs_no_server(
     [
         ("pw", ["you are the user super"]),
         ("wrong", ["you are not the user super"]),
-        ("pw ", ["line 1 ends with a blank", "you are not the user super"]),
+        ("pw ", ["line 1 ends with whitespace", "you are not the user super"]),
     ],
 )
 def test_whoami_says_whether_the_password_of_super_is_right(

@@ -27,7 +27,7 @@ def test_a_wrong_option_costs_two_lines(capsys: pytest.CaptureFixture[str], comm
     usage, wrong = complaint(capsys, command, *arguments)
     assert wrong.endswith("there is no option --no-such")
     assert usage.startswith(f"usage: zkstore {command} ")
-    assert usage.endswith("; --help tells all")
+    assert usage.endswith("; see --help")
 
 
 def test_who_is_observed_is_said_first(capsys: pytest.CaptureFixture[str]) -> None:
@@ -68,10 +68,10 @@ def test_a_setting_by_its_name_in_a_zoo_cfg_leads_to_the_option(capsys: pytest.C
 
 def test_what_must_be_given_stands_in_the_usage(capsys: pytest.CaptureFixture[str]) -> None:
     assert complaint(capsys, "export", "data") == [
-        "usage: zkstore export SOURCE OUT --format FORMAT [options]; --help tells all",
+        "usage: zkstore export SOURCE OUT --format FORMAT [options]; see --help",
         "zkstore export: the following arguments are required: OUT, --format",
     ]
     assert complaint(capsys, "serve", "zoo.cfg", "more.cfg") == [
-        "usage: zkstore serve [CONFIG] [options]; --help tells all",
+        "usage: zkstore serve [CONFIG] [options]; see --help",
         "zkstore serve: 'more.cfg' is one argument too many",
     ]

@@ -220,7 +220,7 @@ def test_the_command_reads_the_terminal_and_gets_ctrl_c_once(start: Start) -> No
         ("/lock", "then --, then the command"),
         ("/lock echo hello", "then --, then the command"),
         ("lock -- true", "A path looks like"),
-        ("-w soon /lock -- true", "is no duration"),
+        ("-w soon /lock -- true", "is not a duration"),
         ("-w 1 -n /lock -- true", "not allowed with"),
         ("--holders 0 /lock -- true", "from 1 on"),
         ("-E 256 /lock -- true", "not an exit status"),

@@ -64,7 +64,7 @@ def test_an_unusable_file_is_reported_and_the_shell_continues(file: Path, capfd:
         file.write_text(text)
         assert java_login.from_variables(variables) == []
         told = capfd.readouterr().err
-        assert complaint in told and "Going on without a login" in told and "secret" not in told
+        assert complaint in told and "Continuing without a login" in told and "secret" not in told
     file.unlink()
     assert java_login.from_variables(variables) == []
     assert "cannot be read (No such file or directory)" in capfd.readouterr().err

@@ -13,8 +13,9 @@ from zkstore.control.admin_ports import DEFAULT_PORT, AdminClient, AdminError
 from zkstore.errors import ConfigError
 
 HELP: Final = """\
-It asks one member at its HTTP port, which passes the orders on to the others. On a member's machine, you need no
-address and no login. From elsewhere, name a server whose HTTP port is open (admin.serverAddress), and log in as super.
+The command contacts the HTTP port of one member, and that member forwards the request to the others. On a member's
+machine, you need no address and no login. From elsewhere, name a server whose HTTP port is open (admin.serverAddress),
+and log in as super.
 """
 _PORT_MAX: Final = 65_535
 
@@ -34,7 +35,7 @@ def add_arguments(parser: parsing.Parser, timeout_ms: int = 3_000, *, is_positio
 def client(options: argparse.Namespace, tls: ssl.SSLContext | None = None) -> AdminClient:
     """Return the client for the options of `add_arguments`. Raises ConfigError."""
     if (port := options.admin_port or DEFAULT_PORT) > _PORT_MAX:
-        raise ConfigError(f"--admin-port: {port} is no port")
+        raise ConfigError(f"--admin-port: {port} is not a port")
     login = next((scheme.encode() + b" " + credential for scheme, credential in options.auth), None)
     return AdminClient(options.timeout_ms / 1000, tls or tls_flags.tls_context(options), port, login)
 

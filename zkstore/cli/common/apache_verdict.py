@@ -96,7 +96,7 @@ def apache_repair_result(source: ApacheSource, options: argparse.Namespace, word
         lines += [f"  {path_text(path)}" for path in done.paths]
         lines += [f"  and {done.paths_more:,} more"] if done.paths_more else []
         lines.append(f"to see them: zkstore inspect {words} log --from {done.zxid + 1:#x}")
-        lines.append("to apply them all the same, which gives a tree that the server never had, add --skip-damage")
+        lines.append("to apply them anyway, which gives a tree that the server never had, add --skip-damage")
     if done.end_zxid > done.zxid:
         lines.append("restart the clients: Apache refuses one that has seen a later zxid")
     lines += [f"note: {note}" for note in done.notes]

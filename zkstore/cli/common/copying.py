@@ -24,7 +24,7 @@ from zkstore.offline.inspection.source import Source, open_source
 from zkstore.offline.inspection.source_info import SourceInfo
 
 _CURRENT_ADVICE: Final = (
-    "See `zkstore status`. For a rescue, back it up into a file, without --keep and with --allow-stale"
+    "See `zkstore status`. In an emergency, back up to a file, without --keep and with --allow-stale"
 )
 
 

@@ -103,7 +103,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the usage line and exit. The error comes last, where it is easiest to see."""
-        self.exit(2, f"{self.format_usage().rstrip()}; --help tells all\n{self.prog}: {message}\n")
+        self.exit(2, f"{self.format_usage().rstrip()}; see --help\n{self.prog}: {message}\n")
 
     def format_usage(self) -> str:
         return f"usage: {self.prog} {self._short_usage or self._needed()}\n"
@@ -173,7 +173,7 @@ def duration(word: str, unit: str = "ms") -> float:
         return durations.parse(word, unit)
     except ValueError:
         raise argparse.ArgumentTypeError(
-            f"{word!r} is no duration; write a number with its unit, such as 500ms, 90s, 10m, 2h or 1d"
+            f"{word!r} is not a duration; write a number with its unit, such as 500ms, 90s, 10m, 2h or 1d"
         ) from None
 
 
@@ -194,7 +194,7 @@ def byte_count(word: str) -> int:
     try:
         return plain.byte_count(word)
     except ValueError as error:
-        raise argparse.ArgumentTypeError(f"{word!r} is no size; give {error}") from None
+        raise argparse.ArgumentTypeError(f"{word!r} is not a size; give {error}") from None
 
 
 def _at_least(least: int, word: str) -> int:

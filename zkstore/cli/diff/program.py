@@ -43,9 +43,9 @@ Add @ZXID or @TIME to a directory or a backup to choose an earlier state. Or nam
 The output marks each path: + is only in B, - is only in A, and ~ differs. The command compares data, ACLs and kinds.
 It compares Stats and /zookeeper only if an option asks for them, and ephemerals also if both trees have the same zxid.
 
-With --members, or with more than two directories, it compares the members of an ensemble, which may have stopped at
-different zxids. It says which is newest, whether they agree at their last common zxid, and where they first differ.
-That covers ephemerals, sessions and Stats.
+With --members, or with more than two directories, the command compares the members of an ensemble, which may have
+stopped at different zxids. It says which is newest, whether they agree at their last common zxid, and where they first
+differ. That covers ephemerals, sessions and Stats.
 
 Exit code 0: equal; 1: different; 2: wrong usage, or something could not be read.
 

@@ -72,7 +72,7 @@ zip archive of up to 16 GiB unpacked. Nothing is changed and nothing is locked, 
   --limit N, --after C   show at most N entries (0 for all); continue after the cursor C from the previous output
   --log-directory DIR    the directory of the txn log, if it is separate (dataLogDir)
 
-`zkstore inspect PATH COMMAND --help` explains a command, and `zkstore manual inspect` goes by question.
+`zkstore inspect PATH COMMAND --help` explains a command, and `zkstore manual inspect` answers common questions.
 Exit code 0: success; 1: nothing was found, or there is damage; 2: wrong usage.
 
 examples:

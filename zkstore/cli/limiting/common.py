@@ -19,7 +19,7 @@ Fields = Mapping[str, Any]
 
 _TIMEOUT_MS: Final = 25_000  # A server gives up sooner, and says why.
 _EPILOG: Final = """
-You must be super, or run this on a server's machine as its user or root. `zkstore manual limits` tells more.
+You must be super, or run this on a server's machine as its user or root. See `zkstore manual limits`.
 Exit code 0: done; 1: not done; 2: wrong usage.
 
 examples:

@@ -9,12 +9,12 @@ def main(arguments: list[str]) -> int:
     parser = common.new_parser(
         "lift",
         "Remove a rate limit or a refusal, on all servers.",
-        "Requests that have been waiting go on at once.\n",
+        "Delayed requests continue immediately.\n",
         "/app/hot",
         "10.0.0.7 --only refuse",
     )
     parser.add_argument("target", metavar="TARGET", help="as `zkstore limits` lists it")
-    parser.add_argument("--only", choices=("limit", "refuse"), help="which one, if an address has both")
+    parser.add_argument("--only", choices=("limit", "refuse"), help="which to remove, if both apply")
     options = parser.parse(arguments)
     return common.change(parser, options, "lift", {"target": options.target, "action": options.only}, _describe)
 

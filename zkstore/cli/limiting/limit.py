@@ -8,7 +8,7 @@ from zkstore.cli.limiting import common
 
 _NOTES: Final = """\
 Requests above the rate wait. None fails, and the client keeps its session. Each part of a multi counts as a request.
-The rate holds on each server, for all of the target's clients there together. It replaces the target's earlier rate.
+Each server applies the rate to the sum of the target's clients on that server. It replaces the target's earlier rate.
 """
 
 

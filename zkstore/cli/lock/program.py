@@ -43,7 +43,7 @@ _GRACE_FRACTION: Final = MARGIN / 2
 _REPORT_INTERVAL_FRACTION: Final = 1 / 50
 
 _EPILOG: Final = f"""\
-COMMAND finds its fence in ZKSTORE_FENCE, and the path of its lock znode in ZKSTORE_LOCK_ZNODE. It gets this
+COMMAND finds its fencing token in ZKSTORE_FENCE, and the path of its lock znode in ZKSTORE_LOCK_ZNODE. It gets this
 command's input, output and signals.
 
 If the lock is lost, or zkstore lock is killed or stopped for too long, COMMAND and its children get SIGTERM.
@@ -222,7 +222,13 @@ def _parser() -> Parser:
         help="give up after this long; give a unit, or a number of seconds (default: never)",
     )
     waiting.add_argument(
-        "-n", "--try-once", "--nonblock", dest="wait_ms", action="store_const", const=0, help="give up if it is taken"
+        "-n",
+        "--try-once",
+        "--nonblock",
+        dest="wait_ms",
+        action="store_const",
+        const=0,
+        help="give up if the lock is held",
     )
     parser.add_argument(
         "-E",

@@ -28,7 +28,7 @@ async def _absent_error(shell: Shell, path: str, zxid: int) -> HistoryError | No
     if (await shell.client.history.facts()).sees_all:
         return NoNodeError(path)
     return HistoryError(
-        f"Node does not exist: {path} as of {zxid:#x}. What was deleted or made anew since is shown to the user super"
+        f"Node does not exist: {path} as of {zxid:#x}. What was deleted or recreated since is shown to the user super"
         " only; see `zkstore manual security`"
     )
 

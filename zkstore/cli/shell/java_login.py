@@ -46,7 +46,7 @@ def from_variables(environ: Mapping[str, str]) -> Identities:
     try:
         credential = _read(Path(options[_FILE]), options.get(_SECTION, "Client"), options)
     except ConfigError as error:
-        terminal.print_error(f"{error}. Going on without a login")
+        terminal.print_error(f"{error}. Continuing without a login")
         return Identities()
     return Identities([] if credential is None else [("sasl", credential)], is_from_flag=False)
 

@@ -20,9 +20,9 @@ from zkstore.control.load_collector import Collector
 from zkstore.errors import ConfigError
 
 _EPILOG: Final = f"""\
-It shows the whole ensemble through the HTTP port of one member: the first named
-one that answers, or else your server on this machine, where you need no login.
-`zkstore manual load` tells how to read the output.
+The command shows the whole ensemble through one HTTP port: that of the first named
+server that answers, or else of your local server, where you need no login.
+`zkstore manual load` explains how to read the output.
 
 columns:
   TIME    the share of the work that the servers have counted for all clients

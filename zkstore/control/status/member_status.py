@@ -43,7 +43,7 @@ _UNNAMED_WARNINGS: Final = {
     WarningKind.DISK: "a disk is low on space, or full",
     WarningKind.LARGE_VALUE: "values near jute.maxbuffer, where clients fail: {}; the log names them",
     WarningKind.LARGE_LIST: "lists of children near jute.maxbuffer, where clients fail: {}; the log names them",
-    WarningKind.FORK: "the histories of some servers have forked; their logs name the cure",
+    WarningKind.FORK: "the histories of some servers have forked; their logs say what to do",
 }
 
 

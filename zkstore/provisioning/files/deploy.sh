@@ -36,7 +36,7 @@ record_edits() {
     for log in $logs; do tail -n 1 $log; done | grep -v " $sum " > /dev/null || return 0
     number=$(awk 'FNR > most { most = FNR } END { print most + 1 }' $logs)
     for log in $logs; do echo "$number $sum edits" >> $log || fail "your edits cannot be recorded in $PWD/$log"; done
-    echo "Your edits are change $number. Renew your copy of this folder."
+    echo "Your edits are change $number. Update your copy of this folder."
 }
 
 # Asks all hosts for their last change before any gets its folder: a new host, or one that was down, would take an older one.
