@@ -117,6 +117,9 @@ def test_a_path_alone_finds_the_local_server_and_its_last_change(
     assert client.get("/app/a")[0] == b"1"
     assert undo.main([str(server.data_dir), "--subtree", "/app/ab", "--apply"]) == 0
     assert client.exists("/app/ab") is None
+    client.create("/app/lock", ephemeral=True)
+    assert undo.main(["/app"]) == 0
+    assert "to undo an earlier change" in capsys.readouterr().out
     assert undo.main(["/never"]) == 1
     assert "no change at or below /never" in capsys.readouterr().err
     here *= 2

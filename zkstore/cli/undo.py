@@ -153,6 +153,8 @@ def _print(options: argparse.Namespace, back_to: str, plan: Plan, warnings: list
     done = "done" if options.apply else f"nothing was done; {flags} does it" if steps else "nothing to do"
     print(f"back to {back_to}: {counted(len(steps), 'write')}: {done}")
     note_ephemerals(plan.ephemerals)
+    if options.txn and options.subtree and not steps:
+        print('to undo an earlier change, name the znode itself, or add a time, such as --since "10m ago"')
 
 
 def _parser() -> Parser:
