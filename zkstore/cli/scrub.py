@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import time
 from typing import Any, Final
 
 from zkstore.cli.common import admin_options
 from zkstore.cli.common.admin_options import Outcome
 from zkstore.cli.common.parsing import Parser
 from zkstore.control import members
-from zkstore.control.admin_ports import AdminClient
-from zkstore.control.scrubbing import scrub_all
+from zkstore.control.admin_ports import AdminClient, AdminPort
 
 _EPILOG: Final = """\
 Each server reads its files back from the disk, and rewrites what is damaged. It does so automatically once a day
@@ -27,6 +27,7 @@ examples:
   zkstore scrub zk1:2181,zk2:2181,zk3:2181 --auth-file super.txt
 """
 _TIMEOUT_MS: Final = 10_000
+_POLL_INTERVAL_S: Final = 0.25
 
 
 def main(arguments: list[str]) -> int:
@@ -34,9 +35,26 @@ def main(arguments: list[str]) -> int:
 
 
 def _scrub(client: AdminClient, options: argparse.Namespace) -> Outcome:
-    reports = scrub_all(client, members.ports_of_one(client, options.servers))
+    """Start a scrub on all servers, and then wait for the result of each."""
+    ports = members.ports_of_one(client, options.servers)
+    begun = {name: client.ask(port, "scrub", {}) for name, port in ports.items()}
+    reports = [{"server": name, **_await_end(client, port, begun[name])} for name, port in ports.items()]
     text = "\n".join(f"{report['server']}: {_as_text(report)}" for report in reports)
     return Outcome({"servers": reports}, text, not any(each["failure"] or each["unrepaired"] for each in reports))
+
+
+def _await_end(client: AdminClient, port: AdminPort | str, begun: dict[str, Any] | str) -> dict[str, Any]:
+    status = begun
+    while isinstance(begun, dict) and isinstance(status, dict):
+        if status["ended"] >= begun["number"]:
+            found = [part for part, count in status["found"].items() if count > begun["found"][part]]
+            return {"found": found, "unrepaired": status["unrepaired"], "failure": status["failure"]}
+        if status["begun"] + status["is_requested"] < begun["number"]:
+            status = "it has restarted meanwhile; try again"
+        else:
+            time.sleep(_POLL_INTERVAL_S)
+            status = client.ask(port, "scrub_status")
+    return {"found": [], "unrepaired": [], "failure": status}
 
 
 def _as_text(report: dict[str, Any]) -> str:
