@@ -420,7 +420,7 @@ def test_a_lost_folder_begins_anew_and_trusts_the_old_certificates_until_told(in
         "server-zk2/server.pem", authority="client-shop/ca.pem"
     )
     assert is_accepted("server-zk2/server.pem", authority=str(lost / "client-shop/ca.pem"))
-    assert "An earlier certificate of server-zk1 may stay valid" in init("--replace zk1 zk4")
+    assert "An earlier certificate of server-zk1 may stay valid" in init("--replace zk1 zk1")
     assert "first --renew" in init("--revoke former-authority", 2)
     init("--renew")
     init("--revoke former-authority")

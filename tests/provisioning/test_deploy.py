@@ -88,9 +88,9 @@ def test_new_hosts_and_those_that_have_missed_a_change_go_first() -> None:
 def test_a_postponed_restart_holds_up_only_the_second_round() -> None:
     deploy()
     change("--rotate secret")
-    for host, code in ("zk1", "5"), ("zk2", "3"), ("zk3", "3"):
+    for host, code in ("zk1", "3"), ("zk2", "5"), ("zk3", "5"):
         Path(host, "next-exit-code").write_text(code)
-    assert deploy(says="not restarted: zk1, because") == (1, "zk1 zk2 zk3")
+    assert deploy(says="not restarted: zk2 zk3, because") == (1, "zk1 zk2 zk3")
     assert Path("ensemble/server-zk1/.former-secrets").exists()
 
 
@@ -100,8 +100,9 @@ def test_hosts_wait_only_briefly_if_no_server_can_be_spared() -> None:
     assert deploy(says="zk1 --first --short-wait\n") == (1, "zk1 zk2")
 
 
-def test_a_new_authority_reaches_all_hosts_before_the_restarts() -> None:
-    Path("zk1/next-exit-code").write_text("4")
+@pytest.mark.parametrize("code", ["4", "5"], ids=["for a new authority", "for the quorum"])
+def test_a_postponed_host_is_visited_again_once_the_others_have_their_folders(code: str) -> None:
+    Path("zk1/next-exit-code").write_text(code)
     assert deploy() == (0, "zk1 zk2 zk3 zk1 zk2 zk3")
 
 

@@ -94,8 +94,8 @@ round() {
     for host in $hosts; do
         install_on "$1" $options $short_wait
         case $? in
-        0) reached="$reached $host" ;;
-        3) reached="$reached $host" unfinished="$unfinished $host" ;;
+        0) reached="$reached $host" overtaken=$postponed ;;
+        3) reached="$reached $host" unfinished="$unfinished $host" overtaken=$postponed ;;
         4) has_new_authority=yes ;;
         5) postponed="$postponed $host" short_wait=--short-wait ;;
         130) stop ;;
@@ -106,7 +106,7 @@ round() {
 }
 
 first_round() {
-    reached= missed= unfinished= postponed= has_new_authority= short_wait=
+    reached= missed= unfinished= postponed= overtaken= has_new_authority= short_wait=
     # If the hosts that are up have no server to spare, waiting is unlikely to help.
     [ -z "$down" ] || [ $((2 * ($(count $down) + 1))) -lt "$(count $all)" ] || short_wait=--short-wait
     round --first
@@ -127,6 +127,7 @@ record_edits
 survey
 first_round
 [ -z "$has_new_authority" ] || first_round
+[ -z "$overtaken" ] || first_round # The later hosts' changes may have made a postponed restart safe.
 [ -z "$postponed" ] || fail "not restarted:$postponed, because the ensemble could lose its quorum${down:+ (unreachable:$down)}." \
     "These hosts have the new certificates and the list of revoked clients; all other changes wait. Run this again when the" \
     "other servers are in sync, or after \`zkstore init --replace OLD NEW\` if a host is gone for good. To accept a pause" \
