@@ -26,6 +26,7 @@ from zkstore.model.integers import hex_text
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at, int64_at, reply_frame
+from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.long_requests import LongRequest
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.sasl import SaslLogin
@@ -197,6 +198,7 @@ class ClientConnection:
         identities_bytes: their size. A learner forwards them with every write.
         withheld: for each one-shot watch, an event that the client may not see, and the ACL (`clients.events`).
         withheld_bytes: their estimated memory.
+        frozen_zxid: the zxid that a read in slices shows (`clients.frozen_reads`), or -1 if none runs.
         postponed_events: new events that wait for the missed ones of a setWatches, or for a long reply.
         postponed_frames: other output that waits while a long reply is partly sent (`clients.long_replies`).
         sasl: the SASL exchange, once one has started.
@@ -223,6 +225,7 @@ class ClientConnection:
         "excused_bytes",
         "fixed_bytes",
         "flow",
+        "frozen_zxid",
         "has_keeper_flags",
         "has_size_limit",
         "identities",
@@ -299,6 +302,7 @@ class ClientConnection:
         self.identities_bytes: i64 = 0
         self.withheld: dict[tuple[WatchKind, bytes], tuple[EventType, tuple[Acl, ...]]] = {}
         self.withheld_bytes = 0
+        self.frozen_zxid: i64 = -1
         self.postponed_events: list[bytes] | None = None
         self.postponed_frames: list[bytes] | None = None
         self.flow = FlowState()
@@ -367,6 +371,11 @@ class ClientConnection:
             self.send_frame(reply_frame(xid, zxid, code, body))
         else:
             self.send_frame(self._reply_start(xid, zxid, code, len(body)) + body)
+
+    @compiled
+    def reply_to_ping(self, zxid: i64) -> None:
+        """Queue a ping's reply. It overtakes a frozen read and the events behind it, so it shows no later zxid."""
+        self.reply(XID_PING, zxid if self.frozen_zxid < 0 else self.frozen_zxid, 0, b"")
 
     @compiled
     def reply_in_parts(self, xid: i64, zxid: i64, code: i64, parts: tuple[bytes, ...]) -> None:

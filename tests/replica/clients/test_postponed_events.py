@@ -13,7 +13,7 @@ from tests.replica.keeper.exchanges import exchange, turn
 from tests.replica.keeper.frames import CHANGED, CHILD, PERSISTENT, Request, filtered_list, multi_read, read
 from tests.replica.world import World
 from zkstore.model.acl import OPEN_ACL, READ, Acl
-from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import SetWatches2
 from zkstore.replica.settings import SliceLimits
 
@@ -39,6 +39,21 @@ def test_a_child_that_is_made_during_a_long_listing_has_its_event_in_order_and_w
     reply, *events = exchange(reader)
     assert (reply.zxid, b"new" in reply.body) == (zxid, False)
     assert events == [WatchEvent(CHILD, b"/p", zxid + 1), WatchEvent(CHANGED, b"/other", zxid + 2)]
+
+
+def test_a_ping_that_overtakes_a_read_in_slices_shows_no_later_zxid() -> None:
+    world = World(is_stepped=True, turn_ns=1, slices=SliceLimits(items=1, work_ns=0))
+    reader, writer = world.client(), world.client()
+    frames.read_flags(reader)
+    zxid = world.tree.zxid
+    reader.request(*multi_read(*[read(4, b"/")] * 200))
+    world.clock.step_ns = 500_000
+    writer.create(b"/new")
+    reader.request(Opcode.PING, b"", xid=XID_PING)
+    ping, reply = exchange(reader)
+    assert (ping.xid, ping.zxid, reply.zxid) == (XID_PING, zxid, zxid)
+    reader.request(Opcode.PING, b"", xid=XID_PING)
+    assert [each.zxid for each in exchange(reader)] == [zxid + 1]
 
 
 def change(writer: Client, chance: random.Random) -> None:

@@ -121,6 +121,7 @@ def test_other_output_follows_a_reply_that_is_partly_sent() -> None:
     client.request(Opcode.PING, b"", xid=XID_PING)
     reply, ping, *events = exchange(client)
     assert (reply.zxid, reply.codes, ping.xid) == (zxid, [0] * 11 + [NO_NODE], XID_PING)
+    assert ping.zxid == zxid, "a client that resumed from a later zxid would miss the events"
     assert events == [WatchEvent(CHANGED, b"/value", zxid + 1), WatchEvent(CREATED, b"/new", zxid + 2)]
     assert client.world.replica.watches.watch_count == 0
 

@@ -60,12 +60,14 @@ class PostponedEvents:
 
     def __enter__(self) -> Self:
         self._connection.postponed_events = self._pieces
+        self._connection.frozen_zxid = self._replica.tree.zxid
         if self._may_watch is not None:
             self._replica.watches.listeners[self._connection] = self._remember
         return self
 
     def __exit__(self, *_: object) -> None:
         self._connection.postponed_events = None
+        self._connection.frozen_zxid = -1
         self.end_watching()
 
     def end_watching(self) -> None:

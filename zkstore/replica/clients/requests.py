@@ -265,7 +265,7 @@ def _execute(replica: ReplicaState, connection: ClientConnection, xid: i64, opco
     elif opcode == _PING and replica.now_ms > connection.lease_ms:
         replica.keep_alive.hold(connection, is_ping=True)
     elif opcode == _PING:
-        connection.reply(XID_PING, replica.tree.zxid, 0, b"")
+        connection.reply_to_ping(replica.tree.zxid)
     elif opcode in _NOT_PLAIN_READS:
         _execute_other(replica, connection, xid, opcode, body)
     else:

@@ -10,7 +10,6 @@ from typing import Final, Protocol, final
 from zkstore import limits
 from zkstore.model.tree import Tree
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.turns import Turns
 from zkstore.replica.flow.window import WriteWindow
@@ -220,7 +219,7 @@ class Gate:
             waited_ms = min(self._waited_ms(connection), replica.now_ms - held.pinged_ms)
             if waited_ms >= connection.timeout_ms // _PINGS_PER_TIMEOUT and replica.now_ms <= connection.lease_ms:
                 held.pinged_ms = replica.now_ms
-                connection.reply(XID_PING, replica.tree.zxid, 0, b"")
+                connection.reply_to_ping(replica.tree.zxid)
 
 
 use_compiled(__name__)

@@ -21,7 +21,6 @@ from zkstore.consensus.state import PeerState
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, TOUCHED, ExpiryCheck, LeaseMessage, Touch, Touched
-from zkstore.protocol.opcodes import XID_PING
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.host import SESSIONS_PER_MESSAGE, LeaseHost, Voters, first_ticket
@@ -180,7 +179,7 @@ class Leases:
                 self._touched[connection.session_id] = None
             return
         for _ in range(self._owed_pings.pop(connection, 0)):
-            connection.reply(XID_PING, replica.tree.zxid, 0, b"")
+            connection.reply_to_ping(replica.tree.zxid)
         if connection.flow.hold is Hold.QUORUM:
             replica.gate.release(connection)
 
