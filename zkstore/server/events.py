@@ -76,6 +76,7 @@ class Events:
 
 
 def _counted(count: int, noun: str) -> str:
+    """Format a count without the separators that the commands print, because scripts parse these lines."""
     return f"{count} {noun}{'s' * (count != 1)}"
 
 
