@@ -253,6 +253,13 @@ def test_the_page_on_consensus_has_every_message_and_names_only_what_exists() ->
     assert set(re.findall(r"scenario `(.+?)`", page)) <= {*SCENARIOS, *LEASE_SCENARIOS}
 
 
+def test_each_stop_of_the_reading_tour_starts_at_a_function_of_its_file() -> None:
+    stops = re.findall(r"(?m)^\| \d+ \| `(.+?)` \|.*`(\w+)` \|$", manual.source("architecture"))
+    package = Path(manual.__file__).parents[1]
+    assert len(stops) == 10
+    assert [(file, name) for file, name in stops if f"def {name}(" not in (package / file).read_text()] == []
+
+
 @pytest.mark.parametrize("topic", ["architecture", "consensus", "formats", "hacking", "verification"])
 def test_the_source_files_that_a_page_names_are_there(topic: str) -> None:
     roots = [README.parent / folder for folder in (".", "zkstore", "tools")]
