@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} runs, but serves no clients"
           description: "The server has no leader, or is still catching up."
-          action: "Run `zkstore status` on that server. It names the cause and the cure."
+          action: "Run `zkstore status` on that server. It prints the cause and the remedy."
 
       - alert: ZkstoreVoterMissing
         expr: quorum_size - synced_followers - 1 > 0 and on (job, instance) zkstore_serving
@@ -43,7 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Voters of {{ $labels.job }} that are not in sync with the leader: {{ $value }}"
-          description: "Another failure may stop all writes."
+          description: "A voter is not in sync. Another failure may stop all writes."
           action: "Find the server with `zkstore status`. Start it, or replace it: `zkstore manual ensemble`."
 
       # The next three rest on the servers' own judgement, which `zkstore status` shows too.
@@ -53,8 +53,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} leads, but writes fail"
-          description: "Writes take seconds or do not commit, or those that grow the tree are refused."
-          action: "Run `zkstore status` on that server. It names the cause and the cure."
+          description: "Writes take seconds or do not commit, or the tree is at its memory limit."
+          action: "Run `zkstore status` on that server. It prints the cause and the remedy."
 
       - alert: ZkstoreDiskFails
         expr: zkstore_faults{kind="disk"} > 0
@@ -62,8 +62,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, hangs, or refuses writes"
-          description: "The disk is full, or stores nothing, so the server does not count towards the quorum."
-          action: "Stop no other server. Free space on that disk, or replace the server: `zkstore manual ensemble`."
+          description: "The disk is full, hung or failing, so the server does not count towards the quorum."
+          action: "Do not stop any other server. Free space on that disk, or replace the server: `zkstore manual ensemble`."
 
       - alert: ZkstoreDiskLow
         expr: zkstore_warnings{kind="disk"} > 0
@@ -71,8 +71,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A disk of {{ $labels.instance }} is low on space"
-          description: "Once the disks of a majority are full, all writes fail."
-          action: "Free space on that disk, or enlarge it. Delete no file of the data directory. See `zkstore manual sizing`."
+          description: "A disk is low on space. All writes fail once most voters' disks are full."
+          action: "Free space on that disk, or enlarge it. Never delete files in the data directory. See `zkstore manual sizing`."
 
       - alert: ZkstoreFault
         expr: zkstore_faults{kind!~"disk|fork|no_leader"} > 0
@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows of a fault of the kind {{ $labels.kind }}"
           description: "A member is missing, lags, is at a limit, or cannot reach another."
-          action: "Run `zkstore status` on that server. It names the cause and the cure."
+          action: "Run `zkstore status` on that server. It prints the cause and the remedy."
 
       - alert: ZkstoreLearnerLags
         expr: zkstore_learner_lag_txns > 10000 or (zkstore_learner_lag_txns and zkstore_learner_lag_seconds >= 2)
@@ -89,7 +89,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Server {{ $labels.server }} is {{ $value }} txns behind its leader"
-          description: "Clients of that server read old data."
+          description: "A follower or observer lags, so its clients read old data."
           action: "Check its disk, its processor and its link to the leader."
 
       - alert: ZkstoreTreesDiffer
@@ -108,8 +108,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The tree of {{ $labels.instance }} differed from that of the leader it observes"
-          description: "One of the two trees was wrong. The observer has fetched the leader's again."
-          action: "Find the first differing txn in the observer's log. Do not take over until you know the cause."
+          description: "The observer's tree differed from Apache ZooKeeper's, so the observer fetched the tree again."
+          action: "Find the first differing transaction in the observer's log. Do not migrate until you know the cause."
 
       - alert: ZkstoreEndedBroken
         expr: unrecoverable_error_count > 0 and on (job, instance) zkstore_serving
@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} stopped because an invariant was broken"
           description: "The server found its own state inconsistent, and stopped to protect your data."
-          action: "Run `zkstore verify` on its data directory. Move broken-* out of that directory to end the alarm, and keep it for a bug report."
+          action: "Run `zkstore verify` on its data directory. Move broken-* out of that directory to clear the alert, and keep it for a bug report."
 
       - alert: ZkstoreHistoryOverBudget
         # Somewhat more than the budget is usual: what a start needs always stays.
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Log and snapshots of {{ $labels.instance }} take {{ $value | humanize1024 }}B"
-          description: "The files that a restart needs are far larger than the budget for history."
+          description: "The files that a restart needs are far larger than zkstore.historyBytesMax."
           action: "Check the free disk space, and raise zkstore.historyBytesMax."
 
       - alert: ZkstoreHistoryShort
@@ -136,7 +136,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The history of {{ $labels.instance }} covers only {{ $value | humanizeDuration }}"
-          description: "You can look back and undo less than a day."
+          description: "History and undo reach back less than a day."
           action: "Raise zkstore.historyBytesMax, or find the busiest writers with `zkstore top`."
 
       - alert: ZkstoreStalls
@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} stalls for {{ $value | humanizeDuration }} at a time"
-          description: "Answers are late, and short sessions may expire."
+          description: "The server pauses, so replies are late and short sessions may expire."
           action: "Give the server a core of its own. Check for CPU limits and swapping."
 
       - alert: ZkstoreSlowDisk
@@ -162,7 +162,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has entered {{ $value | humanize }} elections in half an hour"
-          description: "Requests wait at each election."
+          description: "Elections are frequent, and each delays requests."
           action: "Look for restarts, stalls and network faults in the logs. On a slow network, raise tickTime."
 
       - alert: ZkstoreMemoryTight
@@ -171,7 +171,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
-          description: "Near its limit, the server refuses writes that grow the tree."
+          description: "Memory is running low. Near the limit, the server rejects writes that grow the tree."
           action: "Delete znodes that you do not need, or raise the container's limit or zkstore.memoryBytesMax."
 
       - alert: ZkstoreDescriptorsShort
@@ -180,7 +180,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          description: "At the limit, new clients cannot connect."
+          description: "File descriptors are running out. Without them, new clients cannot connect."
           action: "Raise the limit on open files (ulimit -n, LimitNOFILE). Look for a client that leaks connections."
 
       # The server's settings hold the thresholds of the next four, so that its log and `zkstore status` agree.
@@ -190,7 +190,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Values near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
-          description: "If the value grows further, writing it fails."
+          description: "A value is close to jute.maxbuffer, above which writes fail."
           action: "Find the znode with `zkstore status` on a server, or in its log. Split the value, or raise jute.maxbuffer on all servers and clients."
 
       - alert: ZkstoreLargeList
@@ -199,7 +199,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Lists of children near jute.maxbuffer in {{ $labels.job }}: {{ $value }}"
-          description: "If the list grows further, Java clients that ask for it lose their connection."
+          description: "A list of children is close to jute.maxbuffer, above which Java clients that read it lose their connection."
           action: "Find the znode with `zkstore status` on a server, or in its log. Delete children, or spread them over several parents."
 
       - alert: ZkstoreCertificateExpires
@@ -208,8 +208,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }}, or of one of its clients, expires soon, or has expired"
-          description: "Once it has expired, new TLS connections fail."
-          action: "Find the certificate in the server's log, and replace its file. A server reloads its own without a restart; a client has to reconnect."
+          description: "A certificate expires soon or has expired. After expiry, new TLS connections fail."
+          action: "Find the certificate in the server's log, and replace its file. A server reloads its certificate without a restart; a client has to reconnect."
 
       - alert: ZkstoreDamageFound
         expr: zkstore_warnings{kind="damage"} > 0
@@ -217,7 +217,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found a damaged file"
-          description: "The server repairs it from memory, but its disk or memory may be failing."
+          description: "The server found a damaged file, and repairs it from memory. Its disk or memory may be failing."
           action: "Find the file in the server's log, and check the machine's disk and memory. See `zkstore manual durability`."
 
       - alert: ZkstoreDamageUnrepaired
@@ -226,7 +226,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot repair a damaged file"
-          description: "The tree in its memory is whole, but it may not start again."
+          description: "The server cannot repair a damaged file. Its tree in memory is intact, but a restart may fail."
           action: "Keep the server running. Its log says what stops the repair; most often the disk lacks room for a new file."
 
       - alert: ZkstoreFork
@@ -235,8 +235,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the histories of some servers of {{ $labels.job }} have forked"
-          description: "A server's data has gone on outside its ensemble, so the others refuse it."
-          action: "The log of the server that waits names the cure. See `zkstore manual recovery`."
+          description: "A server's data was changed outside its ensemble, so the others reject that server."
+          action: "Follow the advice of `zkstore status`. See `zkstore manual recovery`."
 
       - alert: ZkstoreBackupOld
         expr: max by (job) (zkstore_warnings{kind="backup"}) > 0
