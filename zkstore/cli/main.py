@@ -21,8 +21,8 @@ BY_TASK: Final = {
         "status": ("zkstore.cli.status", "show which server leads, which lag, and whether their trees agree"),
         "top": ("zkstore.cli.top.program", "show which clients and paths cause load, and slow requests"),
         "lead": ("zkstore.cli.lead", "make a server the leader, without losing a session"),
-        "rebalance": ("zkstore.cli.rebalance", "even out the clients' connections over the servers"),
-        "digest": ("zkstore.cli.digest", "make the digest of a password, for superDigest or an ACL"),
+        "rebalance": ("zkstore.cli.rebalance", "spread client connections evenly across the servers"),
+        "digest": ("zkstore.cli.digest", "hash a password, for superDigest or an ACL"),
         "downgrade": ("zkstore.cli.downgrade", "prepare an ensemble for a rollback to an older release"),
     },
     "Slow or stop a client": {
@@ -35,7 +35,7 @@ BY_TASK: Final = {
     "Read and change data": {
         "shell": ("zkstore.cli.shell.program", "read and write znodes, with the commands of zkCli.sh"),
         "lock": ("zkstore.cli.lock.program", "run a command while holding a lock, as flock does on one machine"),
-        "link": ("zkstore.cli.link", "print the link that opens a server's web UI as its owner"),
+        "link": ("zkstore.cli.link", "print a login link for a server's web UI"),
     },
     "Look into history": {
         "inspect": (
@@ -51,7 +51,7 @@ BY_TASK: Final = {
         "restore": ("zkstore.cli.restore", "restore a tree or a subtree from a backup or from history"),
         "scrub": ("zkstore.cli.scrub", "have running servers check their files now, and repair them"),
         "verify": ("zkstore.cli.verify", "check a stopped server's data directory, or a backup"),
-        "reset": ("zkstore.cli.reset", "set a member's data aside, so that it gets the tree from the others"),
+        "reset": ("zkstore.cli.reset", "move a server's data aside, so that it resyncs from the leader"),
     },
     "Move from or to Apache ZooKeeper": {
         "observe": ("zkstore.cli.observe", "join a running ZooKeeper ensemble as an observer"),
@@ -61,7 +61,7 @@ BY_TASK: Final = {
     },
     "Learn and test": {
         "manual": ("zkstore.cli.manual.program", "read the manual"),
-        "sweep": ("zkstore.cli.sweep", "run your program once for each of its requests and each fault"),
+        "sweep": ("zkstore.cli.sweep", "run your program many times, injecting a different fault each time"),
         "crash-test": ("zkstore.cli.crash_test", "check that a server on your disk loses no write in a crash"),
         "failpoints": ("zkstore.cli.failpoints", "list the places where a test can make a server crash, wait or fail"),
     },
