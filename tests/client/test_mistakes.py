@@ -21,8 +21,9 @@ def test_kazoos_names_lead_to_this_clients(zk_server: Server) -> None:
                 client.other()
             with pytest.raises(TypeError, match="takes timeout_ms"):
                 client.lock("/lock", timeout=5)
-    with pytest.raises(TypeError, match="use connect_blocking"), clients[1]:
-        pass
+    for each in (client, client.lock("/a"), client.setting("/a", int, default=1), client.transaction()):
+        with pytest.raises(TypeError, match=r"needs `async with`.*use connect_blocking"), each:
+            pass
 
 
 def test_awaiting_a_client_opens_it_once(zk_server: Server) -> None:

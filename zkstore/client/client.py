@@ -14,6 +14,7 @@ import anyio
 from zkstore.client import arguments, connect_string, mistakes
 from zkstore.client.chroot import Chroot
 from zkstore.client.loops import Mailbox
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.operations import Operations, ignore_body
 from zkstore.client.retrying import TRANSIENT_ERRORS, TRIES_MAX, Retries
 from zkstore.client.session import sasl_login
@@ -54,7 +55,7 @@ _ADD_WATCH_KINDS = {
 }
 
 
-class Client(Operations):
+class Client(AsyncOnly, Operations):
     """A session with an ensemble. Create it with `connect`, and use it with `async with`, or `open()` and `close()`.
 
         async with connect("127.0.0.1:2181") as client:
@@ -113,11 +114,6 @@ class Client(Operations):
         def __await__(self):
             # It must not raise, because frameworks await whatever a factory returns, if that can be awaited.
             return self._opened().__await__()
-
-        def __enter__(self, *_):
-            raise TypeError("this client needs `async with`; without an event loop, use connect_blocking()")
-
-        __exit__ = __enter__
 
     async def _opened(self) -> Self:
         return self if self._session.is_started else await self.open()

@@ -1,10 +1,10 @@
-"""Names the cure when a program calls the client as it would call kazoo."""
+"""Explains what to do when a program calls the client as it would call kazoo."""
 
 from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -21,6 +21,19 @@ _KAZOO_NAMES: Final = {
     "ChildrenWatch": "mirror",
     **{name: name.lower() for name in ("Lock", "Election", "Semaphore", "Queue", "Counter", "Barrier")},
 }
+
+
+class AsyncOnly:
+    """A base for async context managers, which explains a plain `with`."""
+
+    __slots__ = ()
+
+    if not TYPE_CHECKING:  # A type checker should still find this mistake.
+
+        def __enter__(self, *_):
+            raise TypeError(f"{type(self).__name__} needs `async with`; without an event loop, use connect_blocking()")
+
+        __exit__ = __enter__
 
 
 def missing_attribute(client: object, name: str) -> Any:

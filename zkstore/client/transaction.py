@@ -7,6 +7,7 @@ from typing import Final, Self, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import RequestSender
 from zkstore.errors import BadArgumentsError, RuntimeInconsistencyError
@@ -77,7 +78,7 @@ def create_operation(
     return Op(Opcode.CREATE, CreateRequest(server_path, data, acl, mode))
 
 
-class Transaction:
+class Transaction(AsyncOnly):
     """Collects writes, and sends them as one multi on `commit`, or at the end of a block without an error.
 
         async with client.transaction() as transaction:

@@ -14,6 +14,7 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.recipes.base import CommitMarker, RecipeBase, WatchGroup, clean_up, seconds_of
 from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, in_any_session, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
@@ -118,7 +119,7 @@ class Barrier(RecipeBase):
         raise self._timeout(f"the barrier {self.path} was not lifted", limit_s)
 
 
-class DoubleBarrier(RecipeBase):
+class DoubleBarrier(AsyncOnly, RecipeBase):
     """A barrier that `count` members enter together and leave together. `Client.double_barrier` creates it.
 
         async with client.double_barrier("/steps", 3):

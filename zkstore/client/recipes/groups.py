@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Self, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.recipes.mirror_copy import ChangeKind, Znode, parent_of
 from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.recipes.registration import Registration
@@ -61,7 +62,7 @@ class MemberChange(NamedTuple, Generic[T]):
     is_initial: bool
 
 
-class Members(Mapping[str, T]):
+class Members(AsyncOnly, Mapping[str, T]):
     """The base of `Group` and `LiveService`: a live mapping of one znode's children, by name."""
 
     def __init__(self, mirror: Mirror) -> None:
@@ -297,7 +298,7 @@ class _ServiceEntry(_Membership):
     _is_replaced_on_update = True
 
 
-class Announcement:
+class Announcement(AsyncOnly):
     """One instance of a service, announced while you are in the block. `Client.announce` creates it.
 
     It is maintained like a `Registration`. The format `serverset` is for Finagle and Prometheus'

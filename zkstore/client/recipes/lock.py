@@ -16,6 +16,7 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.recipes.claim import Claim
 from zkstore.client.recipes.contenders import Contender, Naming, new_prefix, read_contenders
 from zkstore.client.recipes.detection import Kind
@@ -48,7 +49,7 @@ _LOSSES_MAX: Final = 1000
 _log = logging.getLogger(__name__)
 
 
-class Lock:
+class Lock(AsyncOnly):
     """A fair lock with one holder at a time. `Client.lock` and `Client.write_lock` create it.
 
         async with client.lock("/locks/report", name="worker 1", timeout_ms=5000) as held:

@@ -18,6 +18,7 @@ import anyio
 import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, MirrorCopy, Znode, mark_last_changes
 from zkstore.errors import (
@@ -53,7 +54,7 @@ _PAUSE_S_MAX: Final = 5.0
 _log = logging.getLogger("zkstore.client.mirror")
 
 
-class Mirror(Mapping[str, Znode]):
+class Mirror(AsyncOnly, Mapping[str, Znode]):
     """A live, in-memory copy of the znodes at and below one path, keyed by their full paths.
 
     Between two `await`s the mapping is a consistent view of the subtree at `zxid`. It goes back in time only if the

@@ -23,6 +23,7 @@ import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.parents import make_parents, make_within
 from zkstore.client.recipes.mirror_copy import parent_of
 from zkstore.client.recipes.mirror_sources import Notifier, while_worth_waiting
@@ -76,7 +77,7 @@ def _data_of(given: bytes) -> bytes:
     return data
 
 
-class Registration:
+class Registration(AsyncOnly):
     """An ephemeral znode that exists while you are in the block. `Client.register` and `Group.join` create it.
 
     It is recreated after a lost session or a deletion, once the former znode is gone. If somebody changes its data,

@@ -15,6 +15,7 @@ import anyio
 import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
+from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.parents import make_parents
 from zkstore.client.recipes import setting_codec
 from zkstore.client.recipes.mirror import Mirror
@@ -67,7 +68,7 @@ class _Basis(NamedTuple):
     changes: int
 
 
-class LiveSetting(Generic[T]):
+class LiveSetting(AsyncOnly, Generic[T]):
     """The value of one znode, kept up to date. It survives lost connections and sessions.
 
     While the znode is missing, the value is the default. A stored value that has the wrong type, or that `validate`
