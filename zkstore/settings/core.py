@@ -18,7 +18,7 @@ class CoreSettings:
     # fmt: off
     # Sessions and requests.
     tick_ms: int = setting(limits.TICK_MS, "tickTime", plain.whole_number(1),
-        "ms of one tick, the unit of session timeouts; 3000 with a zoo.cfg that omits it")
+        "length of a tick in ms, the unit of session timeouts; 3000 with a zoo.cfg that omits it")
     session_timeout_ms_min: int = setting(
         limits.SESSION_TIMEOUT_TICKS_MIN * limits.TICK_MS, "minSessionTimeout", plain.number_or_default(1),
         "shortest session timeout, in ms; by default 2 ticks")
@@ -35,10 +35,10 @@ class CoreSettings:
         "largest request, in bytes; must be the same on all servers")
     close_session_ephemerals_max: int = setting(
         limits.CLOSE_SESSION_PATHS_MAX, "zkstore.closeSessionEphemeralsMax", plain.whole_number(1, 1_000_000),
-        "most ephemerals that go in one txn when their session ends; more go in several, newest first")
+        "maximum ephemerals deleted in one txn when a session ends; more take several txns, newest first")
     outstanding_requests_max: int = setting(
         limits.OUTSTANDING_REQUESTS_MAX, "globalOutstandingLimit", plain.at_least(1),
-        "most writes in progress for one server's clients before further ones wait")
+        "maximum writes in progress for one server's clients; further writes wait")
 
     # Throttling.
     throttle_tokens: int = setting(0, "connection_throttle_tokens", plain.limit,
@@ -64,7 +64,7 @@ class CoreSettings:
     throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", plain.at_least(1),
         "tokens that a local session costs, if the throttle uses weights")
     requests_max: int = setting(0, "request_throttle_max_requests", plain.limit,
-        "most writes in progress before further ones have to wait; 0: no limit")
+        "maximum writes in progress; further writes wait; 0: no limit")
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", plain.limit,
         "ms that a request may wait for admission before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", plain.boolean,
@@ -78,7 +78,7 @@ class CoreSettings:
         "ms between two searches for empty containers and expired TTL znodes")
     container_reaps: int = setting(
         limits.CONTAINER_REAPS_PER_MINUTE, "znode.container.maxPerMinute", plain.whole_number(1),
-        "most containers and TTL znodes to delete in a minute")
+        "maximum containers and TTL znodes to delete in a minute")
     container_unused_ms: int = setting(
         limits.CONTAINER_UNUSED_MS, "znode.container.maxNeverUsedIntervalMs", plain.whole_number(0),
         "ms after which a container that never had a child is deleted; 0: never")
@@ -87,25 +87,25 @@ class CoreSettings:
 
     # ClickHouse.
     keeper_features_off: frozenset[Feature] = setting(frozenset(), "zkstore.keeperFeaturesOff", plain.keeper_features,
-        "ClickHouse Keeper's feature flags to switch off, with commas; * for all")
+        "ClickHouse Keeper's feature flags to switch off, comma-separated; * for all")
     availability_zone: str | None = setting(None, "zkstore.availabilityZone", plain.name,
-        "this server's zone, for ClickHouse servers that prefer their own")
+        "this server's zone, for ClickHouse servers that prefer their own zone")
 
     # Access control.
     reconfig_enabled: bool = setting(False, "reconfigEnabled", plain.boolean,
         "let clients change the ensemble's members with reconfig")
     skip_acl: bool = setting(False, "skipACL", plain.yes_or_no, "do not check ACLs")
     close_root: bool = setting(False, "zkstore.closeRoot", plain.boolean,
-        "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, until it gives them another ACL")
+        "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, until super changes their ACLs")
     inherit_acl: bool = setting(False, "zkstore.inheritAcl", plain.boolean,
-        "a znode that is created with the open ACL gets its parent's; set it on all servers")
+        "a znode that is created with the open ACL gets its parent's ACL; set it on all servers")
     # The value is hashlib's name for the algorithm.
     digest_algorithm: str = setting(DIGEST_ALGORITHM, "DigestAuthenticationProvider.digestAlg", plain.digest_algorithm,
         "hash for digests, the same on all servers: SHA1 (default), SHA-256, SHA3-256 and others")
     super_digest: str | None = setting(None, "DigestAuthenticationProvider.superDigest", plain.super_digest,
-        "digest of the user who passes every ACL; `zkstore digest super` makes it", secret=True)
+        "digest of the user who bypasses all ACLs; `zkstore digest super` makes it", secret=True)
     x509_super_user: str | None = setting(None, "X509AuthenticationProvider.superUser", plain.name,
-        "subject of the certificate that passes every ACL")
+        "subject of the certificate that bypasses all ACLs")
     # If it is empty, any name matches.
     ensemble_names: frozenset[str] = setting(frozenset(), "ensembleAuthName", plain.names,
         "names of this ensemble; with authProvider ensemble, a client that asks for another name is refused")

@@ -84,27 +84,27 @@ class Config(CoreSettings):
 
     # Connections.
     listen_backlog: int | None = setting(None, "clientPortListenBacklog", plain.backlog,
-        "most connections that may wait to be accepted; by default the system's limit")
+        "maximum connections waiting to be accepted; by default the system's limit")
     connections_per_address_max: int = setting(limits.CONNECTIONS_PER_ADDRESS_MAX, "maxClientCnxns", plain.limit,
-        "most connections from one address; 0: no limit")
-    connections_max: int = setting(0, "maxCnxns", plain.limit, "most client connections in all; 0: no limit")
+        "maximum connections from one address; 0: no limit")
+    connections_max: int = setting(0, "maxCnxns", plain.limit, "maximum client connections in total; 0: no limit")
     handshake_timeout_ms: int = setting(
         limits.HANDSHAKE_TIMEOUT_MS, "nio.sessionlessCnxnTimeout", plain.whole_number(1),
         "ms that a new connection may take to ask for a session")
     slow_request_ms: int = setting(100, "zkstore.slowRequestMs", plain.whole_number(0),
-        "ms from which a request is in the slow log (`zkstore top --slow`); 0: no slow log")
+        "ms after which a request is logged as slow (`zkstore top --slow`); 0: no slow log")
 
     # Disk, history, memory and speed.
     checkpoint_txns: int = setting(limits.CHECKPOINT_TXNS, "snapCount", plain.at_least(2),
         "transactions between two checkpoints; up to three times as many in a large tree")
     snapshots_kept: int = setting(3, "autopurge.snapRetainCount", plain.at_least(1),
-        "most snapshots to keep; at least 1")
+        "maximum snapshots to keep; at least 1")
     history_bytes_max: int | None = setting(None, "zkstore.historyBytesMax", plain.byte_count,
         "disk space for history: the old log and its snapshots")
     history_enabled: bool = setting(False, "zkstore.historyEnabled", plain.boolean,
         "let clients read past states and events")
     scrub_interval_hours: float = setting(24, "zkstore.scrubIntervalHours", plain.hours,
-        "how often to read all files back, and repair them; 0: only for `zkstore scrub`")
+        "hours between checks and repairs of all files; 0: only for `zkstore scrub`")
     memory_bytes_max: int | None = setting(None, "zkstore.memoryBytesMax", plain.byte_count,
         "the server's memory limit; by default the container's or the machine's")
     compiled: bool = setting(True, "zkstore.compiled", plain.boolean,
@@ -113,11 +113,11 @@ class Config(CoreSettings):
     # Warnings.
     size_warning_percent: int = setting(size_warnings.DEFAULT_PERCENT, "zkstore.sizeWarningPercent",
         plain.whole_number(0, 100),
-        "warn of a value or a list of children from this share of jute.maxbuffer on; 0: never")
+        "warn when a value or a list of children reaches this percentage of jute.maxbuffer; 0: never")
     certificate_warning_days: int = setting(21, "zkstore.certificateWarningDays", plain.whole_number(0),
         "warn this many days before a certificate expires; 0: never")
     backup_warning_hours: float | None = setting(None, "zkstore.backupWarningHours", plain.hours,
-        "warn if no backup is this recent; 0: never; by default 48, and only after a first backup")
+        "warn after this many hours without a backup; 0: never; by default 48, and only after a first backup")
 
     # Logins.
     digest_enabled: bool = setting(True, "DigestAuthenticationProvider.enabled", plain.boolean,
@@ -134,7 +134,7 @@ class Config(CoreSettings):
         "file of SASL users: JAAS, or lines of user = password")
     sasl_section: str = setting("Server", "sasl.serverconfig", plain.name, "section of the JAAS file to read")
     sasl_super_users: frozenset[str] = setting(frozenset(), "superUser", plain.names,
-        "SASL users who pass every ACL", several=True)
+        "SASL users who bypass all ACLs", several=True)
     sasl_super_password: str | None = setting(None, "SASLAuthenticationProvider.superPassword", parse.password,
         "password of the SASL user named super", secret=True)
     sasl_passwords: tuple[tuple[str, str], ...] = setting((), "zkstore.saslPasswords", parse.passwords,
@@ -164,7 +164,7 @@ class Config(CoreSettings):
     admin_port: int = setting(8080, "admin.serverPort", plain.whole_number(0, 65535),
         "port for HTTP; 0 picks a free one")
     admin_names: frozenset[str] = setting(frozenset(), "zkstore.adminNames", parse.host_names,
-        "host names under which a proxy on this machine reaches the HTTP port, with commas; * allows all")
+        "host names under which a proxy on this machine reaches the HTTP port, comma-separated; * allows all")
     admin_idle_timeout_ms: int = setting(30_000, "admin.idleTimeout", plain.timeout,
         "ms after which an idle HTTP connection is closed; 0: never")
     admin_command_url: str = setting("/commands", "admin.commandURL", parse.url_path, "URL path of the admin commands")
@@ -183,7 +183,7 @@ class Config(CoreSettings):
     # The port that Prometheus scrapes.
     # If None, the port is open when one of the two port numbers is set.
     metrics_enabled: bool | None = setting(None, "metricsProvider.className", parse.metrics_provider,
-        "true, or a class name that ends in PrometheusMetricsProvider, opens the metrics port")
+        "open the metrics port, if true or a class name that ends in PrometheusMetricsProvider")
     metrics_host: str = setting("0.0.0.0", "metricsProvider.httpHost", parse.listening_host,
         "address to listen on for the metrics port")
     metrics_port: int | None = setting(None, "metricsProvider.httpPort", plain.whole_number(0, 65535),

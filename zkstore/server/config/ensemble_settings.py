@@ -38,7 +38,7 @@ class EnsembleSettings:
     standalone_enabled: bool = setting(True, "standaloneEnabled", plain.boolean,
         "run standalone if there is only one server.N line; false makes an ensemble of one")
     founders: frozenset[int] | None = setting(None, "zkstore.founders", parse.server_ids,
-        "ids of the servers that may begin a new ensemble, or none; by default all. The others wait to join one")
+        "ids of the servers that may found a new ensemble, or none; by default all. The others wait to join one")
     init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", plain.whole_number(1),
         "ticks for each step in which an elected leader agrees on an epoch with a quorum")
     sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", plain.whole_number(1),
@@ -46,7 +46,7 @@ class EnsembleSettings:
     quorum_listens_everywhere: bool = setting(False, "quorumListenOnAllIPs", plain.boolean,
         "listen for other servers on every interface")
     ensemble_secret: tuple[str, ...] | None = setting(None, "zkstore.ensembleSecret", parse.ensemble_secrets,
-        "secret by which the servers authenticate, the same on all; a second one after a comma is accepted too",
+        "shared secret by which the servers authenticate; a second secret after a comma is accepted too",
         secret=True)
     ensemble_secret_file: Path | None = setting(None, "zkstore.ensembleSecretFile", parse.file,
         "file with the secret by which the servers authenticate; or set ZKSTORE_ENSEMBLE_SECRET")
@@ -55,7 +55,7 @@ class EnsembleSettings:
     ensemble_proof: bool = setting(False, "quorum.auth.enableSasl", plain.boolean,
         "refuse to start without an ensemble secret or sslQuorum")
     upgrade_hold: bool = setting(False, "zkstore.upgradeHold", plain.boolean,
-        "keep the ensemble at its version of the formats; set on all servers, it goes back to that of release 0.1.0")
+        "keep the ensemble's format version; if set on all servers, roll it back to that of release 0.1.0")
     keep_connections: bool = setting(True, "zkstore.keepConnections", plain.boolean,
         "let clients stay connected through a change of leader; false on any member gives ZooKeeper's behaviour")
 

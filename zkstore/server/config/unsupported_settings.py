@@ -38,7 +38,7 @@ _STORES: Final = frozenset({"", "pem", "pkcs12", "p12", "jks", "jceks"})
 
 def _store_type(pattern: str) -> Unsupported:
     """Return the row for a store's type. zkstore detects the type itself, so only unreadable types are refused."""
-    how = "convert it by keytool -importkeystore -deststoretype PKCS12, and name the new file"
+    how = "convert the store with keytool -importkeystore -deststoretype PKCS12, and name the new file"
     return Unsupported(pattern, REFUSED, f"zkstore reads stores in PEM, PKCS12 or JKS; {how}", _STORES)
 
 
@@ -47,18 +47,18 @@ _SUBJECTS: Final = "a client's identity is always the subject of its certificate
 _MAY_PROTECT: Final = "zkstore does not know this setting, and it may be meant to protect the server; remove it"
 _NO_TUNING: Final = "metrics need no tuning"
 _KEYTAB: Final = "the server reads its keytab at each login, and has no ticket to renew"
-_APACHE_PEERS: Final = "it concerns traffic between Apache's servers"
+_APACHE_PEERS: Final = "it applies only to traffic between Apache's servers"
 _OWN_ELECTION: Final = "zkstore servers find and follow their leader in their own way"
 _THREADS: Final = "zkstore needs no tuning of threads and queues"
-_JAVA: Final = "it concerns Java"
+_JAVA: Final = "it applies only to Java"
 _CREATED: Final = "zkstore always creates a missing data directory; make sure that its disk is mounted first"
-_CLIENTS: Final = "it concerns clients"
+_CLIENTS: Final = "it applies only to clients"
 _TRACES: Final = "zkstore counts requests and does not trace them"
 _LOGS: Final = "the log goes to stderr; see zkstore.logLevel"
 _SERVERS_REVOKED: Final = "zkstore does not check revocation over the network; use zkstore.quorumTlsCrlFile"
 _NO_NAMES: Final = "zkstore makes no reverse DNS lookups; a certificate has to name the host of its server's line"
 _OWN_PEER_AUTH: Final = "zkstore servers recognize each other by zkstore.ensembleSecretFile or by sslQuorum"
-_OWN_TIMEOUTS: Final = "each step of a connection between servers has a limit of its own"
+_OWN_TIMEOUTS: Final = "each step of a connection between servers has its own timeout"
 
 # fmt: off
 # The first match applies, so specific patterns come before general ones.
@@ -93,10 +93,10 @@ UNSUPPORTED: Final = (
     Unsupported("kinit", IGNORED, _KEYTAB),
     Unsupported("kerberos.minReLoginTimeMs", IGNORED, _KEYTAB),
     Unsupported("kerberos.canonicalizeHostNames", IGNORED,
-                "it concerns Kerberos between servers, which zkstore does not use"),
+                "it applies only to Kerberos between servers, which zkstore does not use"),
     Unsupported("IPAuthenticationProvider.usexforwardedfor", WARNED,
                 "ACLs of the scheme ip ignore X-Forwarded-For, so they see the address of a proxy", OFF),
-    Unsupported("IPAuthenticationProvider.*", IGNORED, "it concerns HTTP"),
+    Unsupported("IPAuthenticationProvider.*", IGNORED, "it applies only to HTTP"),
     Unsupported("fips-mode", WARNED, "zkstore has no such mode, and refuses no algorithm for it", OFF),
     Unsupported("audit.enabled", WARNED, "no setting has this name; audit.enable=true writes the audit log", OFF),
     Unsupported("audit.*", IGNORED, "the audit log goes to zkstore.auditFile"),
@@ -127,27 +127,27 @@ UNSUPPORTED: Final = (
     Unsupported("forceSync", WARNED, "zkstore always syncs before it answers a write", frozenset({"yes", "true"})),
     Unsupported("autopurge.purgeInterval", IGNORED, "history is kept within zkstore.historyBytesMax"),
     Unsupported("preAllocSize", IGNORED, "LMDB manages the log's space"),
-    Unsupported("snapSizeLimitInKb", IGNORED, "a checkpoint costs what changed; snapCount sets how often"),
+    Unsupported("snapSizeLimitInKb", IGNORED, "a checkpoint writes only what has changed; snapCount sets how often"),
     Unsupported("txnLogSizeLimitInKb", IGNORED, "LMDB manages the log's space"),
-    Unsupported("snapshot.*", IGNORED, "it concerns Apache's snapshot files"),
+    Unsupported("snapshot.*", IGNORED, "it applies only to Apache's snapshot files"),
     Unsupported("commitLogCount", IGNORED, "a server that lags catches up from the log itself"),
     Unsupported("fsync.warningthresholdms", IGNORED, "sync times are among mntr's metrics"),
-    Unsupported("flushDelay", IGNORED, "a group commits as soon as the disk is free"),
-    Unsupported("maxWriteQueuePollTime", IGNORED, "a group commits as soon as the disk is free"),
-    Unsupported("maxBatchSize", IGNORED, "a group commits as soon as the disk is free"),
+    Unsupported("flushDelay", IGNORED, "writes are flushed as soon as the disk is free"),
+    Unsupported("maxWriteQueuePollTime", IGNORED, "writes are flushed as soon as the disk is free"),
+    Unsupported("maxBatchSize", IGNORED, "writes are flushed as soon as the disk is free"),
     Unsupported("digest.enabled", IGNORED, "the tree's digest is always checked"),
     Unsupported("jute.maxbuffer.extrasize", IGNORED, "records on disk need no extra limit"),
-    Unsupported("closeSessionTxn.enabled", IGNORED, "it concerns Apache's log"),
+    Unsupported("closeSessionTxn.enabled", IGNORED, "it applies only to Apache's log"),
     Unsupported("serializeLastProcessedZxid.enabled", IGNORED, "checkpoints always carry their zxid"),
     Unsupported("datadir.autocreate", WARNED, _CREATED, ON),
     Unsupported("db.autocreate", WARNED, _CREATED, ON),
-    Unsupported("trust.empty.snapshot", IGNORED, "recovery never trusts what it cannot check"),
+    Unsupported("trust.empty.snapshot", IGNORED, "recovery always verifies the data"),
     # Requests and connections.
     Unsupported("maxResponseCacheSize", IGNORED, "znodes are stored ready to send, so there is no cache"),
     Unsupported("maxGetChildrenResponseCacheSize", IGNORED,
                 "znodes are stored ready to send, so there is no cache"),
-    Unsupported("emulate353TTLNodes", IGNORED, "it concerns Apache's log of 3.5.3"),
-    Unsupported("request_throttle_stall_time", IGNORED, "a queued request goes on as soon as there is room"),
+    Unsupported("emulate353TTLNodes", IGNORED, "it applies only to Apache's log of 3.5.3"),
+    Unsupported("request_throttle_stall_time", IGNORED, "a queued request continues as soon as there is room"),
     Unsupported("request_stale_connection_check", WARNED,
                 "queued requests are always dropped when their connection closes", ON),
     Unsupported("request_throttler.shutdownTimeout", IGNORED,
@@ -218,9 +218,9 @@ UNSUPPORTED_ON_MEMBERS: Final = (
     Unsupported("connectToLearnerMasterLimit", IGNORED, "initLimit also limits the time to connect"),
     Unsupported("cnxTimeout", IGNORED, _OWN_TIMEOUTS),
     Unsupported("quorumCnxnTimeoutMs", IGNORED, _OWN_TIMEOUTS),
-    Unsupported("electionPortBindRetry", IGNORED, "servers talk at one port; the election port stays closed"),
+    Unsupported("electionPortBindRetry", IGNORED, "servers use only the quorum port; the election port stays closed"),
     Unsupported("multiAddress.*", IGNORED,
-                "zkstore dials all addresses of a server, and uses the first that answers"),
+                "zkstore tries all addresses of a server, and uses the first that answers"),
 )
 # fmt: on
 
