@@ -108,14 +108,14 @@ def _foreign_settings() -> str:
     return "\n\n".join(
         (
             table(heading, rows(UNSUPPORTED)),
-            "On a member of an ensemble, these rows come first:",
+            "On a member of an ensemble, these rows take precedence over the table above:",
             table(heading, rows(UNSUPPORTED_ON_MEMBERS)),
         )
     )
 
 
 _VERDICTS: Final = {
-    Handling.REFUSED: "prevents the start, unless its value turns the feature off",
+    Handling.REFUSED: "an error",
     Handling.WARNED: "a warning",
     Handling.IGNORED: "ignored",
 }

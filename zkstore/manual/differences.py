@@ -90,7 +90,7 @@ DIFFERENCES: Final = {
     "one-shot watches": KnownDifference(
         "removeWatches of the types 1 and 2 removes only one-shot watches. Apache's server removes persistent ones "
         "too.",
-        "Apache ZooKeeper 3.9 tells them apart.",
+        "Apache ZooKeeper 3.9 does the same.",
         is_in_3_9=True,
     ),
     "failed bodies": KnownDifference(
@@ -117,8 +117,8 @@ DIFFERENCES: Final = {
         "checkWatches of Apache ZooKeeper 3.9 does the same, and a null path cannot be watched.",
     ),
     "null in a multi": KnownDifference(
-        "A multi with a null path uses up a zxid visibly, like every other failed write. Apache's server does not "
-        "show that zxid.",
+        "A multi with a null path uses up a zxid, like every other failed write. Apache's server does not "
+        "show that zxid to clients.",
         "All failed writes follow one rule, and a gap in zxids does no harm.",
     ),
     "order of ephemerals": KnownDifference(
@@ -212,7 +212,7 @@ CONFIGURATION: Final = (
         "A made-up password must not read or overwrite protected znodes.",
     ),
     KnownDifference(
-        "The admin command restore applies the differences between snapshot and tree on all servers. Apache's server "
+        "The admin command restore makes the tree match the snapshot on all servers. Apache's server "
         "replaces only its own tree, sessions included.",
         "All servers of an ensemble must have the same tree.",
     ),
@@ -243,7 +243,7 @@ CONFIGURATION: Final = (
     ),
     KnownDifference(
         "ZOO_ENABLE_AUTH=yes requires a login. In Bitnami's image it only allows logins, and sets ACLs.",
-        "The name suggests that protection.",
+        "The name suggests that a login is required.",
     ),
 )
 """Settings that zkstore reads differently. For those without effect see `server.config.unsupported_settings`."""

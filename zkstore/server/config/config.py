@@ -104,7 +104,7 @@ class Config(CoreSettings):
     history_enabled: bool = setting(False, "zkstore.historyEnabled", plain.boolean,
         "let clients read past states and events")
     scrub_interval_hours: float = setting(24, "zkstore.scrubIntervalHours", plain.hours,
-        "hours between checks and repairs of all files; 0: only for `zkstore scrub`")
+        "hours between checks and repairs of all files; 0: only when you run `zkstore scrub`")
     memory_bytes_max: int | None = setting(None, "zkstore.memoryBytesMax", plain.byte_count,
         "the server's memory limit; by default the container's or the machine's")
     compiled: bool = setting(True, "zkstore.compiled", plain.boolean,

@@ -97,7 +97,7 @@ UNSUPPORTED: Final = (
     Unsupported("IPAuthenticationProvider.usexforwardedfor", WARNED,
                 "ACLs of the scheme ip ignore X-Forwarded-For, so they see the address of a proxy", OFF),
     Unsupported("IPAuthenticationProvider.*", IGNORED, "it applies only to HTTP"),
-    Unsupported("fips-mode", WARNED, "zkstore has no such mode, and refuses no algorithm for it", OFF),
+    Unsupported("fips-mode", WARNED, "zkstore has no such mode, so the setting disables no algorithm", OFF),
     Unsupported("audit.enabled", WARNED, "no setting has this name; audit.enable=true writes the audit log", OFF),
     Unsupported("audit.*", IGNORED, "the audit log goes to zkstore.auditFile"),
     # Replication.
@@ -152,7 +152,7 @@ UNSUPPORTED: Final = (
                 "queued requests are always dropped when their connection closes", ON),
     Unsupported("request_throttler.shutdownTimeout", IGNORED,
                 "a server that stops finishes the requests that it has begun"),
-    Unsupported("largeRequest*", IGNORED, "frames and memory are bounded without it"),
+    Unsupported("largeRequest*", IGNORED, "zkstore limits request sizes and memory without it"),
     Unsupported("clientTcpKeepAlive", IGNORED, "session timeouts find dead clients"),
     Unsupported("serverCnxnFactory", IGNORED, _JAVA),
     Unsupported("nio.*", IGNORED, _THREADS),

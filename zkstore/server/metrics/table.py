@@ -190,7 +190,7 @@ _OWN: Final = (
     Metric("zkstore_history_budget_bytes", GAUGE, "disk space that log and snapshots may use",
            lambda server: server.history.budget_bytes),
     Metric("zkstore_history_seconds", GAUGE, "how far back the history goes", _history_seconds),
-    Metric("zkstore_stall_seconds", SUMMARY, "how late the event loop ran; sampled ten times a second, once if idle",
+    Metric("zkstore_stall_seconds", SUMMARY, "event loop lag; sampled every 0.1 s, or every second while idle",
            lambda server: server.view.stalls_ms, divisor=1000),
     Metric("zkstore_fsync_seconds", SUMMARY, "time to write and fsync a group of writes",
            lambda server: server.view.fsync_ms, divisor=1000),
@@ -487,8 +487,8 @@ _ENSEMBLE: Final = (
     Metric("revalidate_count", COUNTER, "sessions that this leader has confirmed for learners",
            lambda server: server.requests.sessions_revalidated),
     Metric("digest_mismatches_count", COUNTER,
-           "times that this server's tree differed from the leader's, so that it stopped or, as an observer of "
-           "Apache's servers, fetched the tree again",
+           "times that this server's tree differed from the leader's; the server then stops, but an observer of "
+           "Apache's servers fetches the tree again",
            lambda server: sum(name.endswith("-I15") for name in server.crash_dumps)
            + server.requests.digests_differing),
     Metric("unrecoverable_error_count", COUNTER,
