@@ -30,7 +30,7 @@ class CoreSettings:
     local_sessions_upgrading: bool = setting(False, "localSessionsUpgradingEnabled", plain.boolean,
         "make a local session global when it creates an ephemeral znode; otherwise that create fails")
     read_only_mode: bool = setting(False, "readonlymode.enabled", plain.boolean,
-        "without a leader, serve reads to read-only clients; also answer the word isro")
+        "without a leader, serve reads to read-only clients; also answer the four-letter word isro")
     frame_bytes_max: int = setting(limits.FRAME_BYTES_MAX, "jute.maxbuffer", plain.frame_bytes,
         "largest request, in bytes; must be the same on all servers")
     close_session_ephemerals_max: int = setting(
@@ -68,7 +68,7 @@ class CoreSettings:
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", plain.limit,
         "ms that a request may wait for admission before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", plain.boolean,
-        "close a connection whose request has gone stale while it waited for admission")
+        "close a connection whose waiting request is stale; needs request_stale_latency_check")
     check_request_age: bool = setting(False, "request_stale_latency_check", plain.boolean,
         "count a request as stale when it has waited longer than its session's timeout")
 

@@ -24,7 +24,7 @@ INVARIANTS: Final = {
     "I4": "every committed transaction is in the log of every later leader",
     "I5": "of any two servers' applied histories, one is a prefix of the other",
     "I6": "only transactions that an activated leader proposed are applied",
-    "I7": "of two applied histories, one contains the other",
+    "I7": "of any two servers, one has applied every transaction that the other has; I5 implies this",
     "I8": "within an epoch, transactions are applied in the order proposed, without gaps",
     "I9": "no transaction of a lower epoch is applied after one of a higher epoch",
     "I10": "before it proposes, a leader has applied all that any server has applied from earlier epochs",
@@ -57,11 +57,11 @@ INVARIANTS: Final = {
     "F1": "no server treats another server as a fork, unless an operator has created a fork",
     "F2": "a healthy quorum keeps its leader when a fork appears, and elects later leaders without the fork",
     "F3": "once the sides of a fork have met, the losing side stops serving, keeps its commits, and knows why",
-    "F4": "following the servers' advice takes no acknowledged write out of service; after a forced change of members,"
-    " the side that has all writes wins",
+    "F4": "if an operator resets the servers that `zkstore status` advises, every acknowledged write is still served;"
+    " after a forced change of members, the side that has all writes wins",
     "R2": "an epoch is promised on disk before its NewEpoch or EpochAck is sent, with the same exception as in I11",
     "R3": "a candidate whose log has an epoch's transactions has adopted that epoch",
     "R6": "a candidate's vote claims no more than its disk has, or had before it was wiped",
     "R14": "no session expires while its client stays in contact, whatever the clocks do",
-    "R17": "a leader is confirmed only if it has applied or proposed everything that any client has seen before",
+    "R17": "a leader completes a sync only if it has applied or proposed all that any client saw before that sync",
 }

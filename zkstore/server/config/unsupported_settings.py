@@ -207,7 +207,7 @@ UNSUPPORTED_ON_MEMBERS: Final = (
     Unsupported("sslQuorum*", REFUSED, "no setting has this name; did you mean sslQuorum?", OFF),
     Unsupported("quorum.auth.enable*", REFUSED,
                 "no setting has this name; did you mean quorum.auth.enableSasl?", OFF),
-    Unsupported("quorum.auth.*RequireSasl", IGNORED, "true has the same effect as quorum.auth.enableSasl=true"),
+    Unsupported("quorum.auth.*RequireSasl", IGNORED, "only if false; true acts as quorum.auth.enableSasl=true"),
     Unsupported("quorum.auth.kerberos.*", IGNORED, _OWN_PEER_AUTH),
     Unsupported("quorum.auth.*.saslLoginContext", IGNORED, _OWN_PEER_AUTH),
     Unsupported("electionAlg", REFUSED,
