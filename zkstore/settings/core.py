@@ -64,7 +64,7 @@ class CoreSettings:
     throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", plain.at_least(1),
         "tokens that a local session costs, if the throttle uses weights")
     requests_max: int = setting(0, "request_throttle_max_requests", plain.limit,
-        "maximum writes in progress; further writes wait; 0: no limit")
+        "like globalOutstandingLimit, and the lower one applies; also enables the next three settings; 0: off")
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", plain.limit,
         "ms that a request may wait for admission before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", plain.boolean,

@@ -28,8 +28,8 @@ INVARIANTS: Final = {
     "I8": "within an epoch, transactions are applied in the order proposed, without gaps",
     "I9": "no transaction of a lower epoch is applied after one of a higher epoch",
     "I10": "before it proposes, a leader has applied all that any server has applied from earlier epochs",
-    "I11": "whatever an Ack, LeaderAck, Position or EpochAck reports is on disk; the exception is an EpochAck without "
-    "an adopted epoch from a server that joined as LOST, which counts towards no quorum",
+    "I11": "whatever an Ack, LeaderAck, Position or EpochAck reports is on disk; the exception is the EpochAck of a"
+    " server that joins without waiting for its slow disk, which counts towards no quorum",
     "I12": "a learner has its leader's history and epoch on disk before it acknowledges them or serves; a learner that"
     " joined as LOST need only have queued them, and its acknowledgement completes no quorum",
     "I13": "no server serves before a quorum has adopted the epoch, except a sole voter, whose learners wait",
