@@ -36,7 +36,7 @@ VERSIONS: Final = {
     "V1": "no server serves in an ensemble whose version it does not support",
     "V2": "a disk records a version before it stores data of that version",
     "V3": "no server receives, or finds on its disk, data of a version that it does not support",
-    "V4": "during a rolling restart, writes never stall for more than a second",
+    "V4": "during a rolling restart, writes never stall for more than a second plus five round trips to a far server",
 }
 """The invariants of ensembles that mix releases. `mixed_versions` checks them."""
 

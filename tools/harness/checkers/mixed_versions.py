@@ -20,6 +20,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST, OVERFLOWING
 
 OUTAGE_US_MAX: Final = 1_000_000
+_ELECTION_ROUND_TRIPS: Final = 5  # The votes, the dial, Join, EpochAck, and the first commit.
 
 
 class VersionChecker:
@@ -51,12 +52,16 @@ class VersionChecker:
         version = OVERFLOWING if tree.overflowed else FIRST
         self._check("V3", version <= most, server_id, tree.zxid, f"a tree of version {version}, and it supports {most}")
 
-    def check_outages(self, history: RunHistory, began_us: int, ended_us: int) -> None:
-        """Check that writes never stalled for long during a rolling restart without other faults."""
+    def check_outages(self, history: RunHistory, began_us: int, ended_us: int, far_us: int = 0) -> None:
+        """Check that writes never stalled for long during a rolling restart without other faults.
+
+        An election may need a server that is `far_us` away.
+        """
+        limit_us = OUTAGE_US_MAX + _ELECTION_ROUND_TRIPS * 2 * far_us
         calls = [call for channel in history.connections for call in channel.calls]
         for outage in outages(calls, began_us, ended_us):
             text = f"no write was answered from {outage.from_us} us to {outage.until_us} us"
-            is_short = outage.lasted_us <= OUTAGE_US_MAX or waited_us(calls, outage) <= OUTAGE_US_MAX
+            is_short = outage.lasted_us <= limit_us or waited_us(calls, outage) <= limit_us
             self._check("V4", is_short, 0, 0, text)
 
     def _known(self, server_id: int, segment: Segment, most: int) -> None:

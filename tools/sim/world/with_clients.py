@@ -337,7 +337,8 @@ class ServingWorld(World):
                 self.history.left_local[node.server_id] = tuple(node.host.replica.local_sessions.timeouts())
         self.history.ended(self.scheduler.now_us)
         if is_rolling_only(self.case):
-            self._releases.check_outages(self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
+            began_us, ended_us = self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000
+            self._releases.check_outages(self.history, began_us, ended_us, self.case.far_us)
         if self.case.plan == SICK_DISK and self.case.faults:
             check_writes_go_on(self.observer, self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
         if not self.observer.violations:

@@ -71,5 +71,7 @@ def test_no_write_may_wait_for_more_than_a_second(releases: VersionChecker) -> N
         history.replied(history.called(channel, xid, Opcode.SET_DATA, None, called_us), 1, 0, b"", returned_us)
     releases.check_outages(history, 0, 2_600_000)
     assert broken(releases) == [], "there was nothing to be asked"
+    releases.check_outages(history, 0, 4_000_000, far_us=20_000)
+    assert broken(releases) == [], "the rest is the way to a far server"
     releases.check_outages(history, 0, 4_000_000)
     assert broken(releases) == ["V4"]
