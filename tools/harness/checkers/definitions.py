@@ -44,7 +44,8 @@ INVARIANTS: Final = {
     "I21": "once all faults have ended, the ensemble serves and converges within a bounded time",
     "I22": "while a quorum has working links and disks, writes resume within twice syncLimit",
     "I23": "no server keeps its role with a tree or a disk that is twice syncLimit behind",
-    "I24": "an outage shorter than syncLimit expires no session, and one silent link does not depose the leader",
+    "I24": "if one server is cut off for less than syncLimit, no client that can reach another server loses its"
+    " session; one silent link does not depose the leader",
     "I25": "a learner catches up, if its link is faster than the writes",
     "S1": "once a leader has led for syncLimit, a dead client's session ends within its timeout plus one tick",
     "S2": "a client keeps its session at a server of the quorum, and any other server disconnects it in time to move; "

@@ -55,7 +55,7 @@ class EnsembleSettings:
     ensemble_proof: bool = setting(False, "quorum.auth.enableSasl", plain.boolean,
         "refuse to start without an ensemble secret or sslQuorum")
     upgrade_hold: bool = setting(False, "zkstore.upgradeHold", plain.boolean,
-        "on one server, keeps the ensemble's format version; on all servers, rolls it back to that of release 0.1.0")
+        "keeps an ensemble's format version; but if every member sets it, rolls back to that of release 0.1.0")
     keep_connections: bool = setting(True, "zkstore.keepConnections", plain.boolean,
         "let clients stay connected through a change of leader; false on any member gives ZooKeeper's behaviour")
 
