@@ -13,7 +13,7 @@ import pytest
 from tests.released import reader
 from tests.released.sample_files import every_release, unpacked
 from zkstore.model.txns import RECORDS
-from zkstore.storage import log
+from zkstore.storage import log, log_metadata
 
 
 def check(tree: reader.Tree, seen: dict[str, Any]) -> None:
@@ -56,5 +56,6 @@ def test_the_reader_uses_none_of_our_code() -> None:
 def test_the_page_has_every_kind_of_txn_and_all_metadata() -> None:
     kinds = {int(row[0]): tuple(reader.names(row[2])) for row in reader.table("Txn")}
     assert kinds == {kind: record._fields[4:] for kind, record in RECORDS.items()}
-    keys = set(re.findall(r'_get\(b"(\w+)"', Path(log.__file__).read_text()))
+    source = "".join(Path(module.__file__).read_text() for module in (log, log_metadata))
+    keys = set(re.findall(r'_get\(b"(\w+)"', source))
     assert {"epochs"} <= keys <= {name for row in reader.table("Metadata") for name in reader.names(row[0])}
