@@ -59,7 +59,7 @@ INVARIANTS: Final = {
     "F2": "a healthy quorum keeps its leader when a fork appears, and elects later leaders without the fork",
     "F3": "once the sides of a fork have met, the losing side stops serving, keeps its commits, and knows why",
     "F4": "if an operator resets the servers that `zkstore status` advises, every acknowledged write is still served;"
-    " after a forced change of members, the side that has all writes wins",
+    " after a forced change of members, if only one side has new writes, that side serves",
     "R2": "an epoch is promised on disk before its NewEpoch or EpochAck is sent, with the same exception as in I11",
     "R3": "a candidate whose log has an epoch's transactions has adopted that epoch",
     "R6": "a candidate's vote claims no more than its disk has, or had before it was wiped",

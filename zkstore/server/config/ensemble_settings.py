@@ -38,7 +38,7 @@ class EnsembleSettings:
     standalone_enabled: bool = setting(True, "standaloneEnabled", plain.boolean,
         "run standalone if there is only one server.N line; false makes an ensemble of one")
     founders: frozenset[int] | None = setting(None, "zkstore.founders", parse.server_ids,
-        "ids of the servers that may found a new ensemble, or none; by default all. The others wait to join one")
+        "ids of the servers that may found a new ensemble (by default, all), or the word none; others wait")
     init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", plain.whole_number(1),
         "ticks for each step in which an elected leader agrees on an epoch with a quorum")
     sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", plain.whole_number(1),
