@@ -53,7 +53,7 @@ def test_variables_hold_items_with_blanks_between_and_quotes_round_any_part(
     items: list[tuple[str, str]], between: str
 ) -> None:
     bare = [f"{key}={value}" for key, value in items]
-    assert split_words(between.join(f'"{item}"' for item in bare)) == plain
+    assert split_words(between.join(f'"{item}"' for item in bare)) == bare
     assert split_words(between.join(f"{key}='{value}'" for key, value in items)) == bare
     without_blanks = [item for item in bare if " " not in item]
     assert split_words(f'"{between.join(without_blanks)}"') == without_blanks

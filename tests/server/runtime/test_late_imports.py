@@ -87,11 +87,10 @@ def test_a_server_that_is_full_of_clients_still_loads_its_own_web_ui(upgraded: C
         "/metrics": b"zkstore_serving 1",
     }
     with ExitStack() as stack:
-        clients = [
-            stack.enter_context(socket.create_connection(("127.0.0.1", port), DEADLINE_S)) for _ in range(DESCRIPTORS)
-        ]
-        with suppress(ConnectionResetError):
-            assert clients[-1].recv(1) == b""  # The server has refused it.
+        with suppress(ConnectionResetError):  # The server's refusal may already arrive during the connect.
+            for _ in range(DESCRIPTORS):
+                last = stack.enter_context(socket.create_connection(("127.0.0.1", port), DEADLINE_S))
+            assert last.recv(1) == b""
         for path, part in expected.items():
             with urlopen(Request(f"http://{address}{path}", headers=headers), timeout=DEADLINE_S) as response:
                 content = response.read()

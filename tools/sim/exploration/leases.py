@@ -59,8 +59,14 @@ class _Server:
         self.now_ms = self.time_ms = now_ms
         self.settings = ReplicaSettings(server_id=server_id)
         self.tree = SimpleNamespace(sessions={_SESSION_ID: SessionRecord(_TIMEOUT_MS, b"")})
-        core = SimpleNamespace(voters=_VOTERS, promised_epoch=1, has_quorum=lambda ids: len(ids & _VOTERS) > 1)
-        self.peer = SimpleNamespace(core=core, role=LOOKING, epoch=1, settings=PeerSettings(server_id))
+        self.state = SimpleNamespace(
+            voters=_VOTERS,
+            promised_epoch=1,
+            has_quorum=lambda ids: len(ids & _VOTERS) > 1,
+            role=LOOKING,
+            epoch=1,
+            settings=PeerSettings(server_id),
+        )
         vars(self).update(by_session={}, touched={}, tracker=None, out=[], has_expired=False)
         self.running_ms, self.send_on_links = lambda: self.now_ms, lambda message: None
         self.leases = Leases(self, Expiry(self))
