@@ -43,7 +43,7 @@ INVARIANTS: Final = {
     "I20": "a watch event comes before any reply that shows its cause",
     "I21": "once all faults have ended, the ensemble serves and converges within a bounded time",
     "I22": "while a quorum has working links and disks, writes resume within twice syncLimit",
-    "I23": "no server keeps its role with a tree or a disk that is twice syncLimit behind",
+    "I23": "no server keeps its role if its tree or disk lacks a transaction committed twice syncLimit ago",
     "I24": "if one server is cut off for less than syncLimit, no client that can reach another server loses its"
     " session; one silent link does not depose the leader",
     "I25": "a learner catches up, if its link is faster than the writes",
