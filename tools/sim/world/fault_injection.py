@@ -18,6 +18,7 @@ from zkstore.consensus import reconfiguration
 from zkstore.consensus.membership import Membership, ServerLine, parse_member
 from zkstore.errors import ConfigError
 from zkstore.protocol.messages import ENROLLED
+from zkstore.replica.leading.leader import LeaderRole
 
 _GHOST_LINK = -1
 
@@ -147,6 +148,9 @@ def lose_servers(world: NodeWorld) -> None:
     configs = [world.observer.config]
     for peer in [host.peer for host in hosts if host.peer.state.pending_config is not None]:
         configs += [config for config in (peer.state.config, peer.state.pending_config) if config is not None]
+    for role in [host.replica.role for host in hosts]:  # A leader may have accepted one that it has not proposed yet.
+        if isinstance(role, LeaderRole) and role.queue.reconfiguration.pending is not None:
+            configs.append(role.queue.reconfiguration.pending[1])
     left = {node.server_id for node in world.nodes.values() if node.is_up and node.disk.log.enrolment == ENROLLED}
     for server_id in Random(f"losses {world.case.seed}").sample(sorted(world.nodes), len(world.nodes)):
         if all(config.has_quorum(left - {server_id}) for config in configs):
