@@ -164,6 +164,12 @@ class Replay:
         code = txn.code if isinstance(txn, ErrorTxn) else 0
         call = self._next_request(zxid, txn)
         key = txn.session_id, txn.cxid if call is None else call.xid
+        if key in self.applied and call is not None and call.opcode == Opcode.CLOSE_SESSION:
+            # A follower that rejoins its leader during a long close forwards it again, and the leader refuses the copy.
+            if code == SESSION_EXPIRED and not self.applied[key][1]:
+                return None
+            if isinstance(txn, CloseSessionTxn) and self.applied[key][1] == SESSION_MOVED:
+                del self.applied[key]
         if key in self.applied:
             verdict.violate("at most once", zxid, f"{txn!r} was applied at {self.applied[key][0]:#x} already")
         self.applied[key] = zxid, code

@@ -7,7 +7,7 @@ import pytest
 from tests.tools.harness.checkers.stories import CREATE_A, DELETE_A, STORIES, Tell
 from tests.tools.harness.story import TICK_US, TIMEOUT_US, Story
 from tools.harness.checkers.verdict import RULES
-from zkstore.model.txns import DELETE, DeleteTxn
+from zkstore.model.txns import CLOSE_SESSION, DELETE, ERROR, CloseSessionTxn, DeleteTxn, ErrorTxn
 from zkstore.model.watches import EventType
 from zkstore.protocol import segment
 from zkstore.protocol.history import Kind
@@ -128,3 +128,14 @@ def test_a_write_that_failed_on_a_full_disk_is_not_applied() -> None:
     one.answer(one.ask(Opcode.SET_DATA, SetDataRequest(b"/x", b"", -1)), story.tree.zxid, -1)
     one.create(b"/x")
     assert story.verdict().violations == []
+
+
+@pytest.mark.parametrize(("codes", "rules"), [((-118, 0), set()), ((0, -112), set()), ((0, 0), {"at most once"})])
+def test_the_copy_of_a_close_may_be_refused_but_not_applied(codes: tuple[int, int], rules: set[str]) -> None:
+    story = Story()
+    client = story.session()
+    header = client.session_id, client.ask(Opcode.CLOSE_SESSION, None).xid, 0
+    client.vanish()
+    for code in codes:
+        story.commit(ErrorTxn(ERROR, *header, code) if code else CloseSessionTxn(CLOSE_SESSION, *header, ()))
+    assert {violation.rule for violation in story.verdict().violations} == rules
