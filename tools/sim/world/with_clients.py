@@ -43,6 +43,7 @@ from zkstore.model import apply
 from zkstore.model import record as records
 from zkstore.model.acl import digest_id
 from zkstore.model.client_limits import Action, ClientLimit, Kind, Target
+from zkstore.model.sessions import tombstones_in
 from zkstore.model.stat import wrap32
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
@@ -328,6 +329,8 @@ class ServingWorld(World):
             self._run_for(_WORK_ON_US)  # The last expiries may have used up an epoch just now, and caused an election.
         self.workload.final_read()
         self._run_for(_FINAL_READS_US)
+        if self.case.epoch_counter_max < EPOCH_COUNTER_MAX and self._is_closing_a_session():
+            self._run_for(_WORK_ON_US)  # Each new epoch renews all timeouts, so a close may have begun only now.
         for member in sorted(self.observer.config.by_id):
             host = self.nodes[member].host
             if host is not None:
@@ -354,6 +357,9 @@ class ServingWorld(World):
             self.verdict = check(self.history, allowances)
             self._check_failover(self.verdict)
         self.counts["full sockets"] += self.client_network.counts["full"]
+
+    def _is_closing_a_session(self) -> bool:
+        return any(tombstones_in(node.host.replica.tree.sessions) for node in self.nodes.values() if node.host)
 
     def _check_failover(self, verdict: Verdict) -> None:
         if self._health is None:
