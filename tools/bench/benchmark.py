@@ -163,7 +163,7 @@ def conditions(rounds: int, seconds: float) -> str:
     counted = "1 round" if rounds == 1 else f"{rounds} rounds"
     return (
         f"Python {platform.python_version()}, {cores} cores shared by server and load generator, "
-        f"{counted} of {seconds:g} s, {SIZE} bytes a znode in plain loads"
+        f"{counted} of {seconds:g} s, values of {SIZE} bytes unless a workload sets its own"
     )
 
 

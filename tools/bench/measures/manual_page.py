@@ -77,7 +77,10 @@ def repeat_text(results: Mapping[int, Rows]) -> str:
     for servers, rows in results.items():
         if rough := [f"`{row.name}`" for row in rows if isinstance(row, LoadRow) and not _repeats(row)]:
             parts.append(f"with {summary.SIZES[servers]} on {', '.join(rough)}")
-    sentence = "The first and the second half of the rounds give the same ratio within 10 %"
+    sentence = (
+        "As a check for noise, each ratio was also computed from the early and the late rounds separately."
+        " The two agree within 10 %"
+    )
     return f"{sentence}, except {', and '.join(parts)}." if parts else f"{sentence} on every load."
 
 
