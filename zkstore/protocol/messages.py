@@ -413,7 +413,7 @@ class QueryReply(NamedTuple):
 class Touch(NamedTuple):
     """Tells a voter which sessions were active `age_ms` ago, as rows of a timeout in ms and the ids that have it.
 
-    `resumed` has those whose clients are reconnecting. Only they can shorten a promise, by a new timeout.
+    `resumed` has those whose clients are reconnecting. Only they can shorten a grant, by a new timeout.
     """
 
     kind: int
@@ -424,7 +424,7 @@ class Touch(NamedTuple):
 
 
 class Touched(NamedTuple):
-    """Promises the sessions of a Touch their timeout. From the leader on a link, it speaks for a quorum."""
+    """Grants the sessions of a Touch their timeout. From the leader on a link, it speaks for a quorum."""
 
     kind: int
     ticket: int
@@ -432,7 +432,7 @@ class Touched(NamedTuple):
 
 
 class ExpiryCheck(NamedTuple):
-    """Asks a voter how long its promises for these sessions still last."""
+    """Asks a voter how long its grants for these sessions still last."""
 
     kind: int
     ticket: int
@@ -440,7 +440,7 @@ class ExpiryCheck(NamedTuple):
 
 
 class ExpiryReply(NamedTuple):
-    """The reply to ExpiryCheck, in the same order. A promise that has ended has a negative time."""
+    """The reply to ExpiryCheck, in the same order. A grant that has ended has a negative time."""
 
     kind: int
     ticket: int

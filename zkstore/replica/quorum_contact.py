@@ -109,7 +109,7 @@ class QuorumContact:
             for connection in list(replica.pending_connections):
                 connection.end("this server is cut off from the leader or the quorum")
         if state.role != LOOKING:
-            leases.expiry.ask_for_promises(self)
+            leases.expiry.ask_for_grants(self)
         if replica.failover is not None:
             self._check_failover(replica.now_ms - replica.failover.since_ms)
         elif state.role != LOOKING and (replica.window.count or replica.syncs.waiting):

@@ -103,8 +103,8 @@ class ReplicaState:
         syncs: the pending syncs of this server's clients.
         tracker: the live global sessions and their deadlines. Only the leader fills it.
         keep_alive, touched: reports the sessions that are active here; those that it has yet to report.
-        expiry: what this server has promised about sessions as a voter.
-        allows_leases: whether its settings let peers use leases. They then rely on its promises and its marks of moves.
+        expiry: the time that this server has granted to sessions as a voter.
+        allows_leases: whether its settings let peers use leases. They then rely on its grants and its marks of moves.
         paused_ms: how long this process has stood still in all.
         sends_on: says whether a connecting client should try another server. It is set only during a rebalancing.
         local_sessions: the sessions that only this server knows.

@@ -1,4 +1,4 @@
-"""A voter's promises after a restart."""
+"""A voter's grants after a restart."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ def test_recovery_shortens_a_presumption_and_never_prolongs_it(told_ms: int, lef
     replica = Mock(now_ms=0, time_ms=0, settings=settings, tree=tree)
     expiry, voters = Expiry(replica), Mock(state=Mock(voters={2}))
     replica.now_ms = 3_000
-    expiry.ask_for_promises(voters)
+    expiry.ask_for_grants(voters)
     (check,) = voters.send_to_voters.call_args.args
     expiry.on_reply(voters, 2, ExpiryReply(EXPIRY_REPLY, check.ticket, (told_ms,)))
-    expiry.ask_for_promises(voters)
+    expiry.ask_for_grants(voters)
     assert expiry.answer(check).left_ms == (left_ms,)
 
 

@@ -94,7 +94,7 @@ class _Server:
         self.leases.expiry.overdue.clear()
 
     def recover(self: Any) -> None:
-        self.leases.expiry.ask_for_promises(self)
+        self.leases.expiry.ask_for_grants(self)
 
     def receive(self: Any, sender: int, message: LeaseMessage) -> None:
         if (reply := self.leases.on_gossip(self, sender, message)) is not None:

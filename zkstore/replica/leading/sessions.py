@@ -245,7 +245,7 @@ class LeaderSessions:
             return 0
         self.owners[session_id] = server_id
         if replica.allows_leases:
-            replica.expiry.promise((session_id,), timeout_ms)
+            replica.expiry.grant((session_id,), timeout_ms)
         return timeout_ms
 
 

@@ -1,4 +1,4 @@
-"""Session leases: a server replies to a client only while a quorum has promised not to expire its session.
+"""Session leases: a server replies to a client only while a quorum has agreed not to expire its session.
 
 Each server tells all voters which of its clients are active, and the leader asks the voters before it expires a
 session. Any two quorums share a voter, so a lease holds under any leader, and also while there is none.

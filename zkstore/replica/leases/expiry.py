@@ -1,8 +1,8 @@
 """The voters' side of leases: when each session was last active, and the check that precedes an expiry.
 
-A voter promises a session its timeout and half a tick, from the moment at which it hears of its client. The promises
+A voter grants a session its timeout and half a tick, from the moment at which it hears of its client. The grants
 are only in memory. A server that may have missed some, after a restart for example, presumes that every client was
-active just then. It drops that presumption once a quorum of the others has told it what they have promised, so that
+active just then. It drops that presumption once a quorum of the others has told it what they have granted, so that
 restarts of followers prolong no session. Only the loss of a leader or a quorum does that (`restart_timeouts`).
 """
 
@@ -19,7 +19,7 @@ from zkstore.replica.leases.host import SESSIONS_PER_MESSAGE, LeaseHost, Voters,
 
 @dataclass(slots=True)
 class _Check:
-    """An ExpiryCheck in flight. `ends_ms` has each voter's reply, as the latest times at which its promises can end."""
+    """An ExpiryCheck in flight. `ends_ms` has each voter's reply, as the latest times at which its grants can end."""
 
     session_ids: tuple[int, ...]
     sent_ms: int
@@ -28,10 +28,10 @@ class _Check:
 
 
 class Expiry:
-    """One server's promises.
+    """One server's grants.
 
     Attributes:
-        grace_ms: what a promise adds to the timeout. The other half of the tick is for the report and the check.
+        grace_ms: what a grant adds to the timeout. The other half of the tick is for the report and the check.
         round_ms: how long a report waits for replies before it is repeated. A server that restarts waits it out.
         overdue: the sessions that the leader is about to check.
     """
@@ -44,17 +44,17 @@ class Expiry:
         self._active: dict[int, tuple[int, int]] = {}  # For each session, when it was active, and its timeout.
         self._restarted_ms = -1 << 62
         self._presumed_ms: int | None = replica.now_ms
-        self._created_ms: dict[int, int] = {}  # Later presumptions. Unlike a promise, one can be corrected.
+        self._created_ms: dict[int, int] = {}  # Later presumptions. Unlike a grant, one can be corrected.
         self._unrecovered: list[int] | None = None
         self._recover_at_ms = replica.now_ms + self.round_ms
         self._tickets = count(first_ticket(replica))
         self._checks: dict[int, _Check] = {}
-        self._agreed_ms: dict[int, int] = {}  # A time at which a quorum had no promise left for the session.
+        self._agreed_ms: dict[int, int] = {}  # A time at which a quorum had no grant left for the session.
 
-    # --- promises ---------------------------------------------------------------------------------
+    # --- grants -----------------------------------------------------------------------------------
 
-    def promise(self, session_ids: Iterable[int], timeout_ms: int, age_ms: int = 0) -> None:
-        """Record that these sessions were active `age_ms` ago. A promise that lasts longer stays."""
+    def grant(self, session_ids: Iterable[int], timeout_ms: int, age_ms: int = 0) -> None:
+        """Record that these sessions were active `age_ms` ago. A grant that lasts longer stays."""
         active, entry = self._active, (self._replica.now_ms - age_ms, timeout_ms)
         end_ms = sum(entry)
         for session_id in session_ids:
@@ -63,14 +63,14 @@ class Expiry:
                 active[session_id] = entry
 
     def on_created(self, session_id: int, timeout_ms: int) -> None:
-        """Promise a session whose creation is applied. To a server that is catching up, that may be old news."""
+        """Grant a new session its timeout. To a server that is catching up, the creation may be old news."""
         if self._presumed_ms is not None and self._unrecovered is None:
             self._created_ms[session_id] = self._replica.now_ms
         else:
-            self.promise((session_id,), timeout_ms)
+            self.grant((session_id,), timeout_ms)
 
     def withdraw(self, session_ids: Iterable[int]) -> None:
-        """Drop the promises that were meant for these sessions' previous connections."""
+        """Drop the grants that were meant for these sessions' previous connections."""
         for session_id in session_ids:
             self._active.pop(session_id, None)
 
@@ -101,7 +101,7 @@ class Expiry:
         self._restarted_ms = max(self._restarted_ms, at_ms)
 
     def answer(self, check: ExpiryCheck) -> ExpiryReply:
-        """Say how long each of these promises still lasts."""
+        """Say how long each of these grants still lasts."""
         now_ms = self._replica.now_ms
         return ExpiryReply(EXPIRY_REPLY, check.ticket, tuple(self._end_ms(each) - now_ms for each in check.session_ids))
 
@@ -140,7 +140,7 @@ class Expiry:
             self._recover(voters, check)
 
     def _count(self, voters: Voters, check: _Check) -> None:
-        """Note the sessions for which a quorum had no promise left when the check was sent."""
+        """Note the sessions for which a quorum had no grant left when the check was sent."""
         own_id = self._replica.settings.server_id
         for index, session_id in enumerate(check.session_ids):
             agreeing = {voter for voter, ends_ms in check.ends_ms.items() if ends_ms[index] <= check.sent_ms}
@@ -149,7 +149,7 @@ class Expiry:
 
     # --- recovery and upkeep ----------------------------------------------------------------------
 
-    def ask_for_promises(self, voters: Voters) -> None:
+    def ask_for_grants(self, voters: Voters) -> None:
         """Ask the others for the next part of what this server only presumes. Its tree must be up to date."""
         replica = self._replica
         if latest := next((each for each in reversed(self._checks.values()) if each.is_recovery), None):
@@ -167,7 +167,7 @@ class Expiry:
             self._presumed_ms = None
 
     def _recover(self, voters: Voters, check: _Check) -> None:
-        """Take over the promises of a quorum, if one has replied. Those who presume too are the last choice."""
+        """Take over the grants of a quorum, if one has replied. Those who presume too are the last choice."""
         told: dict[int, list[int]] = {}
         for server_id in sorted(check.ends_ms, key=lambda each: sum(check.ends_ms[each])):
             told[server_id] = check.ends_ms[server_id]
@@ -179,7 +179,7 @@ class Expiry:
         for session_id, *ends_ms in zip(check.session_ids, *told.values(), strict=True):
             # A voter that has restarted since only presumes too. This server has forgotten nothing that late.
             timeout_ms, end_ms = self.last_active(session_id)[1], min(self._end_ms(session_id), max(ends_ms))
-            self.promise((session_id,), timeout_ms, now_ms - (end_ms - self.grace_ms - timeout_ms))
+            self.grant((session_id,), timeout_ms, now_ms - (end_ms - self.grace_ms - timeout_ms))
         assert self._unrecovered is not None, "a new presumption abandons the checks"
         del self._unrecovered[-SESSIONS_PER_MESSAGE:]
         if not self._unrecovered:

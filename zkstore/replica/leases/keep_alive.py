@@ -56,7 +56,7 @@ class NoLeases:
 
     @compiled
     def tell_voters(self, session_id: int) -> None:
-        """Do nothing: the voters promise nothing."""
+        """Do nothing: the voters grant nothing."""
 
     @compiled
     def send(self, voters: Voters, now_ms: i64) -> None:

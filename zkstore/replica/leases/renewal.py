@@ -304,11 +304,11 @@ class Leases:
         return None
 
     def answer(self, voters: Voters, touch: Touch) -> Touched:
-        """Promise the sessions of a report their timeout."""
+        """Grant the sessions of a report their timeout."""
         tracker, running_ms = self._replica.tracker, self._replica.running_ms()
         self.expiry.withdraw(() if touch.age_ms else touch.resumed)
         for timeout_ms, session_ids in touch.sessions:
-            self.expiry.promise(session_ids, timeout_ms, touch.age_ms)
+            self.expiry.grant(session_ids, timeout_ms, touch.age_ms)
             # Servers switch to leases one by one. A leader that has not yet done so goes by its tracker alone.
             if tracker and not (touch.age_ms and voters.state.keeps_connections):
                 for session_id in session_ids:
@@ -344,10 +344,10 @@ def _still_waiting(newcomers: list[_Newcomer]) -> list[_Newcomer]:
 
 
 def _is_confirmed(state: PeerState, report: _Report, *, is_current: bool) -> bool:
-    """Return whether the promises for a report will last.
+    """Return whether the grants for a report will last.
 
     Between two slow replies, the first voter may have restarted, and have heard from the second that nothing was
-    promised. That is harmless if the leader has promised too, because its successors restart all timeouts.
+    granted. That is harmless if the leader holds a grant too, because its successors restart all timeouts.
     """
     if len(report.epochs.keys() - {state.settings.server_id}) < 2:
         return state.has_quorum(set(report.epochs))
