@@ -12,10 +12,11 @@ from itertools import starmap
 from typing import Final
 
 from zkstore import limits
-from zkstore.apache import packets, translation
+from zkstore.apache import packets
 from zkstore.apache.conversion import password_of
 from zkstore.apache.packets import Packet
 from zkstore.apache.translation import Translated
+from zkstore.apache.txns import failed_codes
 from zkstore.errors import MarshallingError, ProtocolError, RequestError, TruncatedRecordError
 from zkstore.model.acl import Identity
 from zkstore.model.integers import hex_text
@@ -98,7 +99,7 @@ class ForwardedRequests:
             if forward.ticket in self._unreadable:
                 self._unreadable.remove(forward.ticket)
                 code = MarshallingError.code
-            elif forward.opcode == Opcode.MULTI and (codes := translation.failed_codes(data)):
+            elif forward.opcode == Opcode.MULTI and (codes := failed_codes(data)):
                 code, body = 0, b"".join(map(encode_error, codes)) + TERMINATOR
         self._claims.append((index, forward.ticket, code, body))
         identities = tuple(starmap(Identity, forward.identities))

@@ -16,7 +16,6 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.integers import INT32, unpack_int32
 from zkstore.model.paths import ROOT
 from zkstore.model.stat import COUNTER_MAX
-from zkstore.protocol.jute import Reader
 
 _SET_END: Final = Struct(">iiQ")
 """The end of a setData: the znode's version, the digest's version and the digest."""
@@ -155,11 +154,3 @@ class _Collector:
 
     def refuse(self, code: int) -> None:
         self.whole = txns.ErrorTxn(txns.ERROR, self._session_id, self._cxid, self._time_ms, code)
-
-
-def failed_codes(body: bytes) -> tuple[int, ...]:
-    """Return the error code of each operation in a failed multi, as its client gets them, or () for other txns."""
-    if apache_txns.header_of(body).kind != apache_txns.MULTI:
-        return ()
-    parts = apache_txns.multi_parts(Reader(body, apache_txns.HEADER_BYTES))
-    return tuple([Reader(content).int32() if kind == apache_txns.ERROR else 0 for kind, content in parts])

@@ -11,7 +11,7 @@ from contextlib import suppress
 from struct import Struct
 from typing import Final, NamedTuple, Protocol
 
-from zkstore.errors import DamageError
+from zkstore.errors import DamageError, ProtocolError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.record import CONTAINER_OWNER, ttl_owner
 from zkstore.protocol.jute import Reader
@@ -112,10 +112,33 @@ def multi_parts(reader: Reader) -> tuple[tuple[int, bytes], ...]:
     """Read the type and the record of each operation in a multi.
 
     Apache applies a failed multi by turning the operations before the failure into errors, in place. A member that logs
-    it at that moment writes the new type with the old record. Such an operation gets the code 0, as in the reply.
+    it at that moment writes the new type, the new record, or both. Such an operation gets the code 0, as in the reply.
     """
     parts = reader.vector(lambda each: (each.int32(), each.buffer() or b"")) or ()
-    return tuple([(kind, _OK if kind == ERROR and len(content) > len(_OK) else content) for kind, content in parts])
+    if all(kind != ERROR for kind, _ in parts):
+        return parts
+    return tuple([(ERROR, _OK) if _is_rewritten(*part) else part for part in parts])
+
+
+def _is_rewritten(kind: int, content: bytes) -> bool:
+    return len(content) > len(_OK) if kind == ERROR else content == _OK
+
+
+def failed_codes(body: bytes) -> tuple[int, ...]:
+    """Return the error code of each operation in a failed multi, as its client gets them, or () for other txns."""
+    parts = multi_parts(Reader(body, HEADER_BYTES)) if header_of(body).kind == MULTI else ()
+    codes = tuple([Reader(content).int32() if kind == ERROR else 0 for kind, content in parts])
+    return codes if any(kind == ERROR for kind, _ in parts) else ()
+
+
+def is_same_txn(one: bytes, other: bytes) -> bool:
+    """Return whether two bodies are copies of one txn. Those of a failed multi can differ (see `multi_parts`)."""
+    if one == other:
+        return True
+    try:
+        return header_of(one) == header_of(other) and failed_codes(one) == failed_codes(other) != ()
+    except ProtocolError:
+        return False
 
 
 # --- by type --------------------------------------------------------------------------------------

@@ -27,7 +27,8 @@ from tests.offline.inspection.command_line import run
 from tools.harness.fake_apache import formats as f
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore import manual
-from zkstore.apache.translation import failed_codes, translate
+from zkstore.apache.translation import translate
+from zkstore.apache.txns import failed_codes
 from zkstore.cli import diff, export, restore, verify
 from zkstore.history.trees import TreeHistory
 from zkstore.model import record as records_
@@ -254,9 +255,9 @@ def test_the_log_shows_txns_as_apache_has_logged_them(story: Path) -> None:
     assert ask(story, "log --from 11 --to 11", "type", "changes", "failed") == [("multi", [], failed)]
 
 
-@pytest.mark.parametrize("record", [f.i32(0), f.delete("/app")])
-def test_a_multi_that_apache_logged_while_it_applied_it_keeps_its_error(story: Path, record: bytes) -> None:
-    body = f.body(10, f.MULTI, f.multi((f.ERROR, record), (f.ERROR, f.i32(-101)), (f.ERROR, f.i32(-2))))
+@pytest.mark.parametrize("part", [(f.ERROR, f.i32(0)), (f.ERROR, f.delete("/app")), (f.CHECK, f.i32(0))])
+def test_a_multi_that_apache_logged_while_it_applied_it_keeps_its_error(story: Path, part: tuple[int, bytes]) -> None:
+    body = f.body(10, f.MULTI, f.multi(part, (f.ERROR, f.i32(-101)), (f.ERROR, f.i32(-2))))
     f.place(story, {"log.a": f.log([body])})
     assert ask(story, "log --from 10", "code") == [-101]
     assert failed_codes(body) == (0, -101, -2)

@@ -62,3 +62,44 @@ def test_two_txns_of_one_zxid_are_refused(tmp_path: Path) -> None:
     }
     with refused(r"log\.1 and log\.3 have two different txns with the zxid 0x3.*--up-to 0x2 "):
         importing.recover(layout.find(formats.place(tmp_path, files)), lambda _: None)
+
+
+CHECK = formats.CHECK, formats.check("/a", 0)
+NO_NODE = formats.ERROR, formats.i32(-101)
+
+
+def recovered_from_copies(root: Path, first: bytes, second: bytes, cxid: int = 1) -> Recovery:
+    """Recover from a log that has two multis with the zxid 2."""
+    copies = formats.body(2, formats.MULTI, first), formats.body(2, formats.MULTI, second, cxid=cxid)
+    files = {"snapshot.0": formats.snapshot(), "log.1": formats.log([BODIES[0], *copies, BODIES[2]])}
+    return importing.recover(layout.find(formats.place(root, files)), lambda _: None)
+
+
+@pytest.mark.parametrize(
+    "rewritten",
+    [(formats.ERROR, CHECK[1]), (formats.CHECK, formats.i32(0)), (formats.ERROR, formats.i32(0))],
+    ids=["type", "record", "both"],
+)
+def test_a_failed_multi_that_apache_has_rewritten_between_two_copies_counts_once(
+    tmp_path: Path, rewritten: tuple[int, bytes]
+) -> None:
+    found = recovered_from_copies(tmp_path, formats.multi(CHECK, NO_NODE), formats.multi(rewritten, NO_NODE))
+    assert (found.past.zxid, found.past.txns) == (3, 3)
+    assert REPEATED in found.report.warnings
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "cxid"),
+    [
+        (formats.multi(CHECK, NO_NODE), formats.multi(CHECK, NO_NODE), 2),
+        (formats.multi(CHECK, NO_NODE), formats.multi(CHECK, CHECK), 1),
+        (formats.multi(CHECK, NO_NODE), formats.multi(CHECK, NO_NODE)[:-1], 1),
+        (formats.multi(CHECK), formats.multi((formats.DELETE, formats.delete("/a"))), 1),
+    ],
+    ids=["other request", "other result", "truncated", "other operation"],
+)
+def test_multis_that_differ_in_any_other_way_are_refused(
+    tmp_path: Path, first: bytes, second: bytes, cxid: int
+) -> None:
+    with refused(r"log\.1 has two different txns with the zxid 0x2"):
+        recovered_from_copies(tmp_path, first, second, cxid)

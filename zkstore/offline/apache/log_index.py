@@ -21,7 +21,7 @@ from struct import Struct
 from typing import BinaryIO, Final, NamedTuple
 from zlib import adler32
 
-from zkstore.apache.txns import ERROR, HEADER_BYTES, header_of
+from zkstore.apache.txns import ERROR, HEADER_BYTES, header_of, is_same_txn
 from zkstore.errors import DamageError
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.offline.apache.snapshot_reader import FORMAT_VERSION, check_version, may_be_newer
@@ -209,7 +209,7 @@ class LogIndex:
             # Apache 3.9 logs an unparsable request as an error txn without a zxid of its own.
             if zxid not in known or (zxid == block.first_zxid and header_of(body).kind == ERROR):
                 continue
-            if body == known[zxid]:
+            if is_same_txn(body, known[zxid]):
                 self.report.warn(REPEATED)
                 continue
             conflict = Conflict(zxid, self.blocks[self.between(zxid - 1, zxid).start].file, block.file)
