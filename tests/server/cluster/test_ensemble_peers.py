@@ -306,6 +306,23 @@ async def test_the_log_names_the_servers_that_are_awaited(
             service.stop()
 
 
+async def test_the_log_also_names_the_voters_of_a_pending_reconfig(
+    configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(ensemble_peers, "_NO_LEADER_WARNING_MS", 100)
+    joining = parse_member(4, f"127.0.0.1:{free_ports(1)[0]}:4", "a test")
+    with trio.fail_after(DEADLINE_S):
+        async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
+            services = [await stack.enter_async_context(open_service(configs[n])) for n in (1, 2)]
+            for service in services:
+                state = service.member.peer.state
+                state.pending = 1, Membership((state.config.by_id[1], joining))
+                await nursery.start(service.run)
+            await until(lambda: "no quorum; unreachable servers: 3, 4" in caplog.text)
+            for service in services:
+                service.stop()
+
+
 async def test_a_server_that_its_leader_refuses_again_and_again_warns_why(
     configs: dict[int, Config], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -280,15 +280,16 @@ class EnsemblePeers:
     def _why_no_leader(self) -> str:
         if forks := self.fork_warnings():
             return "; ".join(forks)
-        leader, me, members = self._peer.state.leader_id, self._config.server_id, self._peer.state.config
+        state = self._peer.state
+        leader, me = state.leader_id, self._config.server_id
         if leader is not None and leader != me and self.links.reaches(leader):
-            if not self._peer.state.is_catching_up and (problem := self.links.problem_with(leader)):
+            if not state.is_catching_up and (problem := self.links.problem_with(leader)):
                 return f"server {leader} was elected leader, but this server cannot connect to it ({problem})"
             return f"server {leader} was elected leader, but has not synced this server yet"
-        problems = {one: problem for one in sorted(members.voters - {me}) if (problem := self.links.problem_with(one))}
+        problems = {one: problem for one in sorted(state.voters - {me}) if (problem := self.links.problem_with(one))}
         if not problems:
             return "all voters can be reached, but they have not agreed on a leader"
-        has_quorum = members.has_quorum(members.voters - problems.keys())
-        state = "a quorum can be reached, but has not agreed on a leader" if has_quorum else "no quorum"
+        has_quorum = state.has_quorum({*state.voters} - problems.keys())
+        verdict = "a quorum can be reached, but has not agreed on a leader" if has_quorum else "no quorum"
         causes = "".join(f". Server {one}: {problem}" for one, problem in problems.items())
-        return f"{state}; unreachable servers: {', '.join(map(str, problems))}{causes}"
+        return f"{verdict}; unreachable servers: {', '.join(map(str, problems))}{causes}"
