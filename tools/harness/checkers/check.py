@@ -156,13 +156,19 @@ def _check_expiry(history: RunHistory, tolerances: Tolerances, verdict: Verdict)
         if closing.cxid == 0:
             _check_not_early(history, history.sessions[closing.session_id], closing, tolerances, verdict)
     for session in history.sessions.values():
-        if session.is_local or session.refused_us < session.created_us:
+        if session.is_local or _was_refused_before_upgrade(session):
             check_local_refusal(history, session, tolerances.clock_error, verdict)
         elif session.refused_us >= 0:
             _check_refusal(session, over.get(session.session_id), tolerances, verdict)
         if not session.is_local:
             _check_eventual_expiry(history, session, over.get(session.session_id), tolerances, verdict)
     check_local_sessions(history, tolerances.clock_error, 2 * tolerances.tick_us + history.report_us, verdict)
+
+
+def _was_refused_before_upgrade(session: ClientSession) -> bool:
+    """The leader judges a reconnect when it arrives. An upgrade that arrives later can overtake the refusal."""
+    asked_us = session.attempts[-1][0] if session.attempts else session.refused_us
+    return session.began_local and asked_us < session.created_us
 
 
 def _check_not_early(

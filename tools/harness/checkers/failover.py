@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
-from itertools import groupby, pairwise
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from tools.harness.checkers.history import ClientSession, RunHistory
@@ -32,6 +32,7 @@ class Period(NamedTuple):
         has_late_news: whether a server may only now get what was sent long ago, after a pause for example.
         absent: (server, why) for each that stands still, is cut off from its leader, or has none.
         silent_epoch: the latest epoch, if no other server gets anything from its leader, not even a reset; or else 0.
+        latest_epoch: the latest epoch that a leader has activated.
     """
 
     since_us: int
@@ -44,6 +45,7 @@ class Period(NamedTuple):
     has_late_news: bool
     absent: frozenset[tuple[int, str]] = frozenset()
     silent_epoch: int = 0
+    latest_epoch: int = 0
 
 
 class FailoverChecker:
@@ -132,14 +134,21 @@ class FailoverChecker:
             self._check("S6", not (is_well and is_near and session.habits.pings_in_time), session, text)
 
     def _check_time_to_move(self, session: ClientSession, epoch: int, end_us: int) -> None:
-        """Check that the successor of a silent leader has given the session syncLimit and its timeout."""
+        """Check that the successor of a silent leader has given the session syncLimit and its timeout.
+
+        That is not due if the leader was heard again before it had a successor, because its clients heard it too.
+        """
         since_us = end_us - int((self._sync_us - self._tick_us + session.timeout_us) * (1 - self._drift))
         periods = self._during(since_us, end_us)
         runs = [list(run) for _, run in groupby(periods, lambda period: period.silent_epoch)]
-        for before, silence in pairwise(runs):
+        for before, silence, after in zip(runs, runs[1:], runs[2:], strict=False):
             began_us, old = silence[0].since_us, silence[0].silent_epoch
             is_clean = before[-1].epoch == old > 0 and self._working(began_us - self._tick_us, end_us)
-            if is_clean and old < epoch and silence[-1].since_us - began_us >= self._tick_us:
+            if (
+                is_clean
+                and old < min(epoch, after[0].latest_epoch)
+                and silence[-1].since_us - began_us >= self._tick_us
+            ):
                 self._check("S2", False, session, f"has expired at {end_us} us; its leader fell silent at {began_us}")
 
     def _check_not_late(self, session: ClientSession, end_us: int) -> None:

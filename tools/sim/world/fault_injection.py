@@ -131,19 +131,12 @@ def _can_spare(world: NodeWorld, node: Node) -> bool:
     """Return whether this server's disk can be wiped safely, because the other enrolled servers form a quorum."""
     enrolled = [other for other in world.nodes.values() if other.disk.log.enrolment == ENROLLED]
     others = {other.server_id for other in enrolled if other is not node and not other.is_lost}
-    configs = [world.observer.config]
-    for host in [other.host for other in world.nodes.values() if other.host is not None]:
-        configs.append(host.peer.state.config)
-        if host.peer.state.pending_config is not None:
-            configs.append(host.peer.state.pending_config)
-    return all(config.has_quorum(others) for config in configs)
+    known = [other.host.peer.state.config for other in world.nodes.values() if other.host is not None]
+    return all(config.has_quorum(others) for config in (*known, *_deciding_configs(world)))
 
 
-def lose_servers(world: NodeWorld) -> None:
-    """Permanently stop the servers that have left, and as many members as a quorum can spare.
-
-    During a reconfiguration, both the old and the new configuration keep a quorum.
-    """
+def _deciding_configs(world: NodeWorld) -> list[Membership]:
+    """Return the committed configuration, and both sides of each reconfiguration that is under way."""
     hosts = [node.host for node in world.nodes.values() if node.host is not None]
     configs = [world.observer.config]
     for peer in [host.peer for host in hosts if host.peer.state.pending_config is not None]:
@@ -151,6 +144,15 @@ def lose_servers(world: NodeWorld) -> None:
     for role in [host.replica.role for host in hosts]:  # A leader may have accepted one that it has not proposed yet.
         if isinstance(role, LeaderRole) and role.queue.reconfiguration.pending is not None:
             configs.append(role.queue.reconfiguration.pending[1])
+    return configs
+
+
+def lose_servers(world: NodeWorld) -> None:
+    """Permanently stop the servers that have left, and as many members as a quorum can spare.
+
+    During a reconfiguration, both the old and the new configuration keep a quorum.
+    """
+    configs = _deciding_configs(world)
     left = {node.server_id for node in world.nodes.values() if node.is_up and node.disk.log.enrolment == ENROLLED}
     for server_id in Random(f"losses {world.case.seed}").sample(sorted(world.nodes), len(world.nodes)):
         if all(config.has_quorum(left - {server_id}) for config in configs):

@@ -59,6 +59,7 @@ class Health:
         reachable = frozenset(running - blocked)
         period = Period(now_us, config, frozenset(self._caught_up), works, epoch, reachable, blocked, is_late)
         period = period._replace(absent=frozenset(self._absent()), silent_epoch=self._silent_epoch())
+        period = period._replace(latest_epoch=max(world.observer.leaders, default=0))
         if not self.periods or period[1:] != self.periods[-1][1:]:
             self.periods.append(period)
 

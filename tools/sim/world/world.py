@@ -220,20 +220,27 @@ class World:
             fault_injection.lose_servers(self)
         self._probe()
 
-    def _probe(self) -> None:
-        """Keep proposing writes until all members have applied one and have the same state."""
+    def _probe(self, committed_before: int = 0) -> None:
+        """Keep proposing writes until all members have applied one and have the same state.
+
+        While clients write, a far server is always on its way. It must have what was committed at the previous probe.
+        """
         observer = self.observer
         members = [self.nodes[member] for member in sorted(observer.config.by_id) if member in self.nodes]
         members = [node for node in members if not node.is_lost]
         if 0 <= self._probed_from < len(observer.committed):
             ends = {(node.host.applied, node.host.digest) if node.host else None for node in members}
-            if len(ends) == 1 and {end[0] for end in ends if end} == {observer.committed[-1]}:
+            applied = {end[0] if end else None for end in ends}
+            may_trail = self.case.far_us and committed_before > self._probed_from
+            recent = observer.committed[committed_before - 1 if may_trail else -1 :]
+            if len(ends) == len(applied) and applied.issubset(recent):
                 self.served_us = self.scheduler.now_us - self.case.calm_ms * 1000
                 return
         node = self.find(LEADER)
         if node is not None and node.do(lambda host: host.write(1, 20)) and self._probed_from < 0:
             self._probed_from = len(observer.committed)
-        self.scheduler.call_in(_PROBE_US + 4 * self.case.far_us, self._probe)  # The write must have reached them all.
+        delay_us = _PROBE_US + 4 * self.case.far_us  # The write must have reached them all.
+        self.scheduler.call_in(delay_us, self._probe, len(observer.committed))
 
     def _state(self) -> str:
         texts = []

@@ -66,9 +66,17 @@ def test_a_server_of_the_quorum_loses_no_connection() -> None:
 def test_after_a_silent_leader_a_session_has_the_sync_limit_and_its_timeout() -> None:
     silent = CUT_OFF._replace(since_us=1_000_000, epoch=0, silent_epoch=1)
     later = silent, silent._replace(since_us=1_500_000, is_working=True, has_late_news=True)
-    later += (CUT_OFF._replace(since_us=1_510_000, epoch=2),)
+    later += (CUT_OFF._replace(since_us=1_510_000, epoch=2, latest_epoch=2),)
     verdicts = [violated(WELL, 0, expired_ms, *later, is_dead=True) for expired_ms in (5_900, 6_600, 7_600)]
     assert verdicts == [{"S2"}, set(), {"S1"}]
+
+
+def test_a_leader_that_wakes_up_and_then_crashes_gives_a_session_only_its_timeout() -> None:
+    silent = CUT_OFF._replace(since_us=1_000_000, epoch=0, silent_epoch=1, latest_epoch=1)
+    later = silent, silent._replace(since_us=1_500_000, has_late_news=True)
+    later += (silent._replace(since_us=1_505_000, silent_epoch=0),)
+    later += (CUT_OFF._replace(since_us=1_510_000, epoch=2, latest_epoch=2),)
+    assert violated(WELL, 0, 5_900, *later, is_dead=True) == set()
 
 
 @pytest.mark.parametrize(

@@ -190,3 +190,15 @@ def test_an_ephemeral_is_refused_only_if_sessions_are_not_upgraded() -> None:
     story = Story(upgrades=False)
     story.create(b"/e", code=-120)
     assert broken(story) == {"writes"}
+
+
+@pytest.mark.parametrize(("asked_after_us", "expected"), [(-500, set()), (500, {"expiry not early"})])
+def test_another_server_may_refuse_only_a_reconnect_that_began_before_the_upgrade(
+    asked_after_us: int, expected: set[str]
+) -> None:
+    story = Story()
+    story.history.called(story.channel, 1, Opcode.CREATE, CreateRequest(b"/e", b"", OPEN_ACL, 1), story.now_us)
+    story.upgrade()
+    story.life.attempts.append((story.now_us + asked_after_us, OTHER))
+    story.refuse(OTHER, 1_000)
+    assert broken(story) == expected
