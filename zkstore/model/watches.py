@@ -31,7 +31,7 @@ W = TypeVar("W", bound=Hashable)
 
 
 class EventType(IntEnum):
-    """The type of a WatcherEvent. Servers send the first four, and clients generate the others locally.
+    """The type of a watch event. Servers send the NODE_ types, and the client generates the others itself.
 
     is_gone = (await watch.receive()).type is EventType.NODE_DELETED
     """
@@ -46,7 +46,7 @@ class EventType(IntEnum):
 
 
 class WatchKind(IntEnum):
-    """The watches that a checkWatches or removeWatches request refers to, in its `type` field.
+    """The kind of watches to check or remove.
 
     await client.remove_watches("/jobs", WatchKind.CHILDREN)
     """

@@ -149,7 +149,7 @@ STATE_SYNC_CONNECTED: Final = 3
 
 
 class AddWatchMode(IntEnum):
-    """The kind of watch that an addWatch sets, in `AddWatchRequest.mode`.
+    """Whether a persistent watch covers one znode or its whole subtree.
 
     watch = await client.add_watch("/jobs", AddWatchMode.PERSISTENT_RECURSIVE)
     """

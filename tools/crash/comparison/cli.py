@@ -1,7 +1,7 @@
 """Runs the same faults and real clients on this code, on Apache ZooKeeper and on the last release, and compares them.
 
 It exits with 1 if this code is worse in a cell, with 2 if it had to skip something, and otherwise with 0.
-The manual's page on performance explains the faults and the columns.
+The manual's page on verification explains the faults and the columns.
 """
 
 from __future__ import annotations
