@@ -62,7 +62,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, hangs, or refuses writes"
-          description: "The disk is full, hung or failing, so the server does not count towards the quorum."
+          description: "The disk is full, hung or failing, so the ensemble cannot rely on this server to store writes."
           action: "Do not stop any other server. Free space on that disk, or replace the server: `zkstore manual ensemble`."
 
       - alert: ZkstoreDiskLow
@@ -80,7 +80,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} knows of a fault of the kind {{ $labels.kind }}"
-          description: "A member is missing, lags, is at a limit, or cannot reach another."
+          description: "A member is missing, lags, is at a memory or connection limit, or cannot reach another member."
           action: "Run `zkstore status` on that server. It prints the cause and the remedy."
 
       - alert: ZkstoreLearnerLags
@@ -101,7 +101,7 @@ groups:
         annotations:
           summary: "Servers of {{ $labels.job }} hold different trees at the same zxid"
           description: "At least one server has wrong data."
-          action: "Find it with `zkstore status`. Stop it, keep its data directory for a bug report, and replace it: `zkstore manual ensemble`."
+          action: "Find the server with `zkstore status`. Stop it, keep its data directory for a bug report, and replace the server: `zkstore manual ensemble`."
 
       - alert: ZkstoreDiffersFromApache
         expr: increase(digest_mismatches_count[1h]) > 0 and on (job, instance) zkstore_observes_apache == 1
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Log and snapshots of {{ $labels.instance }} take {{ $value | humanize1024 }}B"
-          description: "The files that a restart needs are far larger than zkstore.historyBytesMax."
+          description: "The log and snapshots far exceed zkstore.historyBytesMax, because a restart or a lagging server still needs them."
           action: "Check the free disk space, and raise zkstore.historyBytesMax."
 
       - alert: ZkstoreHistoryShort
