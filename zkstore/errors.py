@@ -356,7 +356,7 @@ class InvalidSettingError(ClientError, ValueError):
 
 
 class MirrorOverflowError(ClientError):
-    """A consumer of a mirror's changes fell too far behind. Start a new one, which begins with the current state."""
+    """A consumer of a mirror's changes fell too far behind. Call `changes()` again to start from the current state."""
 
 
 class WatchOverflowError(ClientError):

@@ -144,7 +144,7 @@ def _alerts() -> str:
 
 
 def _admin_commands() -> str:
-    heading = "command", "also", "method", "what it shows or does"
+    heading = "command", "aliases", "method", "what it shows or does"
     return f"{table(heading, command_tables.admin_commands())}\n\n{command_tables.public_commands()}"
 
 

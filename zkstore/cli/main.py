@@ -29,8 +29,8 @@ BY_TASK: Final = {
         "limit": ("zkstore.cli.limiting.limit", "limit the rate of a session, an address, an identity or a subtree"),
         "refuse": ("zkstore.cli.limiting.refuse", "close the connections of an address, and refuse new ones"),
         "end": ("zkstore.cli.limiting.end", "end a session, and delete its ephemerals"),
-        "limits": ("zkstore.cli.limiting.limits", "list the rate limits and refusals"),
-        "lift": ("zkstore.cli.limiting.lift", "remove a rate limit or a refusal"),
+        "limits": ("zkstore.cli.limiting.limits", "list the rate limits and refused addresses"),
+        "lift": ("zkstore.cli.limiting.lift", "remove a rate limit, or accept a refused address again"),
     },
     "Read and change data": {
         "shell": ("zkstore.cli.shell.program", "read and write znodes, with the commands of zkCli.sh"),

@@ -119,14 +119,14 @@ class Client(AsyncOnly, Operations):
         return self if self._session.is_started else await self.open()
 
     async def session_lease(self, *, is_patient: bool = True) -> SessionLease:
-        """Return the lease of the current session, after waiting for a session if there is none.
+        """Wait for a session, and return its `SessionLease`, which tells you how long the session is certain to last.
 
             lease = await client.session_lease()
             print(lease.session_id, lease.time_left_s)
 
-        After the first call, the client abandons a session at its deadline and opens a new one, unless you passed
-        `renew_session=False`. Every recipe calls this method. With `is_patient=False`, a client with `wait=False`
-        raises ConnectionLossError once it has had no session for `connect_timeout_ms`.
+        After the first call, the client abandons a session shortly before it could expire, and opens a new one, unless
+        you passed `renew_session=False`. Every recipe calls this method. With `is_patient=False`, a client with
+        `wait=False` raises ConnectionLossError once it has had no session for `connect_timeout_ms`.
         """
         life = await self._session.wait_for_session(is_patient=is_patient)
         if self._lease is None or self._lease[0] is not life:
@@ -169,7 +169,7 @@ class Client(AsyncOnly, Operations):
 
     @property
     def time_left_s(self) -> float:
-        """How long the session is certain to last, even if no server hears from the client again; 0 after that."""
+        """How long the session is certain to last, even if no server hears from the client again."""
         return 0.0 if self._session.life is None else self._session.life.time_left_s
 
     @property
@@ -198,7 +198,7 @@ class Client(AsyncOnly, Operations):
 
     @property
     def failure(self) -> str:
-        """A message that says why each server has failed since the last connection, or else why that one ended."""
+        """Why the attempts to connect are failing, for each server; otherwise, why the last connection ended."""
         return self._session.failure
 
     @property
@@ -622,26 +622,26 @@ def connect(
         async with connect("zk1,zk2,zk3/app") as client:
             data, stat = await client.get("/settings")
 
-    Entering raises ConnectionLossError if no server answers within `connect_timeout_ms` (default: the session timeout).
-    It raises AuthFailedError if a server rejects `auth`, a list of (scheme, credential). `read_only` also accepts a
-    server that has lost its quorum, until one with a quorum is found. `dial` opens the byte stream; pass
-    `dial_tls(context)` for TLS. Invalid arguments raise ConfigError.
+    Opening the client raises ConnectionLossError if no server answers within `connect_timeout_ms` (default: the session
+    timeout). It raises AuthFailedError if a server rejects `auth`, a list of (scheme, credential). With `read_only`,
+    the client may read from a server that has lost its quorum, until it finds a server with a quorum. `dial` opens the
+    byte stream; pass `dial_tls(context)` for TLS. Invalid arguments raise ConfigError.
 
     `timeout_ms` is the session timeout to request; `Client.timeout_ms` is the one that the server granted. `rng`
     decides the order of the servers and the pauses between attempts.
 
     `acl` is the default for znodes that you or a recipe create. Without it, everybody has all permissions.
 
-    With `wait=False`, entering returns at once and the client connects in the background, so a program can start while
+    With `wait=False`, opening returns at once and the client connects in the background, so a program can start while
     the servers are down. A request that gets no connection within `connect_timeout_ms` raises ConnectionLossError.
 
     `renew_session` says what happens when no server has answered for nearly the session timeout. With True, the client
     abandons the session, fails its requests and watches with SessionLostError, and opens a new session. With False, the
-    client ends permanently. With None, it waits for a server to say whether the session is alive; once you use a
-    recipe, None behaves like True.
+    client ends permanently. With None, the client keeps reconnecting, and ends only if a server reports that the
+    session has expired. Once you use a recipe, such as a lock, None behaves like True.
 
     With `ping_thread`, a thread keeps the session and its locks alive while your code blocks the event loop. A program
-    that hangs forever then keeps them, too. Requests take longer, and `dial` runs in that thread.
+    that hangs therefore never loses its locks. Requests take longer, and `dial` runs in that thread.
     """
     parsed = connect_string.parse(arguments.servers_of(servers))
     arguments.check_timeout_ms(timeout_ms)

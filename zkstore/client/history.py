@@ -71,8 +71,9 @@ class PastEvent(NamedTuple):
 class Slice(NamedTuple):
     """A part of the tree at `zxid`, in path order. Its paths are the server's: the chroot is not removed.
 
-    The first slice also has `digest`, which covers only the znodes; `crc`, of the segment that ends at `zxid`; and
-    `sessions`, which maps ids to (timeout in ms, password). The passwords are empty except for the user super.
+    The first slice has three more fields. `digest` is a checksum of all znodes. `crc` is the checksum of the log
+    segment that ends at `zxid`. `sessions` maps session ids to (timeout in ms, password). The passwords are empty
+    except for the user super.
     """
 
     zxid: int
@@ -88,9 +89,10 @@ class History:
 
         facts = await client.history.facts()
 
-    Every method raises HistoryError if the server has no history, or none that old. It raises NoNodeError if the znode
-    did not exist at that time, or has since been deleted and is hidden from this client. It raises NoAuthError if this
-    client could not read the znode then or cannot now. The usual errors of any request also apply.
+    Every method raises HistoryError if the server offers no history, or none for the requested zxid. It raises
+    NoNodeError if the znode did not exist at that time, or has since been deleted and is hidden from this client. It
+    raises NoAuthError if this client could not read the znode then or cannot now. The usual errors of any request also
+    apply.
     """
 
     def __init__(self, session: RequestSender, chroot: Chroot) -> None:
@@ -152,7 +154,7 @@ class History:
             yield events, complete_to
 
     async def slices(self, zxid: int = NEWEST, *, after: bytes | None = None) -> AsyncGenerator[Slice, None]:
-        """Yield the whole tree as of `zxid`, by default the newest, in slices. `after` skips the paths up to that.
+        """Yield the whole tree as of `zxid`, by default the newest, in slices. Start after the path `after`.
 
         Raises NoAuthError, possibly after some slices, if the tree has a znode that this client may not read.
         """
@@ -171,7 +173,7 @@ class History:
         return await self._query(Kind.SEGMENTS, lambda reply: (tuple(map(bytes, reply[0])), bool(reply[1])), after_zxid)
 
     async def report_backup(self, zxid: int) -> None:
-        """Tell the server that a backup of the tree at `zxid` is complete, so that it does not warn of an old one.
+        """Tell the server that a backup of the tree at `zxid` is complete, which resets its overdue-backup warning.
 
         Raises NoAuthError unless this client may copy that whole tree.
         """

@@ -120,8 +120,8 @@ class Operations:
 
         An `ephemeral` znode is deleted with the session, and a `container` after its last child. One with `ttl_ms` is
         deleted once it has had no change and no child for that long. `makepath` creates missing parents as persistent
-        znodes. If `acl` is not open, everybody may list those parents and add children, but only its owners may delete
-        there.
+        znodes. Even with a private `acl`, everybody may list those parents and add children to them, but only users
+        named in `acl` may delete the children.
         """
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
         acl = self._acl_of(acl)
@@ -177,8 +177,8 @@ class Operations:
 
             await client.ensure_path("/services/web")
 
-        With `container`, the server deletes those below the chroot once their last child is gone. On a server without
-        container support, they are created as persistent znodes.
+        With `container`, the new znodes below the chroot are containers, which the server deletes once their last child
+        is gone. On a server without container support, they are created as persistent znodes.
         """
         checked = self._acl_of(acl)
         await self._make_path(path, lambda _: checked, container)
@@ -223,9 +223,10 @@ class Operations:
 
             await client.delete("/jobs", recursive=True)
 
-        On zkstore, a recursive delete is atomic up to the server's limit on its size. Beyond that, and on Apache
-        ZooKeeper, children are deleted first, and after an error the rest remains. It then also deletes what other
-        clients create meanwhile, and raises NotEmptyError if they keep creating znodes.
+        On zkstore, a recursive delete is atomic if the combined length of the paths is at most 1 MiB. For larger
+        subtrees, and on Apache ZooKeeper, the client deletes the znodes in steps, children first, so an error can leave
+        part of the subtree. The client also deletes znodes that others create meanwhile, and raises NotEmptyError if
+        they keep creating more.
         """
         arguments.version_of(version, path)
         if recursive:
@@ -283,7 +284,7 @@ class Operations:
             return None
 
     async def children(self, path: str, *, watch: EventReceiver | None = None) -> list[str]:
-        """Return the sorted names of a znode's children. `watch` fires once, when they change or it is deleted.
+        """Return a znode's sorted child names. `watch` fires once, when the list changes or the znode is deleted.
 
         names = await client.children("/jobs")
         """
@@ -326,7 +327,7 @@ class Operations:
     async def children_with_data(
         self, path: str, *, watch: EventReceiver | None = None
     ) -> dict[str, tuple[bytes | None, Stat]]:
-        """Return the data and Stat of each child, sorted by name. `watch` is as in `children`, and ignores their data.
+        """Return the data and Stat of each child, sorted by name. `watch` works as in `children`.
 
             for name, (data, stat) in (await client.children_with_data("/workers")).items():
                 print(name, data)
@@ -404,9 +405,10 @@ class Operations:
 
             await client.reconfigure(joining="server.4=zk4:2888:3888;2181", leaving="1")
 
-        `joining` is a comma-separated list of server lines, and `leaving` one of server ids. Alternatively, `members`
-        has all server lines. `from_version` is the version (a zxid) that the configuration must have now, or -1 for
-        any. Raises ReconfigDisabledError if the servers do not allow it, and UnimplementedError on a standalone server.
+        `joining` is a comma-separated list of server lines, and `leaving` is a comma-separated list of server ids.
+        Alternatively, `members` has all server lines. `from_version` is the version (a zxid) that the configuration
+        must have now, or -1 for any. Raises ReconfigDisabledError if the servers do not allow it, and
+        UnimplementedError on a standalone server.
         """
         body = ReconfigRequest(joining, leaving, members, from_version).encode()
         response = await self._request(Opcode.RECONFIG, body, None, DataResponse.decode)

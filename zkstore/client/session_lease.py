@@ -47,7 +47,9 @@ class _PinnedSender:
 
 
 class SessionLease:
-    """A lease on one session, for building your own recipes. `Client.session_lease` returns it.
+    """Tracks a session's deadline, the time until which the session cannot expire. See `Client.session_lease`.
+
+    Use a lease to build your own recipes.
 
         lease = await client.session_lease()
         await lease.client.create("/owner", ephemeral=True)
@@ -101,7 +103,8 @@ class SessionLease:
     async def confirm(self) -> None:
         """Wait until the leader is known to have heard from the session recently. Raises SessionLostError.
 
-        Call it before you act on something that you have only read. It returns at once after a recent write.
+        Call this before you act on a read, because a server that has lost its leader may still answer reads. It returns
+        at once after a recent write.
         """
         life = self._life
         while self.is_over or not life.deadline.is_confirmed(life.now()):

@@ -16,7 +16,7 @@ class Watch(Mailbox[WatchEvent]):
             event = await watch.receive()
 
     You may pass one Watch to any number of reads. It ends with SessionLostError when the session is lost, with
-    WatchOverflowError when `WATCH_EVENTS_MAX` events are unread, and without an error after `close()`. A persistent
+    WatchOverflowError when 10,000 events are unread, and without an error after `close()`. A persistent
     watch stays on the server until it is removed or the client closes.
     """
 

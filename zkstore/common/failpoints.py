@@ -230,7 +230,7 @@ class InjectedCrash(BaseException):
 
 
 class Injection:
-    """Actions that are armed for one server, until `disarm`, the end of the `with` block, or a crash by one of them."""
+    """One server's failpoint actions. They last until `disarm`, the end of the `with` block, or an injected crash."""
 
     def __init__(self, scope: Scope, text: str) -> None:
         self._scope = scope

@@ -29,8 +29,8 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "withheld events": KnownDifference(
-        "If a client may not read a znode, its one-shot watch stays set, and fires when the client logs in with READ "
-        "permission. Apache's server drops the watch.",
+        "If a znode changes while a client may not read it, the client's one-shot watch stays set, and fires once a "
+        "login gives the client READ permission. Apache's server drops the watch.",
         "A vanished watch would reveal that a protected znode changed. Also, a client may log in after it sets its "
         "watches.",
     ),
@@ -39,8 +39,8 @@ DIFFERENCES: Final = {
         "getChildren would not list those znodes, and their number reveals activity.",
     ),
     "kinds of watches": KnownDifference(
-        "checkWatches and removeWatches accept the watcher types 4 and 5. Apache's server answers -5 "
-        "(MarshallingError).",
+        "checkWatches and removeWatches accept the watcher types 4 (persistent) and 5 (persistent recursive). Apache's "
+        "server answers -5 (MarshallingError).",
         "Apache ZooKeeper 3.9 accepts them, and its clients send them.",
         is_in_3_9=True,
     ),
@@ -50,16 +50,18 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "odd paths": KnownDifference(
-        "A path that is not UTF-8, or has characters above U+FFFF, comes back unchanged. Apache's server mangles it.",
+        "If a reply repeats a path that is not UTF-8, or has characters above U+FFFF, the path is unchanged. Apache's "
+        "server alters such a path.",
         "No znode can have such a name, and a client expects the path that it sent.",
     ),
     "unknown opcodes": KnownDifference(
-        "An unknown opcode gets -6 (Unimplemented), and the connection stays open. Apache's server closes it.",
+        "An unknown opcode gets -6 (Unimplemented), and the connection stays open. Apache's server disconnects.",
         "The stream is still intact, so a newer client loses one feature instead of its connection.",
     ),
     "watch modes": KnownDifference(
         "A connection can have several watch modes on one path. In Apache's server the last one replaces the others.",
-        "Apache ZooKeeper 3.9 keeps all; before, a getData with a watch made a persistent watch fire only once.",
+        "Apache ZooKeeper 3.9 keeps all modes too. In earlier releases, a getData with a watch made a persistent watch "
+        "fire only once.",
         is_in_3_9=True,
     ),
     "closed opcodes": KnownDifference(
@@ -67,15 +69,16 @@ DIFFERENCES: Final = {
         "Apache's server accepts them without any permission, and check can damage its log.",
     ),
     "multi flags": KnownDifference(
-        "If a create in a multi has unknown flags, or a TTL flag without a TTL, the whole multi fails with -5 before "
-        "it starts. createContainer always makes a container.",
-        "Apache ZooKeeper 3.9 does the same. Earlier releases failed only at that operation, or made a plain znode.",
+        "If a create in a multi has unknown flags, or a TTL flag without a TTL, the whole multi fails with -5 "
+        "(MarshallingError). createContainer never makes a plain znode.",
+        "Apache ZooKeeper 3.9 does the same. Earlier releases reported the error for that one create, and let "
+        "createContainer make a plain znode.",
         is_in_3_9=True,
     ),
     "pipelined setACL": KnownDifference(
-        "A write after a setACL is checked against the new ACL, even before that is committed.",
-        "Apache's server uses the old ACL until then, so the disk's speed decides who may write. Apache corrected this"
-        " after 3.9.",
+        "A write after a setACL is checked against the new ACL, even before the setACL is committed.",
+        "Apache's server uses the old ACL until then, so the result depends on timing. Apache has a fix, which is not "
+        "in 3.9.",
     ),
     "wrong passwords": KnownDifference(
         "An attempt to resume a session with a wrong password is rejected, and the session's real client is not "
@@ -88,8 +91,8 @@ DIFFERENCES: Final = {
         is_in_3_9=True,
     ),
     "one-shot watches": KnownDifference(
-        "removeWatches of the types 1 and 2 removes only one-shot watches. Apache's server removes persistent ones "
-        "too.",
+        "removeWatches of the watcher types 1 (children) and 2 (data) removes only one-shot watches. Apache's server "
+        "removes persistent watches too.",
         "Apache ZooKeeper 3.9 does the same.",
         is_in_3_9=True,
     ),
@@ -109,16 +112,16 @@ DIFFERENCES: Final = {
     "the empty path counted": KnownDifference(
         "getAllChildrenNumber gives the same number for the empty path and for the root. Apache's server counts one "
         "more.",
-        "It is the same znode.",
+        "The empty path means the root.",
     ),
     "paths without a slash": KnownDifference(
-        "checkWatches finds no watch at a null path or one without a slash, where Apache's server answers -5. "
-        "addWatch refuses a null path with -5, where Apache's server accepts it.",
+        "For a null path or a path without a slash, checkWatches finds no watch; Apache's server answers -5 "
+        "(MarshallingError). For a null path, addWatch answers -5; Apache's server accepts the request.",
         "checkWatches of Apache ZooKeeper 3.9 does the same, and a null path cannot be watched.",
     ),
     "null in a multi": KnownDifference(
-        "A multi with a null path uses up a zxid, like every other failed write. Apache's server does not "
-        "show that zxid to clients.",
+        "A multi with a null path uses up a zxid, like every other failed write. On Apache's server, the zxid in "
+        "replies does not advance.",
         "All failed writes follow one rule, and a gap in zxids does no harm.",
     ),
     "order of ephemerals": KnownDifference(
@@ -132,7 +135,7 @@ DIFFERENCES: Final = {
         "The order is unspecified and means nothing.",
     ),
     "odd quotas": KnownDifference(
-        "If a quota's stats znode is null or unreadable, the usage counts as zero. Apache's server exits.",
+        "If a quota's stats znode has null or malformed data, the usage counts as zero. Apache's server exits.",
         "A client must not be able to stop the server.",
     ),
     "watches at the empty path": KnownDifference(
@@ -150,18 +153,18 @@ DIFFERENCES: Final = {
     ),
     "long ACLs": KnownDifference(
         "An ACL of more than 1,024 entries gets InvalidACL. Apache's server has no limit.",
-        "Each znode keeps its own copy, and each change of the znode rewrites it.",
+        "Each znode stores its own copy of its ACL, which is rewritten whenever the znode changes.",
     ),
     "declined sasl": KnownDifference(
-        "If a client sends another SASL packet after one was declined, its connection is closed. Apache's server "
-        "declines every packet.",
+        "If a client sends another SASL packet after the server has declined SASL, the connection is closed. Apache's "
+        "server declines again, and keeps the connection.",
         "Otherwise kazoo would send such packets for ever.",
     ),
     "long queues": KnownDifference(
         "After 2147483647, the numbers of sequential znodes continue at -2147483648. Apache's server answers -110 "
         "(NodeExists) from then on.",
-        "ZooKeeper's documentation describes this overflow. An ensemble that is still at format version 5 starts again"
-        " at 0: see `zkstore manual upgrade`.",
+        "ZooKeeper's documentation describes this overflow. An ensemble that still uses the data format of zkstore "
+        "0.1.0 continues at 0 instead: see `zkstore manual upgrade`.",
     ),
     "early pings": KnownDifference(
         "A ping is answered at once, ahead of requests in progress.",
@@ -199,16 +202,17 @@ CONFIGURATION: Final = (
     ),
     KnownDifference(
         "The HTTP port listens on 127.0.0.1, unless you set admin.serverAddress. Apache's listens on every interface.",
-        "It shows sessions and paths.",
+        "The HTTP port reveals sessions and paths.",
     ),
     KnownDifference(
-        "Once an ACL protects /, admin commands that show more than statistics need a login. Until then, they omit "
-        "paths below protected znodes. Apache's server requires a login only for snapshot and restore.",
+        "Once an ACL protects /, admin commands that show more than statistics need a login. While / is open, they "
+        "need no login, but omit paths below protected znodes. Apache's server requires a login only for snapshot and "
+        "restore.",
         "Sessions, addresses and names help an attacker.",
     ),
     KnownDifference(
         "If an ACL denies the caller access to any znode, the admin commands snapshot, restore and shed_connections "
-        "need super or a user that the ACL of / names. Apache's server takes any password while / is open.",
+        "need the superuser or a user named in the ACL of /. Apache's server accepts any password while / is open.",
         "A made-up password must not read or overwrite protected znodes.",
     ),
     KnownDifference(
@@ -223,11 +227,11 @@ CONFIGURATION: Final = (
     KnownDifference(
         "The HTTP port uses ssl.keyStore if it is set, and otherwise ssl.quorum.keyStore. Apache's always uses the"
         " latter.",
-        "Its callers are clients, not servers.",
+        "Clients use the HTTP port, so it presents the certificate that clients trust.",
     ),
     KnownDifference(
-        "skipACL=true means yes; Apache's server accepts only the word yes.",
-        "The intent is clear, and the server warns of it at each start.",
+        "Both skipACL=true and skipACL=yes disable ACL checks. Apache's server recognises only yes.",
+        "The intent is clear, and the server warns at each start that ACL checks are off.",
     ),
     KnownDifference(
         "autopurge.snapRetainCount may be 1 or 2; Apache's server raises it to 3.",

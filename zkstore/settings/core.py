@@ -18,7 +18,7 @@ class CoreSettings:
     # fmt: off
     # Sessions and requests.
     tick_ms: int = setting(limits.TICK_MS, "tickTime", plain.whole_number(1),
-        "length of a tick in ms, the unit of session timeouts; 3000 with a zoo.cfg that omits it")
+        "length of a tick in ms, the unit of timeouts; if you use a zoo.cfg, the default is 3000 instead")
     session_timeout_ms_min: int = setting(
         limits.SESSION_TIMEOUT_TICKS_MIN * limits.TICK_MS, "minSessionTimeout", plain.number_or_default(1),
         "shortest session timeout, in ms; by default 2 ticks")
@@ -26,7 +26,7 @@ class CoreSettings:
         limits.SESSION_TIMEOUT_TICKS_MAX * limits.TICK_MS, "maxSessionTimeout", plain.number_or_default(1),
         "longest session timeout, in ms; by default 20 ticks")
     local_sessions: bool = setting(False, "localSessionsEnabled", plain.boolean,
-        "in an ensemble, keep each new session on its own server only")
+        "in an ensemble, make new sessions local: known only to the server that the client connects to")
     local_sessions_upgrading: bool = setting(False, "localSessionsUpgradingEnabled", plain.boolean,
         "make a local session global when it creates an ephemeral znode; otherwise that create fails")
     read_only_mode: bool = setting(False, "readonlymode.enabled", plain.boolean,
@@ -54,7 +54,7 @@ class CoreSettings:
     throttle_drop_decrease: float = setting(0.002, "connection_throttle_drop_decrease", plain.ratio,
         "how much the chance of a random drop falls while the throttle is full")
     throttle_decrease_ratio: float = setting(0.0, "connection_throttle_decrease_ratio", plain.ratio,
-        "share of its tokens that the throttle may lack and still count as full")
+        "the throttle counts as full while at most this fraction of its tokens is used")
     throttle_weighs: bool = setting(False, "connection_throttle_weight_enabled", plain.boolean,
         "let new, renewed and local sessions cost different numbers of tokens")
     throttle_new_weight: int = setting(3, "connection_throttle_global_session_weight", plain.at_least(1),
@@ -64,7 +64,7 @@ class CoreSettings:
     throttle_local_weight: int = setting(1, "connection_throttle_local_session_weight", plain.at_least(1),
         "tokens that a local session costs, if the throttle uses weights")
     requests_max: int = setting(0, "request_throttle_max_requests", plain.limit,
-        "like globalOutstandingLimit, and the lower one applies; also enables the next three settings; 0: off")
+        "a second limit on writes in progress, besides globalOutstandingLimit; enables the next three settings; 0: off")
     request_wait_ms_max: int = setting(0, "throttled_op_wait_time", plain.limit,
         "ms that a request may wait for admission before it is refused; 0: no limit")
     drop_stale_requests: bool = setting(True, "request_throttle_drop_stale", plain.boolean,
@@ -110,7 +110,7 @@ class CoreSettings:
     ensemble_names: frozenset[str] = setting(frozenset(), "ensembleAuthName", plain.names,
         "names of this ensemble; with authProvider ensemble, a client that asks for another name is refused")
     sasl_any_user: str | None = setting(None, "letAnySaslUserDoX", plain.name,
-        "a name that stands for every SASL user in ACLs, such as anyone for sasl:anyone:r")
+        "wildcard user name for ACLs: if you set it to anyone, the id sasl:anyone matches every SASL user")
     checks_acl_early: bool = setting(False, "enableEagerACLCheck", plain.boolean,
         "in an ensemble, check the ACL of a write before it goes to the leader")
     # fmt: on

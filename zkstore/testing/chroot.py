@@ -17,7 +17,7 @@ class Chroot:
         with Chroot("zk1,zk2,zk3") as chroot, Proxy(chroot) as proxy:
             place_order(proxy.address)
 
-    A proxy in front of it leaves the chroot out of its paths, and refuses writes outside of it. `auth` is that of
+    A `Proxy` for a chroot reports paths relative to the chroot, and rejects writes outside it. `auth` works as in
     `connect`. Entering and leaving raise the client's errors.
 
     Attributes:
@@ -40,5 +40,5 @@ class Chroot:
             client.delete(self._path, recursive=True)
 
     def child(self) -> Chroot:
-        """Create a chroot within this one. It is deleted with this one, so also after a run that had to be killed."""
+        """Create a nested chroot. It is deleted with its parent, even if the run that used it was killed."""
         return Chroot(self.address, auth=self._auth).__enter__()

@@ -54,7 +54,7 @@ _EVENTS: Final = {int(each): each.name.lower().replace("_", " ") for each in Eve
 
 
 class FaultNotFiredError(ZkStoreError, AssertionError):
-    """A fault was ordered, but no request matched it, or it could not be injected."""
+    """A fault was scheduled, but no request matched it, or it could not be injected."""
 
 
 @dataclass(eq=False)
@@ -74,17 +74,17 @@ class Proxy:
             place_order(proxy.address)
 
     A fault fires once, at the `nth` request from now on that has this `kind` and a path that matches the shell pattern
-    `path`. The end of the block raises FaultNotFiredError if one has not fired. The proxy cannot look into TLS.
+    `path`. The end of the block raises FaultNotFiredError if a fault has not fired. The proxy cannot read TLS traffic.
 
     Attributes:
         address: the connection string that leads through the proxy.
-        direct: the connection string that leads past it, for a test's preparations and checks.
+        direct: the connection string that bypasses the proxy, for a test's preparations and checks.
         requests: each `Request` so far, without pings.
         timeline: the requests, and between them notes of connections, watch events and the steps of faults.
         events: the number of watch events so far.
         is_down: while you set this, new connections are closed at once.
-        session_timeout_s: the longest timeout that new sessions get once a lasting fault is ordered. By default that
-            is 2 s, but a client that asks for up to 5 s gets it.
+        session_timeout_s: the longest timeout that new sessions get once an outage, silence or pause is scheduled. By
+            default, timeouts of up to 5 s are kept, and longer ones become 2 s.
     """
 
     def __init__(self, target: Server | Ensemble | Chroot | str, *, program: Program | None = None) -> None:
@@ -151,11 +151,11 @@ class Proxy:
     # --- faults at a request ----------------------------------------------------------------------
 
     def lose_request(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Break the connection in place of this request. The server never sees it, and the session lives."""
+        """Break the connection before this request reaches the server. The session survives."""
         self._order(Fault.REQUEST_LOST, kind, path, nth)
 
     def lose_reply(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
-        """Let the server commit this request, and break the connection in place of the reply. The session lives."""
+        """Let the server commit this request, and break the connection before the reply. The session survives."""
         self._order(Fault.REPLY_LOST, kind, path, nth)
 
     def expire_at(self, kind: str = "*", path: str = "*", *, nth: int = 1, after: bool = False) -> None:
@@ -167,9 +167,9 @@ class Proxy:
         self._order(Fault.SERVER_CRASH, kind, path, nth)
 
     def inject(self, fault: Fault | str, point: str, *, is_required: bool = True) -> None:
-        """Order a fault as a sweep names it: `proxy.inject("reply-lost", "set /visits #1")`.
+        """Schedule a fault by its name in a sweep's report: `proxy.inject("reply-lost", "set /visits #1")`.
 
-        Unless it `is_required`, it need not fire, and does not count as pending.
+        With `is_required=False`, the fault need not fire, and does not count as pending.
         """
         pattern, nth = split_point(point) if RANDOM in point else ("", 1)
 
@@ -180,7 +180,7 @@ class Proxy:
 
     @property
     def has_fired(self) -> bool:
-        """Whether all faults that were ordered have fired, also those that are not required."""
+        """Whether all faults that were scheduled have fired, including those with `is_required=False`."""
         with self._lock:
             return not self._orders
 
@@ -196,7 +196,7 @@ class Proxy:
 
     @property
     def has_expired(self) -> bool:
-        """Whether a session has expired, or a fault keeps a client from it for longer than its timeout."""
+        """Whether a session has expired, or a fault has cut a client off for longer than its session timeout."""
         return self._sessions.is_any_lost()
 
     @has_expired.setter
@@ -205,7 +205,7 @@ class Proxy:
 
     @property
     def pending(self) -> list[str]:
-        """The faults that were ordered, and have not fired yet."""
+        """The scheduled faults that have not fired yet."""
         with self._lock:
             return [f"{order.fault} at {order.text}" for order in self._orders if order.is_required]
 
@@ -242,7 +242,7 @@ class Proxy:
     # --- faults now -------------------------------------------------------------------------------
 
     def disconnect(self) -> None:
-        """Break all connections. The sessions live."""
+        """Break all connections. The sessions survive."""
         with self._lock:
             for relay in self._relays:
                 relay.cut()

@@ -43,7 +43,7 @@ WRITE_KINDS: Final = frozenset(_KINDS[opcode] for opcode in WRITES)
 
 
 class Fault(StrEnum):
-    """What happens at a request. [Test crash recovery](crash-testing.md#the-faults) explains each."""
+    """A fault that the proxy can inject. [Crash testing](crash-testing.md#the-faults) explains each."""
 
     REQUEST_LOST = "request-lost"
     REPLY_LOST = "reply-lost"

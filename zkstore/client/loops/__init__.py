@@ -159,7 +159,7 @@ def end_of_channel() -> type[Exception]:
 
 
 class Mailbox(Generic[T]):
-    """An unbounded channel. It can be created outside of a loop, and raises the running loop's exception types."""
+    """An unbounded channel for asyncio and trio. You can create it before the event loop starts."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()

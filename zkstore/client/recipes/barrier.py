@@ -165,8 +165,8 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
 
             await barrier.enter()
 
-        Raises TimeoutError. Raises BarrierBrokenError if the session is lost, since the round may have begun without
-        you.
+        Raises TimeoutError after the barrier's `timeout_ms`. Raises BarrierBrokenError if the session is lost, since
+        the round may have begun without you.
         """
         if self._is_in_use:
             raise RuntimeError(f"this member is in {self.path} already; call double_barrier() once for each member")
@@ -186,7 +186,8 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
 
             await barrier.leave()
 
-        Raises BarrierBrokenError if one of them is gone, or your own session is. Raises TimeoutError.
+        Raises BarrierBrokenError if a member has dropped out or your session is lost, and TimeoutError after the
+        barrier's `timeout_ms`.
         """
         if self._member is None:
             raise RuntimeError(f"this member is not in {self.path}; call enter() first")

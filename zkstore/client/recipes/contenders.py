@@ -37,8 +37,8 @@ class Contender(NamedTuple):
 
     Attributes:
         name: the `name` that it gave, or the identifier of a kazoo lock.
-        fence: its fencing token, which it has already while it waits.
-        path: its znode. If you delete that, it loses the lock.
+        fence: its fencing token (see `Held`), which is assigned when it starts to wait.
+        path: its znode. If you delete this znode, the contender loses the lock.
     """
 
     name: str

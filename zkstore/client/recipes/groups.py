@@ -120,7 +120,7 @@ class Members(AsyncOnly, Mapping[str, T]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether it may be missing changes, as while disconnected. It then shows the last known members."""
+        """Whether the mapping may be out of date. While the client is disconnected, it keeps the last known members."""
         return self._mirror.is_behind
 
     def changes(self) -> MemberChanges[T]:
@@ -134,7 +134,7 @@ class Members(AsyncOnly, Mapping[str, T]):
         return MemberChanges(self, self._opened().changes())
 
     async def sync(self) -> None:
-        """Wait until it reflects everything that was committed before this call.
+        """Wait until the mapping reflects everything that was committed before this call.
 
         Example:
             async with group.join(name="w1"):
@@ -366,7 +366,7 @@ class Announcement(AsyncOnly):
         metadata: Mapping[str, Any] | None = None,
         status: str | None = None,
     ) -> None:
-        """Replace the given fields, and wait until that is announced. Only the status ALIVE invites requests.
+        """Replace the given fields, and wait until that is announced. Any status but ALIVE means unavailable.
 
         A sequential znode is replaced by a new one in one transaction, because Finagle reads each member only once.
 

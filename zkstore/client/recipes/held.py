@@ -114,7 +114,7 @@ class Held:
     def transaction(self) -> GuardedTransaction:
         """Return a transaction that the server accepts only while this holder's znode exists.
 
-        If you do not commit them, they are committed when the block ends without an error.
+        If you do not commit the transaction, it is committed when the lock's block ends without an error.
 
             held.transaction().set("/report", data).delete("/draft")
         """
@@ -184,10 +184,10 @@ class GuardedTransaction(Transaction):
         Raises LockLostError if the lock is lost, or the RequestError of a write that failed. In both cases nothing was
         written.
 
-        After a lost reply it finds out whether the transaction was committed, and sends it again if not. The result of
-        a set or a sequential create is then read from the tree, and is None if a later write has replaced it. Raises
-        ConnectionLossError if the lock is lost first. Then the transaction may have been committed, but only while the
-        lock was held.
+        After a lost reply, the client finds out whether the transaction was committed, and sends it again if not. The
+        result of a set or a sequential create is then read from the tree, and is None if a later write has replaced it.
+        Raises ConnectionLossError if the lock is lost first. Then the transaction may have been committed, but only
+        while the lock was held.
         """
         held = self._held
         held._uncommitted.pop(self, None)

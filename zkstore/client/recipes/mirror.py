@@ -62,8 +62,8 @@ class Mirror(AsyncOnly, Mapping[str, Znode]):
     znodes that you may not read, and everything below them.
 
     Entering waits for the first copy, and raises NoAuthError if you may not read the path itself. A client with
-    `wait=False` does not wait for an unreachable server: the mirror is then empty and `is_behind` until one answers.
-    The counts in `/zookeeper/quota` change without a txn, so a mirror does not follow them.
+    `wait=False` does not wait for an unreachable server: the mirror is then empty, and `is_behind` is true, until a
+    server answers. The counts in `/zookeeper/quota` change without a txn, so a mirror does not follow them.
 
     A zkstore server sends every change, including those made while the client was disconnected. With other servers the
     mirror reads again after each watch event, and may miss versions: see `is_exact` and `is_of_one_moment`.
@@ -144,9 +144,10 @@ class Mirror(AsyncOnly, Mapping[str, Znode]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the mirror may be missing changes: it is disconnected, catching up, held back by a reader, or closed.
+        """Whether the mirror may be out of date: it is disconnected, catching up, paused by unread changes, or closed.
 
-        A silent connection counts only once the client has abandoned it. If you must be sure, call `sync`.
+        If the server stops responding, this stays false until the connection times out. If you must be sure, call
+        `sync`.
 
         Example:
             if services.is_behind:
@@ -182,11 +183,12 @@ class Mirror(AsyncOnly, Mapping[str, Znode]):
     def changes(self) -> Changes:
         """Iterate over the current znodes, parents first, and then over each change, once and in order.
 
-        Each call returns an independent reader, which ends when the mirror is closed. A change is a create, a set or a
-        delete; a new ACL or child only updates the Stat in the mapping. The mapping may be ahead of a reader.
+        Each call returns an independent iterator, which ends when the mirror is closed. A change is a create, a set or
+        a delete; a new ACL or child only updates the Stat in the mapping. The mapping may already include changes that
+        the iterator has not yielded yet.
 
-        A slow reader holds the mirror back, except while somebody waits in `sync`. In that case the reader raises
-        MirrorOverflowError once 64 MiB are unread.
+        The mirror pauses while an iterator has 4 MiB of unread changes. During a call of `sync`, the mirror cannot
+        pause, so an iterator that falls 64 MiB behind raises MirrorOverflowError.
 
         Example:
             async for change in mirror.changes():
@@ -337,7 +339,7 @@ class Mirror(AsyncOnly, Mapping[str, Znode]):
 
 
 class Changes:
-    """An iterator over a mirror's changes; see `Mirror.changes`. It stops holding the mirror back when you drop it.
+    """An iterator over a mirror's changes; see `Mirror.changes`. Drop or close it when you stop reading.
 
     Example:
         changes = mirror.changes()

@@ -40,12 +40,13 @@ class Change(NamedTuple):
 
     Attributes:
         znode: the znode after the change; for DELETED, its last version.
-        zxid: the txn's zxid, which the changes of a multi share. It goes back only if the servers' data does. If
+        zxid: the txn's zxid, which the changes of a multi share. It decreases only after a wipe or restore. If
             `is_exact` is false or `is_initial` is true, it is the zxid at which the mirror read the znode.
         is_initial: whether the znode already existed when you called `changes()`.
-        is_exact: false if the mirror found the change by comparing. Then it may have missed other versions, or znodes
-            that were created and deleted.
-        is_last: whether this is the last change with this zxid. If you keep your own state, it is now consistent.
+        is_exact: false if the mirror found the change by rereading the znodes. It may then have missed intermediate
+            values and short-lived znodes.
+        is_last: whether this is the last change with this zxid. A copy that you build from the changes is consistent at
+            this point.
 
     Example:
         async for change in mirror.changes():

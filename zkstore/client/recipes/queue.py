@@ -81,7 +81,7 @@ class DeadItem(_IdAndData):
 
 
 class QueueItem(Held):
-    """A queue item while you work on it. You hold it like a lock, and it has all members of `Held`.
+    """A queue item while you work on it. You hold it like a lock.
 
         async with queue.take() as item:
             item.transaction().create(f"/results/{item.id}", resize(item.data))

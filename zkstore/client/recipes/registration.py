@@ -89,9 +89,9 @@ class Registration(AsyncOnly):
     tries once. Nothing interrupts your block later: if the name is taken or a write is rejected, the registration logs
     that and keeps trying. Without `timeout_ms`, a client with `wait=False` does not wait for an unreachable server.
 
-    The protocol cannot make a write depend on a znode's owner. If somebody deletes your znode and another process takes
-    the name between this client's read and its write, that write hits the other process's znode. If that process uses a
-    registration too, it repairs the znode.
+    ZooKeeper's protocol cannot make a write depend on a znode's owner. So if somebody deletes your znode and another
+    process immediately takes the name, your registration may overwrite or delete that process's znode. If that process
+    uses a registration too, it repairs the znode.
 
     Example:
         async with client.register("/workers/w1", b"idle") as registration:

@@ -76,7 +76,7 @@ class LiveSetting(AsyncOnly, Generic[T]):
     exception or by returning False.
 
     A client with `wait=False` does not wait for an unreachable server. The setting then starts with its default, and
-    `is_behind` until a server answers.
+    `is_behind` is true until a server answers.
 
     Example:
         async with client.setting("/config/limit", int, default=10, validate=lambda limit: limit > 0) as limit:
@@ -154,8 +154,9 @@ class LiveSetting(AsyncOnly, Generic[T]):
     def changes(self) -> SettingChanges[T]:
         """Iterate over the current value, and then over each good value in order, until the setting is closed.
 
-        `value` may be ahead of a reader. Values are skipped if the reader is 16 MiB behind, or if the mirror misses
-        them, as it can with Apache's servers. The latest value is always delivered.
+        `value` may be newer than the value that the iterator has just yielded. Values can be skipped if 16 MiB of them
+        are unread, or if the server does not report every change, as with Apache ZooKeeper. The latest value is always
+        delivered.
 
         Example:
             async for value in limit.changes():
@@ -228,7 +229,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
     async def set(self, value: T) -> None:
         """Store `value`, creating the znode and its parents if necessary. An invalid value raises InvalidSettingError.
 
-        Afterwards `value` shows it or a newer one. A retry after a lost reply never overwrites a newer value.
+        When the call returns, the setting shows this value or a newer one. A retry after a lost reply never overwrites
+        a newer value.
 
         Example:
             await limit.set(20)
@@ -242,7 +244,7 @@ class LiveSetting(AsyncOnly, Generic[T]):
     async def update(self, function: Callable[[T], T]) -> T:
         """Store `function(value)` and return it. If another writer comes first, `function` is called again.
 
-        The result is stored at most once. If a reply is lost and the znode does not show who wrote it,
+        The result is stored at most once. If a reply is lost and the client cannot tell whether its write was applied,
         ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid.
 
         Example:

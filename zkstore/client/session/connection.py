@@ -69,7 +69,7 @@ async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
             return await dial_tcp(Address("127.0.0.1", address.port + 10_000))
 
     A name may resolve to several servers, and `ip` picks one. Without `ip` they are tried in random order, because the
-    resolver's first one may accept connections although it is not serving.
+    first address in DNS may accept connections although it is not serving.
     """
     loop = loops.current()
     ips = await look_up(address) if ip is None else [ip]

@@ -6,7 +6,7 @@ from enum import Enum
 
 
 class SessionState(Enum):
-    """The state of a session. A SUSPENDED session may become CONNECTED again, and the last three states are final.
+    """The state of a session. A SUSPENDED session may reconnect, but EXPIRED, AUTH_FAILED and CLOSED are final.
 
     The exception is a client that renews its session: after EXPIRED it becomes CONNECTED again, with a new session.
 

@@ -37,7 +37,7 @@ class BlockingFeed(ABC, Generic[T]):
 
     @abstractmethod
     def receive(self, timeout_ms: float | None = None) -> T:
-        """Return the next item. Raises TimeoutError (no item is lost), EOFError at the end, or what ended the feed."""
+        """Return the next item. Raises TimeoutError (no item is lost), EOFError at the end, or the source's error."""
 
     @abstractmethod
     def close(self) -> None:

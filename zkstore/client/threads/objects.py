@@ -221,7 +221,7 @@ class BlockingLock(ContextWrapper[Lock]):
                 lock.release()
 
         Raises LockTimeoutError after `timeout_ms`, which defaults to the lock's. With `blocking=False` it tries once,
-        and returns None instead.
+        and returns None if the lock is taken.
         """
         lock = self._inner
         turn = lock._turn(_current_owner(), lock._limit_ms(blocking, timeout_ms), cancels=True, commits=False)

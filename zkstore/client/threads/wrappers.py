@@ -170,7 +170,7 @@ class OpenableWrapper(BlockingWrapper[A]):
         self._block: OpenBlock[Any] | None = None
 
     def open(self) -> Self:
-        """Open it, as `with` does. It stays open until you call `close()`, or the client closes.
+        """Open this object, as `with` does. It stays open until you call `close()`, or the client closes.
 
         With `wait=False`, this returns even without a connection, and the object catches up once there is one.
         """
@@ -192,7 +192,7 @@ class OpenableWrapper(BlockingWrapper[A]):
         return self
 
     def close(self) -> None:
-        """Close it, as the end of its `with` block does."""
+        """Close this object, as the end of its `with` block does."""
         self._leave(is_failed=False)
 
     def __enter__(self) -> Self:

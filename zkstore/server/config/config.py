@@ -117,7 +117,7 @@ class Config(CoreSettings):
     certificate_warning_days: int = setting(21, "zkstore.certificateWarningDays", plain.whole_number(0),
         "warn this many days before a certificate expires; 0: never")
     backup_warning_hours: float | None = setting(None, "zkstore.backupWarningHours", plain.hours,
-        "warn after this many hours without a backup; 0: never; by default 48, and only after a first backup")
+        "warn after this many hours without a backup; 0: never; if unset, 48 once the first backup has been made")
 
     # Logins.
     digest_enabled: bool = setting(True, "DigestAuthenticationProvider.enabled", plain.boolean,
@@ -164,7 +164,7 @@ class Config(CoreSettings):
     admin_port: int = setting(8080, "admin.serverPort", plain.whole_number(0, 65535),
         "port for HTTP; 0 picks a free one")
     admin_names: frozenset[str] = setting(frozenset(), "zkstore.adminNames", parse.host_names,
-        "host names under which a proxy on this machine reaches the HTTP port, comma-separated; * allows all")
+        "public host names that a proxy on this machine forwards to the HTTP port, comma-separated; * allows all")
     admin_idle_timeout_ms: int = setting(30_000, "admin.idleTimeout", plain.timeout,
         "ms after which an idle HTTP connection is closed; 0: never")
     admin_command_url: str = setting("/commands", "admin.commandURL", parse.url_path, "URL path of the admin commands")

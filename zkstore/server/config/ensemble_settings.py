@@ -21,8 +21,8 @@ class EnsembleSettings:
     # fmt: off
     # Observing an Apache ZooKeeper ensemble.
     observe: tuple[ObservedVoter, ...] = setting((), "zkstore.observe", observed_voters,
-        "voters of an Apache ZooKeeper ensemble to observe (zk1:2888,zk2:2888); a server with its own server.N "
-        "lines observes until `zkstore takeover`")
+        "voters of an Apache ZooKeeper ensemble to observe (zk1:2888,zk2:2888); any server.N lines then name the"
+        " zkstore ensemble that `zkstore takeover` will start")
     observe_user: str | None = setting(None, "zkstore.observeUser", str,
         "user name for an observed ensemble that has quorum.auth.enableSasl")
     observe_password: str | None = setting(None, "zkstore.observePassword", str,
@@ -38,9 +38,9 @@ class EnsembleSettings:
     standalone_enabled: bool = setting(True, "standaloneEnabled", plain.boolean,
         "run standalone if there is only one server.N line; false makes an ensemble of one")
     founders: frozenset[int] | None = setting(None, "zkstore.founders", parse.server_ids,
-        "ids of the servers that may found a new ensemble (by default, all), or the word none; others wait")
+        "ids of the servers that may form a new ensemble (by default, all), or the word none; others wait to join")
     init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", plain.whole_number(1),
-        "ticks for each step in which an elected leader agrees on an epoch with a quorum")
+        "ticks that a newly elected leader waits for a quorum, in each step of starting its term")
     sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", plain.whole_number(1),
         "ticks without a message, or without progress, after which a server counts as missing")
     quorum_listens_everywhere: bool = setting(False, "quorumListenOnAllIPs", plain.boolean,
@@ -55,7 +55,7 @@ class EnsembleSettings:
     ensemble_proof: bool = setting(False, "quorum.auth.enableSasl", plain.boolean,
         "refuse to start without an ensemble secret or sslQuorum")
     upgrade_hold: bool = setting(False, "zkstore.upgradeHold", plain.boolean,
-        "keeps an ensemble's format version; but if every member sets it, rolls back to that of release 0.1.0")
+        "on some members, it postpones data format upgrades; on all members, it reverts to the format of release 0.1.0")
     keep_connections: bool = setting(True, "zkstore.keepConnections", plain.boolean,
         "let clients stay connected through a change of leader; false on any member gives ZooKeeper's behaviour")
 

@@ -56,7 +56,7 @@ _CLIENTS: Final = "it applies only to clients"
 _TRACES: Final = "zkstore counts requests and does not trace them"
 _LOGS: Final = "the log goes to stderr; see zkstore.logLevel"
 _SERVERS_REVOKED: Final = "zkstore does not check revocation over the network; use zkstore.quorumTlsCrlFile"
-_NO_NAMES: Final = "zkstore makes no reverse DNS lookups; a certificate has to name the host of its server's line"
+_NO_NAMES: Final = "zkstore makes no reverse DNS lookups; a certificate has to name the host in its server.N line"
 _OWN_PEER_AUTH: Final = "zkstore servers recognize each other by zkstore.ensembleSecretFile or by sslQuorum"
 _OWN_TIMEOUTS: Final = "each step of a connection between servers has its own timeout"
 
@@ -76,7 +76,7 @@ UNSUPPORTED: Final = (
     Unsupported("ssl.sslProvider", IGNORED, _JAVA),
     Unsupported("ssl.client.enable", IGNORED, _CLIENTS),
     Unsupported("ssl.authProvider", REFUSED, _SUBJECTS, frozenset({"", "x509"})),
-    Unsupported("ssl.handshakeDetectionTimeoutMillis", IGNORED, "see nio.sessionlessCnxnTimeout"),
+    Unsupported("ssl.handshakeDetectionTimeoutMillis", IGNORED, "use nio.sessionlessCnxnTimeout instead"),
     Unsupported("ssl.*", REFUSED, _MAY_PROTECT),
     Unsupported("client.certReload", IGNORED, "the server always reloads certificates that change"),
     Unsupported("requireClientAuthScheme", WARNED,
@@ -95,15 +95,15 @@ UNSUPPORTED: Final = (
     Unsupported("kerberos.canonicalizeHostNames", IGNORED,
                 "it applies only to Kerberos between servers, which zkstore does not use"),
     Unsupported("IPAuthenticationProvider.usexforwardedfor", WARNED,
-                "ACLs of the scheme ip ignore X-Forwarded-For, so they see the address of a proxy", OFF),
+                "ACLs of the scheme ip never match a request that has X-Forwarded-For", OFF),
     Unsupported("IPAuthenticationProvider.*", IGNORED, "it applies only to HTTP"),
     Unsupported("fips-mode", WARNED, "zkstore has no such mode, so the setting disables no algorithm", OFF),
     Unsupported("audit.enabled", WARNED, "no setting has this name; audit.enable=true writes the audit log", OFF),
     Unsupported("audit.*", IGNORED, "the audit log goes to zkstore.auditFile"),
     # Replication.
-    Unsupported("version", IGNORED, "the log records the version of the membership"),
+    Unsupported("version", IGNORED, "zkstore keeps the membership's version in its transaction log"),
     Unsupported("oraclePath", REFUSED,
-                "zkstore has no oracle for elections; remove the setting, and run three servers"),
+                "zkstore has no tie-breaker for two servers; remove the setting, and run three servers"),
     Unsupported("connectToLearnerMasterLimit", IGNORED, _APACHE_PEERS),
     Unsupported("electionAlg", IGNORED, _APACHE_PEERS),
     Unsupported("electionPortBindRetry", IGNORED, _APACHE_PEERS),
@@ -207,7 +207,7 @@ UNSUPPORTED_ON_MEMBERS: Final = (
     Unsupported("sslQuorum*", REFUSED, "no setting has this name; did you mean sslQuorum?", OFF),
     Unsupported("quorum.auth.enable*", REFUSED,
                 "no setting has this name; did you mean quorum.auth.enableSasl?", OFF),
-    Unsupported("quorum.auth.*RequireSasl", IGNORED, "only if false; true acts as quorum.auth.enableSasl=true"),
+    Unsupported("quorum.auth.*RequireSasl", IGNORED, "false has no effect; true acts as quorum.auth.enableSasl=true"),
     Unsupported("quorum.auth.kerberos.*", IGNORED, _OWN_PEER_AUTH),
     Unsupported("quorum.auth.*.saslLoginContext", IGNORED, _OWN_PEER_AUTH),
     Unsupported("electionAlg", REFUSED,

@@ -21,7 +21,7 @@ class Ensemble:
     """`count` servers, numbered from 1, that run for the duration of the `with` block. See `Server` for `settings`.
 
     The default tick is short, so that elections and session expiry do not slow down a test. The longest session
-    timeout is still that of a server with the usual tick. An election closes all connections, as in ZooKeeper, unless
+    timeout is still 40 s. An election closes all connections, as in ZooKeeper, unless
     you give `keep_connections=True`.
 
     Attributes:

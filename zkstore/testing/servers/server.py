@@ -73,8 +73,8 @@ class Server:
     `data_dir`, the data is stored in a temporary directory, which `close` removes. The port is chosen at the first
     start, and kept across restarts. On failure, methods raise ServerFailedError with the server's error message.
 
-    The setting `compiled` cannot switch a running process. If it differs from ZKSTORE_COMPILED, a warning is logged.
-    The failpoints in ZKSTORE_FAILPOINTS are armed as by `failpoint`.
+    Only the variable ZKSTORE_COMPILED decides whether the C extension is used; a conflicting `compiled` setting logs a
+    warning. The failpoints in ZKSTORE_FAILPOINTS are enabled, as if you had passed them to `failpoint`.
 
     Attributes:
         data_dir: the data directory.
@@ -122,7 +122,7 @@ class Server:
     def start(self, *, is_waiting: bool = True) -> None:
         """Start on the existing data. Wait until clients are served or, if not `is_waiting`, until it listens.
 
-        A member of an `Ensemble` that reaches no quorum of running servers cannot serve, so that is not waited for.
+        If a member of an `Ensemble` cannot reach a quorum, the call waits only until the member listens.
         """
         if self._runner is not None and not self.is_running:
             self.crash()
@@ -213,7 +213,7 @@ class Server:
     def expire(self, session_id: int) -> None:
         """Expire a session as if it had timed out: its ephemerals are deleted, and its client is notified.
 
-        It returns once all servers that serve clients, and that this one reaches, have applied that.
+        The call returns once every reachable server that serves clients has applied the expiry.
         In an ensemble, call this on the leader, or use `Ensemble.expire`. Raises KeyError if there is no such session.
         """
         self.run(partial(_expire, session_id=session_id))
@@ -234,7 +234,8 @@ class Server:
                 place_orders(server.address)
             server.start()
 
-        Hits count from now on, also across restarts. The action `crash` ends this server, and not your process.
+        `@2` means the second time that the server reaches the failpoint after this call, even across restarts. The
+        action `crash` ends this server, and not your process.
         """
         # This comes first, as it also waits out a commit whose reply the caller already has. Its hits must not count.
         self._holds(_reply_after_commit)
@@ -257,7 +258,7 @@ class Server:
         self.run(partial(_disconnect, session_id=session_id))
 
     def shun(self, server_ids: Sequence[int]) -> None:
-        """Block connections to these servers of the ensemble until the next call, even across a restart."""
+        """Block connections to these servers of the ensemble until you call `shun` again, even across a restart."""
         self._shunned = tuple(server_ids)
         if self.is_running:
             self.run(partial(_shun, server_ids=self._shunned))
