@@ -95,7 +95,7 @@ UNSUPPORTED: Final = (
     Unsupported("kerberos.canonicalizeHostNames", IGNORED,
                 "it applies only to Kerberos between servers, which zkstore does not use"),
     Unsupported("IPAuthenticationProvider.usexforwardedfor", WARNED,
-                "ACLs of the scheme ip never match a request that has X-Forwarded-For", OFF),
+                "ACLs of the scheme ip ignore X-Forwarded-For addresses, and match no request with that header", OFF),
     Unsupported("IPAuthenticationProvider.*", IGNORED, "it applies only to HTTP"),
     Unsupported("fips-mode", WARNED, "zkstore has no such mode, so the setting disables no algorithm", OFF),
     Unsupported("audit.enabled", WARNED, "no setting has this name; audit.enable=true writes the audit log", OFF),
