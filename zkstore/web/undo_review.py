@@ -71,7 +71,6 @@ def _begin_of_change(before: bytes, after: bytes) -> int:
 async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> list[str]:
     """Apply the plan. Raises ChangedSinceError, without writing, if a znode that was shown has changed."""
     executor.check_request_sizes(undo.plan, bytes_max)
-    await executor.verify_unchanged(
-        client, undo.plan.written[:_SHOWN_MAX], _ADVICE
-    )  # the writes themselves check all versions
+    # The writes themselves check all versions.
+    await executor.verify_unchanged(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)
     return await executor.execute(client, undo.plan, bytes_max=bytes_max)

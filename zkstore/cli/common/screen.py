@@ -9,7 +9,7 @@ import sys
 from codecs import getincrementaldecoder
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
-from typing import IO, Any, Final
+from typing import Any, Final
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.progress import VERIFY_STEPS, ProgressMeter
@@ -38,9 +38,9 @@ class Screen:
         width: the terminal's width in columns, or a default.
     """
 
-    def __init__(self, *, is_json: bool = False, out: IO[str] | None = None, errors: IO[str] | None = None) -> None:
-        self._out = sys.stdout if out is None else out
-        self._errors = sys.stderr if errors is None else errors
+    def __init__(self, *, is_json: bool = False) -> None:
+        self._out = sys.stdout
+        self._errors = sys.stderr
         self.is_json = is_json
         self.is_terminal = self._out.isatty()
         self._has_colours = self.is_terminal and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"

@@ -42,7 +42,7 @@ def add_arguments(parser: Parser, name: str) -> None:
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print all versions of the znode (`history`), or the last change to each of its aspects (`blame`)."""
     path = path_of(options.znode)
-    up_to_zxid = source.info.end.zxid if options.at is None else source.resolve(options.at)
+    up_to_zxid = source.resolve_or_newest(options.at)
     begin = znode_versions.history_start(source, up_to_zxid)
     if ends := [last_zxid for first_zxid, last_zxid in source.info.reach if first_zxid < last_zxid < begin]:
         source.report.warn(f"this history begins after a gap; --at {zxids.text(ends[-1])} shows the one before")

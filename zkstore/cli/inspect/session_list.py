@@ -67,7 +67,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print the sessions in the order in which they ended."""
-    up_to_zxid = source.info.end.zxid if options.at is None else source.resolve(options.at)
+    up_to_zxid = source.resolve_or_newest(options.at)
     last_zxid = 0 if options.after is None else require_zxid(options.after)
     origins, tracker, limit, count = OriginNotes(), SessionTracker(), screen.limit(options.limit), 0
     for zxid, txn in list_txns(source, 0, up_to_zxid, origins=origins, progress=screen.progress("txns")):

@@ -96,7 +96,7 @@ class _LineParser:
     def __init__(self, file: Path, progress: Callable[[str], None]) -> None:
         self._file = file
         self._progress = progress
-        self._records: dict[bytes, bytes] = {}
+        self.records: dict[bytes, bytes] = {}  # The records read so far, by path.
         self._sessions: dict[int, SessionRecord] = {}
         self._has_digest = False  # If so, the digest will verify that the file is an unedited export.
 
@@ -114,20 +114,15 @@ class _LineParser:
             if number % _PROGRESS_LINES == 0:
                 self._progress(compressed_files.read_so_far(content) or f"{number:,} lines read")
         for path, record in Tree.new().records.items():
-            self._records.setdefault(path, record)
+            self.records.setdefault(path, record)
         self._count_children()
         self._check_ephemerals()
         self._check_digest(digest)
         if not self._has_digest:
             self._count_quotas()
             # The header may be handwritten, with a lower zxid than the znodes that follow it.
-            zxid = max(zxid, *map(_newest_zxid, self._records.values()))
-        return ParsedTree(self._records, self._sessions, zxid, epochs)
-
-    @property
-    def records(self) -> dict[bytes, bytes]:
-        """The records read so far, by path."""
-        return self._records
+            zxid = max(zxid, *map(_newest_zxid, self.records.values()))
+        return ParsedTree(self.records, self._sessions, zxid, epochs)
 
     def add_znode(self, number: int, line: str | bytes) -> None:
         """Add the line's znode, if it holds one. Raises DamageError."""
@@ -178,15 +173,15 @@ class _LineParser:
         path = _path_of(line)
         if not self._has_digest and (flaw := paths.invalid_reason(path)):
             raise ValueError(f"{quoted(paths.text_of(path))} is not a valid znode path: {flaw}")
-        if path in self._records:
+        if path in self.records:
             raise ValueError(f"{quoted(paths.text_of(path))} appears in two lines")
         if not self._has_digest and line.get("acl") == []:
             raise ValueError("an ACL without entries lets everybody do everything; leave it out if that is meant")
-        self._records[path] = _record_of(line, written)
+        self.records[path] = _record_of(line, written)
 
     def _count_children(self) -> None:
         """Set each znode's num_children to the actual count, whatever its line says."""
-        records = self._records
+        records = self.records
         counts = Counter(paths.parent_of(path) for path in records if path != paths.ROOT)
         for parent in counts:
             if parent not in records:
@@ -206,16 +201,16 @@ class _LineParser:
 
     def _count_quotas(self) -> None:
         """Recompute the quota usage. An edit may have added or removed znodes, and servers only apply deltas."""
-        for path, text in quota_usage(self._records).items():
-            record = self._records[path]
+        for path, text in quota_usage(self.records).items():
+            record = self.records[path]
             stat, rest = records_.stat_of(record), record[records_.image_end(record) :]
             if quotas.parse(records_.data_of(record))[:2] != quotas.parse(text)[:2]:
                 stat = stat._replace(data_length=len(text))
-                self._records[path] = records_.make(text, stat, owner=stat.ephemeral_owner) + rest
+                self.records[path] = records_.make(text, stat, owner=stat.ephemeral_owner) + rest
 
     def _check_ephemerals(self) -> None:
         """Reject an ephemeral without a session, and one with children. Either would leave znodes behind for ever."""
-        for path, record in self._records.items():
+        for path, record in self.records.items():
             stat = records_.stat_of(record)
             owner = stat.ephemeral_owner
             if owner and stat.num_children:
@@ -235,7 +230,7 @@ class _LineParser:
         if digest is None:
             return
         actual = sum(session_digest(number, session) for number, session in self._sessions.items())
-        actual += sum(crc32(record, crc32(path)) for path, record in self._records.items())
+        actual += sum(crc32(record, crc32(path)) for path, record in self.records.items())
         actual &= DIGEST_MASK
         if actual != digest:
             raise DamageError(

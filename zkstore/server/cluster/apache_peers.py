@@ -124,7 +124,6 @@ class ApachePeers:
         self.sources: Mapping[int, Callable[[], None]] = {self._peer_stream.descriptor: self._peer_stream.turn}
         self._member = member
         self._replica = member.replica
-        self._config = config
         self._observer_id = config.server_id
         self._store, self._checkpoints = store, checkpoints
         self._digest_check = member.replica.apply_hook = DigestCheck(member.replica, self._on_digest_mismatch)
