@@ -71,9 +71,10 @@ class PastEvent(NamedTuple):
 class Slice(NamedTuple):
     """A part of the tree at `zxid`, in path order. Its paths are the server's: the chroot is not removed.
 
-    The first slice has three more fields. `digest` is a checksum of all znodes. `crc` is the checksum of the log
-    segment that ends at `zxid`. `sessions` maps session ids to (timeout in ms, password). The passwords are empty
-    except for the user super.
+    Each of the `rows` is (path, record), both as bytes; [formats](formats.md#record) describes the record. The first
+    slice has three more fields. `digest` is a checksum of all znodes. `crc` is the checksum of the log segment that
+    ends at `zxid`. `sessions` maps session ids to (timeout in ms, password). The passwords are empty except for the
+    user super.
     """
 
     zxid: int
@@ -175,7 +176,7 @@ class History:
     async def report_backup(self, zxid: int) -> None:
         """Tell the server that a backup of the tree at `zxid` is complete, which resets its overdue-backup warning.
 
-        Raises NoAuthError unless this client may copy that whole tree.
+        Raises NoAuthError unless this client has the permissions that `zkstore backup` needs for the whole tree.
         """
         await self._query(Kind.BACKED_UP, lambda _: None, zxid)
 

@@ -103,8 +103,9 @@ class SessionLease:
     async def confirm(self) -> None:
         """Wait until the leader is known to have heard from the session recently. Raises SessionLostError.
 
-        Call this before you act on a read, because a server that has lost its leader may still answer reads. It returns
-        at once after a recent write.
+        A successful read does not prove that the session is alive, because a server that has lost its leader may still
+        answer reads. This call proves it, but does not make reads current, as `sync` does. It returns at once after a
+        recent write.
         """
         life = self._life
         while self.is_over or not life.deadline.is_confirmed(life.now()):
@@ -117,7 +118,9 @@ class SessionLease:
     def relied_on(self) -> Iterator[None]:
         """Within this block, only requests that the leader has confirmed extend the deadline.
 
-        To get such confirmations, the client sends an empty write eight times per timeout, unless you write anyway.
+        Use this block while you hold something like a lock. Outside it, any reply extends the deadline, which is then
+        too late if the server has lost its leader. To get confirmations, the client sends an empty write eight times
+        per timeout, unless you write anyway.
         """
         session, deadline = self._session, self._life.deadline
         session.check_deadline()

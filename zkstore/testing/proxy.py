@@ -210,7 +210,7 @@ class Proxy:
             return [f"{order.fault} at {order.text}" for order in self._orders if order.is_required]
 
     def check(self) -> None:
-        """Raise FaultNotFiredError unless all faults have fired."""
+        """Raise FaultNotFiredError unless all faults have fired, except those with `is_required=False`."""
         with self._injector.lock:
             problems = [*self._injector.failures, *(f"{text} never fired" for text in self.pending)]
         if problems:

@@ -184,10 +184,10 @@ class GuardedTransaction(Transaction):
         Raises LockLostError if the lock is lost, or the RequestError of a write that failed. In both cases nothing was
         written.
 
-        After a lost reply, the client finds out whether the transaction was committed, and sends it again if not. The
-        result of a set or a sequential create is then read from the tree, and is None if a later write has replaced it.
-        Raises ConnectionLossError if the lock is lost first. Then the transaction may have been committed, but only
-        while the lock was held.
+        After a lost reply, the client finds out whether the transaction was committed, and sends it again if not. If it
+        was committed, the client reads the results from the tree. The result of a set is None if the znode has changed
+        again, and that of a sequential create is None if the znode is already deleted. Raises ConnectionLossError if
+        the lock is lost first. Then the transaction may have been committed, but only while the lock was held.
         """
         held = self._held
         held._uncommitted.pop(self, None)

@@ -46,8 +46,8 @@ class Instance:
     Attributes:
         endpoints: additional addresses by name. Curator's `sslPort` is the endpoint `ssl`.
         metadata: a serverset's `metadata`, Curator's `payload` or Nerve's `labels`. A payload that is not a JSON object
-            is stored under the key `payload`. Spring's metadata is under the key `metadata`, and its entries
-            other than `id` and `name` are also copied to the top level.
+            is stored under the key `payload`. Spring's metadata is under the key `metadata`, and its entries are also
+            copied to the top level, except that `id` and `name` there remain the instance's id and the service's name.
         status: `ALIVE` if it accepts requests. Curator's `enabled: false` is read as `STOPPED`, and Spring's status is
             kept as it is, such as `OUT_OF_SERVICE`.
         name: the name of its znode.

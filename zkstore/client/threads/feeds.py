@@ -37,7 +37,11 @@ class BlockingFeed(ABC, Generic[T]):
 
     @abstractmethod
     def receive(self, timeout_ms: float | None = None) -> T:
-        """Return the next item. Raises TimeoutError (no item is lost), EOFError at the end, or the source's error."""
+        """Return the next item.
+
+        Raises TimeoutError if none arrives in time; no item is lost. After the last item, raises EOFError, or the error
+        that has stopped further items, such as a lost session.
+        """
 
     @abstractmethod
     def close(self) -> None:

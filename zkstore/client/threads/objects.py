@@ -281,10 +281,10 @@ class BlockingElection(BlockingLock):
     leader = blocking_method(Election.leader)
 
     def run(self, function: Callable[[BlockingHeld], T]) -> T:
-        """Call `function(held)` in this thread each time you become the leader. Returns its result if you still lead.
+        """Call `function(held)` in this thread each time you become the leader.
 
-        If the leadership is lost, `function` must end, for example by calling `held.check()`. Then you rejoin the
-        election.
+        If `function` returns while you lead, `run` returns its result. If the leadership is lost, `function` must end,
+        for example by calling `held.check()`. Any result is then dropped, and you rejoin the election.
         """
         check_callback(function)
         while True:
@@ -561,7 +561,7 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
 
         When a partition is reassigned, `held` counts as lost. `function` must then end, for example after
         `held.check()` or `held.wait_lost()`, and the next member waits for that. `run` ends only by an error, Ctrl-C, a
-        time limit or `close()`.
+        time limit or the client's `close()`.
         """
         check_callback(function)
 

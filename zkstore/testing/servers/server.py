@@ -264,7 +264,10 @@ class Server:
             self.run(partial(_shun, server_ids=self._shunned))
 
     def run(self, question: Callable[[Service], T]) -> T:
-        """Call `question` with the running service, in the server's thread, and return its result."""
+        """Call `question` in the server's thread, and return its result.
+
+        Its argument is the server's internal `Service` object, which `zkstore/server/service.py` documents.
+        """
         return self._running().run(question)
 
     def _holds(self, condition: Callable[[Service], bool | None]) -> bool:
