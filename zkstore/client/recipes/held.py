@@ -187,7 +187,8 @@ class GuardedTransaction(Transaction):
         After a lost reply, the client finds out whether the transaction was committed, and sends it again if not. If it
         was committed, the client reads the results from the tree. The result of a set is None if the znode has changed
         again, and that of a sequential create is None if the znode is already deleted. Raises ConnectionLossError if
-        the lock is lost first. Then the transaction may have been committed, but only while the lock was held.
+        the lock is lost before the client learns the outcome. Then the transaction may have been committed, but only
+        while the lock was held.
         """
         held = self._held
         held._uncommitted.pop(self, None)
