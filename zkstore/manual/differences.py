@@ -110,8 +110,8 @@ DIFFERENCES: Final = {
         "Apache's server logs a txn that it cannot apply.",
     ),
     "the empty path counted": KnownDifference(
-        "getAllChildrenNumber gives the same number for the empty path and for the root. Apache's server counts one "
-        "more.",
+        "getAllChildrenNumber gives the same number for the empty path as for /. Apache's server agrees for /, but "
+        "counts one more for the empty path.",
         "The empty path means the root.",
     ),
     "paths without a slash": KnownDifference(
