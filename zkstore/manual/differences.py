@@ -211,7 +211,7 @@ CONFIGURATION: Final = (
         "Sessions, addresses and names help an attacker.",
     ),
     KnownDifference(
-        "If an ACL denies the caller access to any znode, the admin commands snapshot, restore and shed_connections "
+        "Unless the caller has access to every znode, the admin commands snapshot, restore and shed_connections "
         "need the superuser or a user named in the ACL of /. Apache's server accepts any password while / is open.",
         "A made-up password must not read or overwrite protected znodes.",
     ),
