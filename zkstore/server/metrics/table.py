@@ -228,7 +228,7 @@ _OWN: Final = (
     Metric("zkstore_damaged_files", GAUGE, "damaged files that are not repaired yet",
            lambda server: len(server.view.warnings.scrubs.damage.places)),
     Metric("zkstore_certificate_remaining_seconds", GAUGE,
-           "time until a certificate of this port expires: client, quorum, admin or metrics",
+           "time until the next certificate or revocation list expires, by port: client, quorum, admin or metrics",
            _certificate_seconds, label="port"),
 )
 
