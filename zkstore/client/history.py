@@ -91,9 +91,9 @@ class History:
         facts = await client.history.facts()
 
     Every method raises HistoryError if the server offers no history, or none for the requested zxid. It raises
-    NoNodeError if the znode did not exist at that time, or has since been deleted and is hidden from this client. It
-    raises NoAuthError if this client could not read the znode then or cannot now. The usual errors of any request also
-    apply.
+    NoNodeError if the znode did not exist at that time, and NoAuthError if this client could not read the znode then
+    or cannot now. Only the superuser can read a znode that has since been deleted, even if it was created again; other
+    clients get NoNodeError. The usual errors of any request also apply.
     """
 
     def __init__(self, session: RequestSender, chroot: Chroot) -> None:

@@ -96,7 +96,8 @@ class CoreSettings:
         "let clients change the ensemble's members with reconfig")
     skip_acl: bool = setting(False, "skipACL", plain.yes_or_no, "do not check ACLs")
     close_root: bool = setting(False, "zkstore.closeRoot", plain.boolean,
-        "let only super change `/`, `/zookeeper` and `/zookeeper/quota`, until super changes their ACLs")
+        "make `/`, `/zookeeper` and `/zookeeper/quota` read-only, unless their ACLs were ever set; only super can then"
+        " create or delete their children, such as top-level znodes, or change their data or ACLs")
     inherit_acl: bool = setting(False, "zkstore.inheritAcl", plain.boolean,
         "a znode that is created with the open ACL gets its parent's ACL; set it on all servers")
     # The value is hashlib's name for the algorithm.

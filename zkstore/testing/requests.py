@@ -89,7 +89,8 @@ class Request:
 
     Attributes:
         kind: create, delete, set, get, exists, children, multi, sync and so on.
-        paths: its path, or those of a multi, with the client's chroot.
+        paths: its path, or those of a multi. If the proxy's target is a `Chroot`, they are relative to it. Otherwise,
+            they are the server's full paths, including any chroot of the client.
         point: its name in a sweep, such as `create /jobs/job-* #2` for the second such request.
         code: the error code of the server's reply, which is 0 for success; None without a reply.
         fault: the fault that was injected here, if any.

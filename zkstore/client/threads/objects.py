@@ -617,7 +617,10 @@ class BlockingClient(BlockingWrapper[Client]):
         return wrapper
 
     def open(self) -> Self:
-        """Connect, as `with` does. Raises ConnectionLossError or AuthFailedError, unless you gave `wait=False`."""
+        """Connect, as `with` does.
+
+        Raises ConnectionLossError or AuthFailedError, unless you passed `wait=False` to `connect_blocking`.
+        """
         if not (self._loop_thread.is_inherited or self._is_opened_by_fork):
             self._loop_thread.open(self._object, deadline_in(None))
         elif self._inner._session.waits:  # For example, a hook calls `open` in each forked worker.

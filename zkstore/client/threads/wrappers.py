@@ -172,7 +172,8 @@ class OpenableWrapper(BlockingWrapper[A]):
     def open(self) -> Self:
         """Open this object, as `with` does. It stays open until you call `close()`, or the client closes.
 
-        With `wait=False`, this returns even without a connection, and the object catches up once there is one.
+        If you passed `wait=False` to `connect_blocking`, this returns even without a connection, and the object catches
+        up once there is one.
         """
         loop = self._loop
         loop.check_caller()

@@ -47,8 +47,8 @@ _SUBJECTS: Final = "a client's identity is always the subject of its certificate
 _MAY_PROTECT: Final = "zkstore does not know this setting, and it may be meant to protect the server; remove it"
 _NO_TUNING: Final = "metrics need no tuning"
 _KEYTAB: Final = "the server reads its keytab at each login, and has no ticket to renew"
-_APACHE_PEERS: Final = "it applies only to traffic between Apache's servers"
-_OWN_ELECTION: Final = "zkstore servers find and follow their leader in their own way"
+_MEMBERS: Final = "a standalone server does not need it"
+_APACHE_PEERS: Final = "it tunes Apache's protocol between servers, and zkstore has its own protocol"
 _THREADS: Final = "zkstore needs no tuning of threads and queues"
 _JAVA: Final = "it applies only to Java"
 _CREATED: Final = "zkstore always creates a missing data directory; make sure that its disk is mounted first"
@@ -57,14 +57,14 @@ _TRACES: Final = "zkstore counts requests and does not trace them"
 _LOGS: Final = "the log goes to stderr; see zkstore.logLevel"
 _SERVERS_REVOKED: Final = "zkstore does not check revocation over the network; use zkstore.quorumTlsCrlFile"
 _NO_NAMES: Final = "zkstore makes no reverse DNS lookups; a certificate has to name the host in its server.N line"
-_OWN_PEER_AUTH: Final = "zkstore servers recognize each other by zkstore.ensembleSecretFile or by sslQuorum"
+_OWN_PEER_AUTH: Final = "zkstore servers authenticate each other by zkstore.ensembleSecretFile or by sslQuorum"
 _OWN_TIMEOUTS: Final = "each step of a connection between servers has its own timeout"
 
 # fmt: off
 # The first match applies, so specific patterns come before general ones.
 UNSUPPORTED: Final = (
     # Security.
-    Unsupported("ssl.quorum.*", IGNORED, _APACHE_PEERS),
+    Unsupported("ssl.quorum.*", IGNORED, _MEMBERS),
     _store_type("ssl.keyStore.type"),
     _store_type("ssl.trustStore.type"),
     Unsupported("ssl.crl", REFUSED, _REVOKED, OFF),
@@ -95,8 +95,9 @@ UNSUPPORTED: Final = (
     Unsupported("kerberos.canonicalizeHostNames", IGNORED,
                 "it applies only to Kerberos between servers, which zkstore does not use"),
     Unsupported("IPAuthenticationProvider.usexforwardedfor", WARNED,
-                "ACLs of the scheme ip ignore X-Forwarded-For addresses, and match no request with that header", OFF),
-    Unsupported("IPAuthenticationProvider.*", IGNORED, "it applies only to HTTP"),
+                "ACLs of the scheme ip ignore X-Forwarded-For addresses; an HTTP request with that header"
+                " counts as coming from 0.0.0.0, not from its socket address", OFF),
+    Unsupported("IPAuthenticationProvider.*", IGNORED, "zkstore's ip scheme has no options"),
     Unsupported("fips-mode", WARNED, "zkstore has no such mode, so the setting disables no algorithm", OFF),
     Unsupported("audit.enabled", WARNED, "no setting has this name; audit.enable=true writes the audit log", OFF),
     Unsupported("audit.*", IGNORED, "the audit log goes to zkstore.auditFile"),
@@ -104,28 +105,28 @@ UNSUPPORTED: Final = (
     Unsupported("version", IGNORED, "zkstore keeps the membership's version in its transaction log"),
     Unsupported("oraclePath", REFUSED,
                 "zkstore has no tie-breaker for two servers; remove the setting, and run three servers"),
-    Unsupported("connectToLearnerMasterLimit", IGNORED, _APACHE_PEERS),
-    Unsupported("electionAlg", IGNORED, _APACHE_PEERS),
-    Unsupported("electionPortBindRetry", IGNORED, _APACHE_PEERS),
-    Unsupported("cnxTimeout", IGNORED, _APACHE_PEERS),
+    Unsupported("connectToLearnerMasterLimit", IGNORED, _MEMBERS),
+    Unsupported("electionAlg", IGNORED, _MEMBERS),
+    Unsupported("electionPortBindRetry", IGNORED, _MEMBERS),
+    Unsupported("cnxTimeout", IGNORED, _MEMBERS),
     Unsupported("quorum*", IGNORED, _APACHE_PEERS),
-    Unsupported("sslQuorum*", IGNORED, _APACHE_PEERS),
-    Unsupported("multiAddress.*", IGNORED, _APACHE_PEERS),
+    Unsupported("sslQuorum*", IGNORED, _MEMBERS),
+    Unsupported("multiAddress.*", IGNORED, _MEMBERS),
     Unsupported("observer*", IGNORED, _APACHE_PEERS),
     Unsupported("learner.*", IGNORED, _APACHE_PEERS),
     Unsupported("follower.*", IGNORED, _APACHE_PEERS),
     Unsupported("leader.*", IGNORED, _APACHE_PEERS),
-    Unsupported("leaderServes", IGNORED, _APACHE_PEERS),
-    Unsupported("leaderConnectDelayDuringRetryMs", IGNORED, _OWN_ELECTION),
-    Unsupported("fastleader.*", IGNORED, _OWN_ELECTION),
-    Unsupported("forceSnapshotSync", IGNORED, _OWN_ELECTION),
-    Unsupported("snapshotSizeFactor", IGNORED, _OWN_ELECTION),
-    Unsupported("forward_learner_requests_to_commit_processor_disabled", IGNORED, _OWN_ELECTION),
-    Unsupported("syncEnabled", IGNORED, _APACHE_PEERS),
+    Unsupported("leaderServes", IGNORED, _MEMBERS),
+    Unsupported("leaderConnectDelayDuringRetryMs", IGNORED, _APACHE_PEERS),
+    Unsupported("fastleader.*", IGNORED, _APACHE_PEERS),
+    Unsupported("forceSnapshotSync", IGNORED, _APACHE_PEERS),
+    Unsupported("snapshotSizeFactor", IGNORED, _APACHE_PEERS),
+    Unsupported("forward_learner_requests_to_commit_processor_disabled", IGNORED, _APACHE_PEERS),
+    Unsupported("syncEnabled", IGNORED, _MEMBERS),
     Unsupported("tcpKeepAlive", IGNORED, _APACHE_PEERS),
     # The disk.
     Unsupported("forceSync", WARNED, "zkstore always syncs before it answers a write", frozenset({"yes", "true"})),
-    Unsupported("autopurge.purgeInterval", IGNORED, "history is kept within zkstore.historyBytesMax"),
+    Unsupported("autopurge.purgeInterval", IGNORED, "zkstore purges by size; see zkstore.historyBytesMax"),
     Unsupported("preAllocSize", IGNORED, "LMDB manages the log's space"),
     Unsupported("snapSizeLimitInKb", IGNORED, "a checkpoint writes only what has changed; snapCount sets how often"),
     Unsupported("txnLogSizeLimitInKb", IGNORED, "LMDB manages the log's space"),
@@ -146,7 +147,7 @@ UNSUPPORTED: Final = (
     Unsupported("maxResponseCacheSize", IGNORED, "znodes are stored ready to send, so there is no cache"),
     Unsupported("maxGetChildrenResponseCacheSize", IGNORED,
                 "znodes are stored ready to send, so there is no cache"),
-    Unsupported("emulate353TTLNodes", IGNORED, "it applies only to Apache's log of 3.5.3"),
+    Unsupported("emulate353TTLNodes", IGNORED, "it applies only to data written by Apache ZooKeeper 3.5.3"),
     Unsupported("request_throttle_stall_time", IGNORED, "a queued request continues as soon as there is room"),
     Unsupported("request_stale_connection_check", WARNED,
                 "queued requests are always dropped when their connection closes", ON),
@@ -208,7 +209,7 @@ UNSUPPORTED_ON_MEMBERS: Final = (
     Unsupported("quorum.auth.enable*", REFUSED,
                 "no setting has this name; did you mean quorum.auth.enableSasl?", OFF),
     Unsupported("quorum.auth.*RequireSasl", IGNORED,
-                "this row is for the value false; the value true acts as quorum.auth.enableSasl=true"),
+                "only the value false is ignored; true acts as quorum.auth.enableSasl=true"),
     Unsupported("quorum.auth.kerberos.*", IGNORED, _OWN_PEER_AUTH),
     Unsupported("quorum.auth.*.saslLoginContext", IGNORED, _OWN_PEER_AUTH),
     Unsupported("electionAlg", REFUSED,
