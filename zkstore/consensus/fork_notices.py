@@ -13,7 +13,7 @@ from zkstore.consensus.forks import NO_WRITES, REPEAT_MS_MAX, ForkKind
 from zkstore.consensus.reasons import Reason
 from zkstore.consensus.state import PeerState
 from zkstore.protocol.messages import Vote
-from zkstore.protocol.versions import GIVING_WAY
+from zkstore.protocol.versions import RELEASE_0_7
 
 
 class ForkNotices:
@@ -59,7 +59,7 @@ class ForkNotices:
         """
         state = self._state
         others = {each for each in possible_peers if self._has_epoch.get(each)} - state.forked.by_id.keys()
-        if any(state.version_with(each) < GIVING_WAY for each in others & state.abilities.keys()):
+        if any(state.version_with(each) < RELEASE_0_7 for each in others & state.abilities.keys()):
             return False
         if state.is_established or state.is_catching_up:
             return state.leader is not None

@@ -366,6 +366,10 @@ class Revalidate(NamedTuple):
     port: int = 0
 
 
+OVERTAKEN: Final = -1
+"""From version 8 on, the timeout in a Revalidated whose client has since resumed its session at another server."""
+
+
 class Revalidated(NamedTuple):
     """The reply to Revalidate. `timeout_ms` is 0 if the session is gone or does not belong to this client.
 

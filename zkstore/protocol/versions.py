@@ -60,8 +60,8 @@ OVERFLOWING: Final = 6
 RELEASE_0_6: Final = 7
 """The version of the messages and fields that came with release 0.6.0. It changes nothing on disk."""
 
-GIVING_WAY: Final = 8
-"""The version from which a server without any write gives way to data. It changes no message, and nothing on disk."""
+RELEASE_0_7: Final = 8
+"""The version from which a server without writes gives way to data, and knows OVERTAKEN. It changes no file."""
 
 ENSEMBLE_VERSION_MAX: Final = OVERFLOWING
 """The last version that changed what is stored. Switching to a later one would only lock older releases out."""

@@ -29,6 +29,7 @@ from zkstore.protocol.messages import (
     FORWARD,
     FORWARD_LOCAL,
     FORWARDS,
+    OVERTAKEN,
     PONG,
     REVALIDATE,
     SYNC_REQUEST,
@@ -330,6 +331,8 @@ class LearnerRole:
                 sessions.readmit(
                     self._replica, connection, request.session_id, message.timeout_ms, password, message.zxid or 0
                 )
+            elif message.timeout_ms == OVERTAKEN:
+                connection.end("its session has moved to another server")
             else:
                 self._replica.client_log.on_not_resumed(connection, request.session_id)
                 sessions.refuse(self._replica, connection)

@@ -587,6 +587,8 @@ class Member:
         role = self.replica.role
         try:
             if type(effect.message) is Touch or type(effect.message) is Touched:
+                if self._leading is not None and type(effect.message) is Touch and not effect.message.age_ms:
+                    self._leading.sessions.announce(effect.message.resumed, effect.server_id)
                 self._contact.on_link(effect.link, effect.server_id, effect.message)
             elif self._leading is not None:
                 self._leading.on_message(effect.link, effect.server_id, effect.message)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from unittest.mock import patch
 
 import pytest
 
@@ -11,10 +12,10 @@ from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble, Host
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.watches import EventType
-from zkstore.protocol.messages import Forward, Forwards, Propose, UpToDate
+from zkstore.protocol.messages import Forward, Forwards, Propose, Revalidate, UpToDate
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import CreateRequest, SetDataRequest
-from zkstore.protocol.versions import DEFAULT_SUPPORT
+from zkstore.protocol.versions import DEFAULT_SUPPORT, RELEASE_0_6
 from zkstore.replica.clients import pending_connections
 
 FOLLOWER, OTHER, LEADER, OBSERVER = 1, 2, 3, 4
@@ -293,6 +294,58 @@ def test_a_connect_that_was_given_up_moves_no_session(is_stuck: bool) -> None:
     ensemble.heal()
     ensemble.pass_time(1_000)
     assert abandoned.is_ended and client.create(b"/a").code == 0
+
+
+def connect_until_revalidate(ensemble: Ensemble, client: Client, server_id: int) -> tuple[Client, Callable[[], None]]:
+    """Resume the session at a learner, but hold its Revalidate back. Return the attempt, and what delivers that."""
+    attempt, ensemble.held = ensemble[server_id].raw_client(), [Revalidate]
+    with patch.object(ensemble, "send", wraps=ensemble.send) as send:
+        attempt.send_connect(session_id=client.session_id, password=client.password)
+        ensemble.turn()
+    ensemble.held = []
+    [held] = [call.args for call in send.call_args_list if isinstance(call.args[-1], Revalidate)]
+
+    def deliver() -> None:
+        ensemble.send(*held)
+        ensemble.settle()
+
+    return attempt, deliver
+
+
+@pytest.mark.parametrize("settled_at", [OTHER, LEADER, OBSERVER])
+def test_a_connect_that_was_already_on_its_way_to_the_leader_moves_no_session(settled_at: int) -> None:
+    ensemble = started()
+    client = ensemble[OTHER].client()
+    session = {"session_id": client.session_id, "password": client.password}
+    abandoned, deliver = connect_until_revalidate(ensemble, client, FOLLOWER)
+    settled = ensemble[settled_at].client(**session)
+    deliver()
+    assert not settled.is_ended and settled.create(b"/a").code == 0
+    assert abandoned.connection.end_reason == "its session has moved to another server"
+    assert ensemble[FOLLOWER].client(**session).create(b"/b").code == 0
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["in order", "reversed"])
+def test_of_two_connects_on_their_way_to_the_leader_the_later_one_gets_the_session(order: int) -> None:
+    ensemble = started()
+    client = ensemble[OTHER].client()
+    earlier, deliver_earlier = connect_until_revalidate(ensemble, client, FOLLOWER)
+    later, deliver_later = connect_until_revalidate(ensemble, client, OBSERVER)
+    for deliver in (deliver_earlier, deliver_later)[::order]:
+        deliver()
+    assert later.connect_response().session_id == client.session_id
+    assert earlier.is_ended and later.create(b"/a").code == 0
+
+
+def test_a_follower_of_an_older_release_is_not_told_that_a_connect_was_overtaken() -> None:
+    """It would tell the client that its session has expired."""
+    older = DEFAULT_SUPPORT._replace(versions=DEFAULT_SUPPORT.versions._replace(most=RELEASE_0_6))
+    ensemble = Ensemble(1, 2, 3, abilities={FOLLOWER: older, OTHER: DEFAULT_SUPPORT, LEADER: DEFAULT_SUPPORT})
+    client = ensemble[OTHER].client()
+    attempt, deliver = connect_until_revalidate(ensemble, client, FOLLOWER)
+    ensemble[OTHER].client(session_id=client.session_id, password=client.password)
+    deliver()
+    assert attempt.connect_response().session_id == client.session_id
 
 
 def test_a_server_that_needs_over_a_tick_to_catch_up_with_the_same_leader_sends_its_clients_away() -> None:

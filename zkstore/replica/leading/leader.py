@@ -33,6 +33,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import (
     FORWARD_LOCAL,
+    OVERTAKEN,
     REVALIDATED,
     Forward,
     Forwards,
@@ -46,7 +47,7 @@ from zkstore.protocol.multi import Op, decode_parts
 from zkstore.protocol.opcodes import WRITES, Opcode
 from zkstore.protocol.records import ConnectRequest, Operation, ReconfigRequest, SetAclRequest, decode_operation
 from zkstore.protocol.segment import Segment
-from zkstore.protocol.versions import RELEASE_0_6
+from zkstore.protocol.versions import RELEASE_0_6, RELEASE_0_7
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.connection import ClientConnection
@@ -294,6 +295,10 @@ class LeaderRole:
 
     def _revalidate(self, link: int, server_id: int, message: Revalidate) -> None:
         session_id = message.session_id
+        if self.sessions.is_overtaken(session_id, server_id) and self._ensemble.speaks(server_id, RELEASE_0_7):
+            self.sessions.end_announcement(session_id, server_id)
+            self._ensemble.relay(link, Revalidated(REVALIDATED, message.ticket, OVERTAKEN))
+            return
 
         def tell(granted_ms: int) -> None:
             """Reply to the learner. A timeout of 0 is a refusal."""

@@ -6,12 +6,17 @@ fail, and cannot follow its next read.
 
 Where connections outlive an election, the previous owner could bring such a write to the next leader. So a move is also
 marked by a no-op of the session, and each server that applies it closes the session's older connection.
+
+A Revalidate can arrive after its client has given that server up and settled at another. With leases, a learner first
+announces the client in a Touch, and sends the Revalidate only if the client is still there when the reply comes. So the
+announcements arrive in the order of the client's attempts, and a move overtakes those that were announced before it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import takewhile
 from struct import error as StructError
 from typing import Final, final
 
@@ -68,13 +73,14 @@ class LeaderSessions:
         closer: proposes the txns that end sessions.
     """
 
-    __slots__ = ("_queue", "_replica", "_syncs", "_undecided", "closer", "opening", "owners")
+    __slots__ = ("_announced", "_queue", "_replica", "_syncs", "_undecided", "closer", "opening", "owners")
 
     def __init__(self, replica: ReplicaState, queue: ProposalQueue, syncs: LeaderSyncs) -> None:
         self._replica = replica
         self._queue = queue
         self._syncs = syncs
         self._undecided: dict[int, _PendingRevalidation] = {}  # The last one of each session.
+        self._announced: dict[int, dict[int, bool]] = {}  # By session: the servers in order, and if each is overtaken.
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
         replica.tracker = SessionTracker(replica.keep_alive.rounding_ms)
@@ -177,7 +183,8 @@ class LeaderSessions:
 
     @compiled
     def on_closed(self, session_id: int) -> None:
-        """Drop the session's deadline, owner and origin."""
+        """Drop the session's deadline, owner, origin and announced moves."""
+        self._announced.pop(session_id, None)
         self._replica.tracker.remove(session_id)
         self.owners.pop(session_id, None)
         self._queue.origins.remove(session_id)
@@ -200,6 +207,23 @@ class LeaderSessions:
                 sessions.refuse(replica, connection)
 
         self.revalidate(session_id, password, timeout_ms, replica.settings.server_id, tell)
+
+    def announce(self, session_ids: Iterable[int], server_id: int) -> None:
+        """Note that the clients of these sessions are connecting to a learner."""
+        for session_id in filter(self._replica.tree.sessions.get, session_ids):
+            self.end_announcement(session_id, server_id)
+            self._announced.setdefault(session_id, {})[server_id] = False
+
+    def is_overtaken(self, session_id: int, server_id: int) -> bool:
+        """Return whether the client has resumed its session elsewhere after it tried this learner."""
+        return self._announced.get(session_id, {}).get(server_id, False)
+
+    def end_announcement(self, session_id: int, server_id: int) -> None:
+        """Forget that a client was connecting to this server."""
+        servers = self._announced.pop(session_id, {})
+        servers.pop(server_id, None)
+        if servers:
+            self._announced[session_id] = servers
 
     def mark_move(self, session_id: int) -> int:
         """Propose the no-op that marks a session's move, and return its zxid, or 0 if none is needed."""
@@ -244,6 +268,9 @@ class LeaderSessions:
         ):
             return 0
         self.owners[session_id] = server_id
+        servers = self._announced.get(session_id, {})
+        servers.update(dict.fromkeys(takewhile(lambda each: each != server_id, servers), True))
+        self.end_announcement(session_id, server_id)
         if replica.allows_leases:
             replica.expiry.grant((session_id,), timeout_ms)
         return timeout_ms
