@@ -445,6 +445,11 @@ class Tree:
         """The number of znodes changed since the last capture began."""
         return len(self._dirty)
 
+    def read_for_checkpoint(self, paths: Sequence[bytes]) -> list[tuple[bytes, bytes | None]]:
+        """Return records that a checkpoint writes ahead of its capture, which will have all later changes to them."""
+        self._uncaptured.difference_update(paths)
+        return [(path, self.records.get(path)) for path in paths]
+
     def begin_capture(self) -> Capture:
         """Capture the current records of all znodes changed since the last capture. Only one may be active."""
         assert self._capture is None, "a capture is already in progress"

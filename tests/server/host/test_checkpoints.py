@@ -6,6 +6,7 @@ import logging
 import math
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ import trio
 import trio.testing
 
 from tests.server.host.passing_time import pass_time
-from tests.storage.histories import SESSION, History, create, same, send, set_data, tree_at
+from tests.storage.histories import SESSION, History, create, delete, same, send, set_data, tree_at
 from tools.harness.turns import SteppingClock
 from zkstore.errors import DamageError, DiskFullError
 from zkstore.model.tree import Tree
@@ -27,6 +28,7 @@ from zkstore.server.host.machine import RealMachine, WriterThread
 from zkstore.server.host.peers import NoPeers
 from zkstore.server.runtime import memory
 from zkstore.storage import history_archive
+from zkstore.storage.damage import CHECKPOINT
 from zkstore.storage.store import HistoryGauge, Store
 
 pytestmark = pytest.mark.trio
@@ -557,3 +559,34 @@ async def test_a_standalone_server_keeps_its_lineage_through_a_purge(
         assert await checkpoints.write(with_snapshot=True)
     assert store.log.start.zxid > 0
     assert [(start.epoch, start.prev_zxid) for start in store.log.epoch_starts] == [(0, 0)]
+
+
+async def test_a_repaired_checkpoint_is_intact_although_znodes_are_created_and_deleted_meanwhile(
+    store: Store, history: History, fill: Fill, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A path's digits say how often it is created or deleted: before the old checkpoint, after it, and in each slice.
+    paths = [b"/%d%d%d%d" % counts for counts in product(range(3), repeat=4)]
+    phases, put = iter(range(1, 5)), store.put_checkpoint
+
+    def change() -> None:
+        if phase := next(phases, 0):
+            for least in b"12":
+                due = [path for path in paths if path[phase] >= least]
+                txns = [(delete if path in history.tree.records else create)(path) for path in due]
+                store.append([history.add(*txns, epoch=0)])
+
+    def put_and_change(znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
+        put(znodes)
+        change()
+
+    checkpoints = Checkpoints(history.tree, RealMachine(store), checkpoint_txns=10)
+    fill(1_000)  # The first slice is full before it reaches the paths.
+    change()
+    assert await checkpoints.write()
+    change()
+    store.damage.add(CHECKPOINT)
+    monkeypatch.setattr(store, "put_checkpoint", put_and_change)
+    assert await checkpoints.write()
+    assert checkpoint_zxid(store) == history.tree.zxid
+    assert store.damage.counts.total() == 1, "the new checkpoint was found to be damaged too"
+    assert CHECKPOINT not in store.damage

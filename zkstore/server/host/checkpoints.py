@@ -333,8 +333,7 @@ class Checkpoints:
             for paths in batches(list(self._tree.records), _SLICE_MAX // 4):
                 if self._is_paused or self._precise_s() >= self._machine.urgency.until_s:
                     raise GivenUpError("The server is stopping, or is replacing its tree")
-                znodes = [(path, self._tree.records.get(path)) for path in paths]
-                await self._in_thread(self._store.put_checkpoint, znodes)
+                await self._in_thread(self._store.put_checkpoint, self._tree.read_for_checkpoint(paths))
         except BaseException:
             self._store.abandon_checkpoint()
             raise
