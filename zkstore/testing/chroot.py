@@ -40,5 +40,5 @@ class Chroot:
             client.delete(self._path, recursive=True)
 
     def child(self) -> Chroot:
-        """Create a nested chroot. It is deleted with its parent, even if the run that used it was killed."""
+        """Create a nested chroot. It is deleted with its parent, even if the process that used it was killed."""
         return Chroot(self.address, auth=self._auth).__enter__()
