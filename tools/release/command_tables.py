@@ -41,8 +41,8 @@ MEANINGS: Final = {
     "observer_connection_stat_reset": "does nothing; ZooKeeper's tools may call it",
     "observers": "the observers that are in sync with this server",
     "refuse": 'refuses an address on all servers; example body: `{"target": "10.0.0.7", "duration_s": 600}`',
-    "rebalance": "for 10 s, server `server_id` turns away new clients beyond `share`; connected clients stay;"
-    ' example body: `{"server_id": 2, "share": 40}`',
+    "rebalance": "for up to 10 s, server `server_id` turns away new clients while it has at least `share` clients;"
+    ' connected clients stay; example body: `{"server_id": 2, "share": 40}`',
     "restore": "replaces the tree with the snapshot in the request body; sessions are kept",
     "ruok": "replies once the server has loaded its data",
     "scrub": "starts a scrub (a check and repair of this server's files), and returns its sequence `number`",
