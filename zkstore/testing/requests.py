@@ -97,8 +97,8 @@ class Request:
         client: A for the first client that has connected, B for the second, and so on.
         created: the znodes that it has created, each with a `path`.
         deleted: the paths that it has deleted.
-        relies_on_session: whether it has left an ephemeral znode or a watch, or listed its session's ephemeral znode,
-            as a lock does to learn that it is held.
+        relies_on_session: whether it created an ephemeral znode, set a watch, or listed the children of a znode under
+            which its session has created an ephemeral znode. A lock lists those children to learn that it is held.
     """
 
     session_id: int

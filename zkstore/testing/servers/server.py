@@ -258,7 +258,10 @@ class Server:
         self.run(partial(_disconnect, session_id=session_id))
 
     def shun(self, server_ids: Sequence[int]) -> None:
-        """Block connections to these servers of the ensemble until you call `shun` again, even across a restart."""
+        """Block connections to these servers of the ensemble, even across a restart.
+
+        Each call replaces the previous list, so `shun([])` unblocks all servers.
+        """
         self._shunned = tuple(server_ids)
         if self.is_running:
             self.run(partial(_shun, server_ids=self._shunned))
