@@ -368,7 +368,8 @@ class Announcement(AsyncOnly):
     ) -> None:
         """Replace the given fields, and wait until that is announced. Any status but ALIVE means unavailable.
 
-        A sequential znode is replaced by a new one in one transaction, because Finagle reads each member only once.
+        The formats `serverset` and `nerve` use a sequential znode. An update replaces that znode with a new one in one
+        transaction, because Finagle reads each znode only once.
 
         Example:
             await announcement.update(metadata={"version": "2"})
