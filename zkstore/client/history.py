@@ -176,7 +176,9 @@ class History:
     async def report_backup(self, zxid: int) -> None:
         """Tell the server that a backup of the tree at `zxid` is complete, which resets its overdue-backup warning.
 
-        Raises NoAuthError unless this client has the permissions that `zkstore backup` needs for the whole tree.
+        The superuser may always call this. Any other client gets NoAuthError unless every znode of that tree still
+        exists, and the client may read it, both at `zxid` and now. If a znode's ACL has a digest entry, the client
+        also needs the admin permission on that znode.
         """
         await self._query(Kind.BACKED_UP, lambda _: None, zxid)
 
