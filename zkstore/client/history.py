@@ -117,7 +117,8 @@ class History:
     async def children_at(self, path: str, zxid: int) -> tuple[list[str], Stat]:
         """Return the sorted names of a znode's children as of `zxid`, and its own Stat.
 
-        The Stat, including its child count, is the one at `zxid`. The names are limited to children that still exist.
+        The Stat, including its child count, is the one at `zxid`. Only the superuser sees the names of children that
+        have since been deleted.
         """
 
         def decode_children(reply: Any) -> tuple[list[bytes], Stat, bool]:
