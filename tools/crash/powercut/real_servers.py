@@ -10,10 +10,13 @@ A standalone server marks the zxids in its outgoing replies. A learner marks wha
 
 from __future__ import annotations
 
+import _thread
 import json
 import shutil
+import signal
 import sys
 import tempfile
+import threading
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from random import Random
@@ -48,7 +51,7 @@ _SOME: Final = 60
 
 
 class RecordingError(ZkStoreError):
-    """A real server did not start serving. It may just have timed out."""
+    """A real server did not start serving, or did not stop. It may just have timed out."""
 
 
 # --- the server's process -------------------------------------------------------------------------
@@ -56,6 +59,7 @@ class RecordingError(ZkStoreError):
 
 def main(arguments: list[str]) -> None:
     """Run a server and record it."""
+    _relay_sigterm()
     root, file = Path(arguments[0]), Path(arguments[1])
     about, flags = json.loads(arguments[2]), json.loads(arguments[3])
     config, _ = loading.load(Path(arguments[4]) if arguments[4:] else None, flags, {})
@@ -72,6 +76,21 @@ def main(arguments: list[str]) -> None:
     finally:
         PeerLinks.send = original  # type: ignore[method-assign]
         recorder.stop().save(file)
+
+
+def _relay_sigterm() -> None:
+    """Let a thread take SIGTERM, and pass it on to the server's handler. Call this before any other thread starts.
+
+    CPython's own handler calls `write`, which the recorder replaces with Python code. That deadlocks if the signal has
+    interrupted a thread that was taking or releasing the GIL.
+    """
+
+    def relay() -> None:
+        while True:
+            _thread.interrupt_main(signal.Signals(signal.sigwait({signal.SIGTERM})))
+
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+    threading.Thread(target=relay, daemon=True).start()
 
 
 def _begun(root: Path, about: Mapping[str, Any]) -> Any:
@@ -127,6 +146,16 @@ def _port(server: ServerProcess) -> int:
     return port
 
 
+def _stop(server: ServerProcess, root: Path) -> Recording:
+    """Stop a recorded server, and return its recording. Raise RecordingError if it has left none."""
+    file = root.with_name("served")
+    file.unlink(missing_ok=True)
+    server.stop()
+    if not file.exists():
+        raise RecordingError(f"a server did not stop cleanly: {server.log_tail()}")
+    return Recording.load(file)
+
+
 def _record_standalone(seed: int, root: Path) -> Iterator[Recording]:
     """Record a standalone server while clients write, checkpoints are taken and history is purged."""
     about = {"load": "server", "seed": seed, "is_member": False}
@@ -139,8 +168,8 @@ def _record_standalone(seed: int, root: Path) -> Iterator[Recording]:
     }
     with _recorded(root, about, flags) as server:
         trio.run(_write, _port(server), Random(seed), _SOME, 4)
-        server.stop()
-    yield Recording.load(root.with_name("served"))
+        recording = _stop(server, root)
+    yield recording
 
 
 def _record_learner(seed: int, root: Path) -> Iterator[Recording]:
@@ -170,8 +199,7 @@ def _record_learner(seed: int, root: Path) -> Iterator[Recording]:
             with _recorded(root, about, {}, config(3, root / startup.DATA)) as third:
                 _port(third)
                 trio.run(_write, port, random, _SOME, 4)
-                third.stop()
-            recordings.append(Recording.load(root.with_name("served")))
+                recordings.append(_stop(third, root))
             trio.run(_write, port, random, _SOME // 4, 2)
     shutil.rmtree(others)
     yield from recordings  # While the ensemble runs, a lone server refuses to start on its data.

@@ -5,10 +5,13 @@ from __future__ import annotations
 import json
 import os
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+from tests.waiting import wait_until
 from tools.crash.powercut import loads, real_servers, run, startup
 from tools.crash.powercut.campaign import Campaign, PowerCut, image_of
 from tools.crash.powercut.events import Marker, Recording
@@ -119,6 +122,40 @@ def test_a_learner_survives_power_cuts(tmp_path: Path) -> None:
         kinds |= {event.kind for event in recording.events if isinstance(event, Marker)}
         assert list(Campaign(recording, tmp_path / "image").run(2_000)) == []
     assert {"install", "promise", "promised", "told", "begin"} <= kinds
+
+
+BUSY_UNTIL_SIGNALLED = """
+import os, pathlib, signal, socket, sys, threading
+from tools.crash.powercut import real_servers
+
+real_servers._relay_sigterm()
+received, sockets = [], socket.socketpair()
+sockets[0].setblocking(False)
+signal.set_wakeup_fd(sockets[0].fileno(), warn_on_full_buffer=False)
+signal.signal(signal.SIGTERM, lambda *_: received.append(None))
+recorder = real_servers.Recorder(pathlib.Path(sys.argv[1]), {})
+
+def contend_for_the_gil():
+    while len(received) < 100:
+        os.stat("/")
+
+threading.Thread(target=contend_for_the_gil).start()
+print("ready", flush=True)
+contend_for_the_gil()
+os._exit(0)
+"""
+
+
+@pytest.mark.thorough
+def test_sigterm_never_deadlocks_a_recorded_server(tmp_path: Path, pytestconfig: pytest.Config) -> None:
+    command = [sys.executable, "-c", BUSY_UNTIL_SIGNALLED, str(tmp_path)]
+    with subprocess.Popen(command, cwd=pytestconfig.rootpath, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout.readline() == b"ready\n"
+            wait_until(lambda: process.terminate() or process.poll() is not None)
+        finally:
+            process.kill()
+    assert process.returncode == 0
 
 
 def test_an_invalid_recording_is_refused(tmp_path: Path) -> None:
