@@ -144,7 +144,8 @@ class Comparison:
                 "watch events", call.zxid, f"{reader.channel!r} did not receive {watcher.expected[0]!r} before {call!r}"
             )
             watcher.expected.clear()
-        if reader.restored and call.opcode != Opcode.SET_WATCHES2:
+        # A ping may overtake a setWatches that takes several turns. The events are then compared at the next reply.
+        if reader.restored and call.opcode not in (Opcode.SET_WATCHES2, Opcode.PING):
             verdict.violate("restored watches", call.zxid, f"{reader.restored} came before {call!r}")
             reader.restored.clear()
         if call.opcode in WRITES:
