@@ -144,8 +144,7 @@ class Comparison:
                 "watch events", call.zxid, f"{reader.channel!r} did not receive {watcher.expected[0]!r} before {call!r}"
             )
             watcher.expected.clear()
-        # A ping may overtake a setWatches that takes several turns. The events are then compared at the next reply.
-        if reader.restored and call.opcode not in (Opcode.SET_WATCHES2, Opcode.PING):
+        if reader.restored and call.opcode != Opcode.SET_WATCHES2 and not _overtakes_set_watches(reader, call):
             verdict.violate("restored watches", call.zxid, f"{reader.restored} came before {call!r}")
             reader.restored.clear()
         if call.opcode in WRITES:
@@ -256,3 +255,12 @@ class Comparison:
                 "restored watches", call.zxid, f"{call!r} received {reader.restored}; expected {missed}"
             )
         reader.restored = []
+
+
+def _overtakes_set_watches(reader: _Reader, call: Call) -> bool:
+    """Return whether this is a ping that was answered in the middle of a setWatches, which can take several turns."""
+    answered = {item.xid for item in reader.channel.received[: reader.next] if isinstance(item, Call)}
+    return call.opcode == Opcode.PING and any(
+        each.opcode == Opcode.SET_WATCHES2 and each.called_us <= call.returned_us and each.xid not in answered
+        for each in reader.channel.calls
+    )
