@@ -107,7 +107,9 @@ class Health:
         if self._holding - holding:
             self._late_until_us = max(self._late_until_us, now_us + _RETRANSMISSION_US + self._tick_us)
         self._holding = holding
-        if any(network.routes[pair].is_slow for pair in bad_routes):
-            self._late_until_us = now_us + _SLOW_MESSAGE_US
+        for route in (network.routes[pair] for pair in bad_routes):
+            if route.is_slow:
+                delay_us = max(_SLOW_MESSAGE_US, (route.latency_us + route.jitter_us) * route.slow)
+                self._late_until_us = max(self._late_until_us, now_us + delay_us)
         if isinstance(network, DiallingNetwork) and network.middleboxes.faults:  # Routes do not show what they break.
             self._unknown_until_us = now_us + 2 * world.case.sync_limit * self._tick_us
