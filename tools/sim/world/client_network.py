@@ -192,10 +192,10 @@ class ClientNetwork:
         sockets = [socket for socket in sockets if self._random.random() < share]
         for socket in sockets:
             self.counts["cut"] += 1
-            socket.up.data.clear()
-            socket.down.data.clear()
-            self.put(socket, socket.up, None)
-            self.put(socket, socket.down, None)
+            for direction in (socket.up, socket.down):
+                # A close that is under way stays, or else that side would never learn of the end.
+                direction.data = deque(each for each in direction.data if each[1] is None)
+                self.put(socket, direction, None)
         return len(sockets)
 
     # --- internals ------------------------------------------------------------------------------------
