@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 
+from zkstore.common import system
+
 
 def monotonic_ms() -> int:
-    """Return the time for timeouts. It never goes backwards, and its origin is arbitrary."""
-    return time.monotonic_ns() // 1_000_000
+    """Return the time for timeouts. Its origin is arbitrary. It counts a suspend, in which leases end too."""
+    return system.clock_ns() // 1_000_000
 
 
 def wall_ms() -> int:

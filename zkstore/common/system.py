@@ -478,9 +478,14 @@ def usable_cores() -> int:
     return (os.cpu_count() or 1) if affinity is None else len(affinity(0))
 
 
+def clock_ns() -> int:
+    """Return nanoseconds on a monotonic clock that keeps running while the machine is suspended."""
+    return time.monotonic_ns() if _CLOCK is None else time.clock_gettime_ns(_CLOCK)
+
+
 def clock_s() -> float:
-    """Return seconds on a monotonic clock that keeps running while the machine is suspended."""
-    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+    """Return `clock_ns` in seconds."""
+    return clock_ns() / 1e9
 
 
 _CLOCK: Final[int | None] = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
