@@ -121,7 +121,7 @@ class Script:
     def pass_ms(self, duration_ms: int) -> None:
         """Advance the clock."""
         assert self.role is not None
-        self.core.now_ms += duration_ms
+        self.core.running_ms += duration_ms
         self.role.tick()
 
     def hung_up(self, link: int = LINK) -> str | None:

@@ -90,17 +90,17 @@ class Core:
         "disk_requested_ms", "durable", "effects", "end", "enrolment", "ensemble_id", "epoch_starts",
         "established_peers", "evidence", "first_choice", "forked", "given_up_zxid",
         "highest_promise", "history", "is_memory_tight", "is_stopped", "known_committed", "last_stall", "leaving",
-        "local_members", "now_ms", "pending", "promised_epoch", "server_id", "settings", "slow_disk_handovers",
+        "local_members", "pending", "promised_epoch", "running_ms", "server_id", "settings", "slow_disk_handovers",
         "verdict", "znode_count",
     )  # fmt: skip
 
     def __init__(
-        self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, now_ms: int
+        self, settings: PeerSettings, config: Membership, state: DurableState, history: SegmentChain, running_ms: int
     ) -> None:
         self.settings = settings
         self.server_id = settings.server_id
         self.history = history
-        self.now_ms = now_ms
+        self.running_ms = running_ms
         self.effects: list[Effect] = []
         self.promised_epoch = state.promised_epoch
         self.adopted_epoch = state.adopted_epoch
@@ -121,7 +121,7 @@ class Core:
         self.abilities: Mapping[int, VersionSupport] = {}
         self.is_stopped = self.is_memory_tight = False
         self.backlog_bytes = self.znode_count = self.slow_disk_handovers = 0
-        self.disk_requested_ms = now_ms
+        self.disk_requested_ms = running_ms
         self._disk: deque[tuple[DiskEffect, LogPosition | None, int]] = deque()
         self._queued_ms: deque[int] = deque()  # when each effect in `_disk` was requested
         self._last_write_ms = 0
@@ -129,7 +129,7 @@ class Core:
         self.epoch_starts = state.epoch_starts
         self.forked = ForkedPeers()
         self.highest_promise = state.skipped_epoch
-        self.evidence = Evidence(settings, now_ms)
+        self.evidence = Evidence(settings, running_ms)
         self.last_stall: tuple[StallKind, int] | None = None
         self._incoming_starts: lineage.EpochStarts = ()
 
@@ -178,7 +178,7 @@ class Core:
     @compiled
     def disk_wait_ms(self) -> int:
         """How long the disk has been busy without finishing anything."""
-        return self.now_ms - self.disk_requested_ms if self._disk else 0
+        return self.running_ms - self.disk_requested_ms if self._disk else 0
 
     @property
     @compiled
@@ -214,9 +214,9 @@ class Core:
     @compiled
     def _enqueue(self, effect: DiskEffect, point: LogPosition | None = None, size: int = 0) -> None:
         if not self._disk:
-            self.disk_requested_ms = self.now_ms
+            self.disk_requested_ms = self.running_ms
         self._disk.append((effect, point, size))
-        self._queued_ms.append(self.now_ms)
+        self._queued_ms.append(self.running_ms)
         self.backlog_bytes += size
         self.effects.append(effect)
 
@@ -287,9 +287,9 @@ class Core:
         asked, point, size = self._disk.popleft()
         self.backlog_bytes -= size
         # Effects that shared a write are reported one by one. The later ones have waited as long, and change nothing.
-        waited_ms = self.now_ms - self._queued_ms.popleft()
-        self._last_write_ms = max(self.now_ms - self.disk_requested_ms, min(self._last_write_ms, waited_ms))
-        self.disk_requested_ms = self.now_ms
+        waited_ms = self.running_ms - self._queued_ms.popleft()
+        self._last_write_ms = max(self.running_ms - self.disk_requested_ms, min(self._last_write_ms, waited_ms))
+        self.disk_requested_ms = self.running_ms
         if point is not None:
             self.durable = point
             if isinstance(asked, Append):
@@ -339,7 +339,7 @@ class Core:
 
     def retry(self) -> None:
         """Request the effects again that `fail` has left in the queue."""
-        self.disk_requested_ms = self.now_ms
+        self.disk_requested_ms = self.running_ms
         self.effects += [effect for effect, _, _ in self._disk]
 
     def _drop(self, zxid: int) -> None:
@@ -422,7 +422,7 @@ class Core:
         """Take the lineage in a server's message, and return whether the message has to be refused."""
         if other is not None:
             known = self.forked.by_id.get(server_id)
-            self.forked.compare(server_id, self.lineage, other, self.now_ms, leads=leads)
+            self.forked.compare(server_id, self.lineage, other, self.running_ms, leads=leads)
             if known is not None and not other.last_zxid and known.empty_epoch <= self.promised_epoch + EPOCH_GAP_MAX:
                 # It has given way. The clients that it had cannot go back to a lower zxid.
                 self.highest_promise = max(self.highest_promise, known.empty_epoch)

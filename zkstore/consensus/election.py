@@ -136,7 +136,7 @@ class FastLeaderElection:
 
     def start(
         self,
-        now_ms: int,
+        running_ms: int,
         adopted_epoch: int,
         last_zxid: int,
         *,
@@ -165,10 +165,10 @@ class FastLeaderElection:
         self._choice = Candidate(adopted_epoch, last_zxid, choice) if stands and self._is_voter else NOBODY
         self._vote_for(self._choice)
         self._resend_ms = self._settings.resend_min_ms
-        self._resend_due_ms = now_ms + self._staggered(self._resend_ms)
-        self._count(now_ms)
+        self._resend_due_ms = running_ms + self._staggered(self._resend_ms)
+        self._count(running_ms)
 
-    def receive_vote(self, vote: Vote, now_ms: int) -> str | None:
+    def receive_vote(self, vote: Vote, running_ms: int) -> str | None:
         """Process a vote. If it is invalid, return the reason for the diagnostic log."""
         if vote.sender == self.server_id:
             return "another server sends votes with this server's id; give each its own (myid)"
@@ -182,28 +182,28 @@ class FastLeaderElection:
         elif vote.sender in self._voters:
             self._gone.discard(vote.sender)
             self._heard.add(vote.sender)
-            self._receive_from_voter(vote, now_ms)
-            self._resume_candidacy(now_ms)
+            self._receive_from_voter(vote, running_ms)
+            self._resume_candidacy(running_ms)
         elif vote.sender in self._non_voters or len(self._non_voters) < NON_VOTERS_MAX:
             self._non_voters.add(vote.sender)
             if vote.config_version > self._config_version:
-                self._receive_from_voter(vote, now_ms)
+                self._receive_from_voter(vote, running_ms)
             elif vote.state == LEADING:
-                self._receive_settled(vote, now_ms)
+                self._receive_settled(vote, running_ms)
             elif vote.state == LOOKING and self._is_voter:
                 if vote.leader == vote.sender and vote.adopted_epoch >= 0:
                     self._contenders.add(vote.sender)
                 self._reply_once(vote)
         return None
 
-    def tick(self, now_ms: int, awaited: Set[int] = frozenset()) -> None:
-        """Run the timers that are due at `now_ms`. A mere quorum decides only once the `awaited` voters were heard."""
-        if self._finalize_due_ms is not None and now_ms >= self._finalize_due_ms and awaited <= self._heard:
+    def tick(self, running_ms: int, awaited: Set[int] = frozenset()) -> None:
+        """Run the timers that are due. A mere quorum decides only once the `awaited` voters were heard."""
+        if self._finalize_due_ms is not None and running_ms >= self._finalize_due_ms and awaited <= self._heard:
             self._decide(self._vote, f"a quorum agrees in round {self.round}")
-        elif self._resend_due_ms is not None and now_ms >= self._resend_due_ms:
+        elif self._resend_due_ms is not None and running_ms >= self._resend_due_ms:
             self._send_vote(self._voters | self._non_voters)
             self._resend_ms = min(self._resend_ms * 2, self._settings.resend_max_ms)
-            self._resend_due_ms = now_ms + self._staggered(self._resend_ms)
+            self._resend_due_ms = running_ms + self._staggered(self._resend_ms)
             if self._is_late:
                 self._handle_overdue()
 
@@ -248,15 +248,15 @@ class FastLeaderElection:
 
     # --- this round -------------------------------------------------------------------------------
 
-    def _receive_from_voter(self, vote: Vote, now_ms: int) -> None:
+    def _receive_from_voter(self, vote: Vote, running_ms: int) -> None:
         """Process a vote from a voter, or from a server with a newer configuration."""
         if vote.state == LOOKING:
-            self._receive_looking(vote, now_ms)
+            self._receive_looking(vote, running_ms)
         else:
             # This includes observers, whose role may have changed in a reconfiguration that we have not seen.
-            self._receive_settled(vote, now_ms)
+            self._receive_settled(vote, running_ms)
 
-    def _receive_looking(self, vote: Vote, now_ms: int) -> None:
+    def _receive_looking(self, vote: Vote, running_ms: int) -> None:
         settled = self._settled.get(vote.sender)
         if settled is not None and settled.round != vote.round:
             # The sender is looking again. A vote of the same round would merely have arrived out of order.
@@ -271,16 +271,16 @@ class FastLeaderElection:
             self._vote_for(proposed if self._is_cut_off else max(self._choice, proposed))
         elif proposed < self._vote:
             self._reply_once(vote)
-        self._record_vote(vote.sender, proposed, now_ms)
+        self._record_vote(vote.sender, proposed, running_ms)
 
-    def _record_vote(self, sender: int, proposed: Candidate, now_ms: int) -> None:
+    def _record_vote(self, sender: int, proposed: Candidate, running_ms: int) -> None:
         """Record a voter's candidate in this round."""
         if proposed > self._vote:
             self._vote_for(proposed)
         self._votes[sender] = max(self._votes.get(sender, NOBODY), proposed)
-        self._count(now_ms)
+        self._count(running_ms)
 
-    def _count(self, now_ms: int) -> None:
+    def _count(self, running_ms: int) -> None:
         """End the round at once if all voters agree, or after `finalize_ms` if only a quorum does."""
         leader = self._vote.leader
         supporters = {s for s, proposed in self._votes.items() if proposed.leader == leader and proposed != NOBODY}
@@ -289,7 +289,7 @@ class FastLeaderElection:
         elif supporters >= self._voters - self._gone and not self._contenders:
             self._decide(self._vote, f"all voters agree in round {self.round}")
         elif self._finalize_due_ms is None:
-            self._finalize_due_ms = now_ms + self._settings.finalize_ms
+            self._finalize_due_ms = running_ms + self._settings.finalize_ms
 
     def _vote_for(self, candidate: Candidate) -> None:
         self._vote = candidate
@@ -318,17 +318,17 @@ class FastLeaderElection:
                 self._votes.clear()
                 self._vote_for(NOBODY)
 
-    def _resume_candidacy(self, now_ms: int) -> None:
+    def _resume_candidacy(self, running_ms: int) -> None:
         """Become a candidate again once a quorum is reachable."""
         if self._is_cut_off and self.state == LOOKING and self._quorums.has_quorum(self._heard):
             self._is_cut_off = False
             if self._choice > self._vote:
                 self._vote_for(self._choice)
-                self._count(now_ms)
+                self._count(running_ms)
 
     # --- servers with a leader --------------------------------------------------------------------
 
-    def _receive_settled(self, vote: Vote, now_ms: int) -> None:
+    def _receive_settled(self, vote: Vote, running_ms: int) -> None:
         if vote.sender in self._voters and self._is_unknown(vote.leader) and len(self._non_voters) < NON_VOTERS_MAX:
             # The leader is not in our configuration, so it does not know yet that this server is looking.
             self._non_voters.add(vote.leader)
@@ -338,7 +338,7 @@ class FastLeaderElection:
             self._settled[vote.sender] = vote
         self._consider_all()
         if self.state == LOOKING and vote.sender in self._voters and vote.round == self.round:
-            self._record_vote(vote.sender, self._candidate(vote), now_ms)
+            self._record_vote(vote.sender, self._candidate(vote), running_ms)
 
     def _consider_all(self) -> None:
         for leading in list(self._settled.values()):

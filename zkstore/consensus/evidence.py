@@ -32,8 +32,8 @@ class Evidence:
         "looking_ms", "paused_ms",
     )  # fmt: skip
 
-    def __init__(self, settings: PeerSettings, now_ms: int) -> None:
-        self.leader_heard_ms = self.led_ms = self._resumed_ms = now_ms
+    def __init__(self, settings: PeerSettings, running_ms: int) -> None:
+        self.leader_heard_ms = self.led_ms = self._resumed_ms = running_ms
         self.link_heard_ms: dict[int, int] = {}
         self.looking_ms: dict[int, int] = {}
         self.failed_leader: int | None = None
@@ -48,41 +48,41 @@ class Evidence:
         if heard_ms >= self._resumed_ms:
             self.paused_ms = 0
 
-    def on_paused(self, paused_ms: int, now_ms: int) -> None:
+    def on_paused(self, paused_ms: int, running_ms: int) -> None:
         """Record a pause that has just ended."""
         self.paused_ms += paused_ms
-        self._resumed_ms = now_ms
+        self._resumed_ms = running_ms
 
-    def on_link_lost(self, link: int, follower: int | None, now_ms: int) -> None:
+    def on_link_lost(self, link: int, follower: int | None, running_ms: int) -> None:
         """Record the end of a learner's link. Pass the server's id if it has a vote."""
         heard_ms = self.link_heard_ms.pop(link)
         if follower is not None:
-            self._lost[follower] = now_ms, now_ms - heard_ms
+            self._lost[follower] = running_ms, running_ms - heard_ms
 
-    def on_joined(self, server_id: int, now_ms: int) -> None:
+    def on_joined(self, server_id: int, running_ms: int) -> None:
         """Record a Join. A silent server that is back at once was alive, so its link was stuck."""
-        if server_id in self.lost_in_silence(now_ms):
-            self._stuck_ms[server_id] = now_ms
+        if server_id in self.lost_in_silence(running_ms):
+            self._stuck_ms[server_id] = running_ms
         self._lost.pop(server_id, None)
 
     def forget_links(self) -> None:
         """Forget the links of a leadership that has ended."""
         self.link_heard_ms, self._lost, self._stuck_ms = {}, {}, {}
 
-    def reconnecting(self, now_ms: int) -> set[int]:
+    def reconnecting(self, running_ms: int) -> set[int]:
         """Return the followers without a link that still count as alive, because they may be dialling again."""
         tick_ms, limit_ms = self._settings.tick_ms, self._settings.silence_ms
         lost = self._lost.items()
-        return {each for each, (at_ms, silent_ms) in lost if now_ms - at_ms < min(tick_ms, limit_ms - silent_ms)}
+        return {each for each, (at_ms, silent_ms) in lost if running_ms - at_ms < min(tick_ms, limit_ms - silent_ms)}
 
-    def lost_in_silence(self, now_ms: int) -> set[int]:
+    def lost_in_silence(self, running_ms: int) -> set[int]:
         """Return the followers whose silent links have just ended. Either side, or its kernel, may give up first."""
-        since_ms, long_ms = now_ms - self._settings.tick_ms, self._settings.sync_ms // 2
+        since_ms, long_ms = running_ms - self._settings.tick_ms, self._settings.sync_ms // 2
         return {each for each, (at_ms, silent_ms) in self._lost.items() if at_ms >= since_ms and silent_ms >= long_ms}
 
-    def stuck_links(self, now_ms: int) -> set[int]:
+    def stuck_links(self, running_ms: int) -> set[int]:
         """Return the servers whose links have got stuck lately. If they are many, the fault is likely to be here."""
-        since_ms = now_ms - _REMEMBERED_TIMEOUTS * self._settings.silence_ms
+        since_ms = running_ms - _REMEMBERED_TIMEOUTS * self._settings.silence_ms
         return {server_id for server_id, stuck_ms in self._stuck_ms.items() if stuck_ms > since_ms}
 
 

@@ -38,10 +38,10 @@ class ForkNotices:
     def tick(self, possible_peers: Set[int]) -> None:
         """Keep both sides' counts up to date. A server that waits, or has forced members, sends no other votes."""
         state, forked = self._state, self._state.forked
-        is_long = state.now_ms - state.leaderless_since_ms >= state.settings.init_ms
+        is_long = state.running_ms - state.leaderless_since_ms >= state.settings.init_ms
         if not state.is_established and (is_long or forked.must_wait):
             forked.has_leader = False
-        forked.expire(state.now_ms)
+        forked.expire(state.running_ms)
         state.count_own_writes()
         for server_id, peer in forked.by_id.items():
             if peer.lineage and peer.fork.kind is not ForkKind.FOREIGN and self._tell(server_id) and state.leader:
@@ -65,16 +65,16 @@ class ForkNotices:
             return state.leader is not None
         can_elect = state.is_enrolled and state.has_quorum({state.server_id, *others}) and not state.forked.must_wait
         wait_ms = state.settings.init_ms if can_elect else state.settings.tick_ms
-        return state.now_ms - state.leaderless_since_ms >= wait_ms
+        return state.running_ms - state.leaderless_since_ms >= wait_ms
 
     def _tell(self, server_id: int) -> bool:
         """Send a forked server a vote for its lineage, if there is news or a repeat is due. Return whether it was."""
         state, peer = self._state, self._state.forked.by_id.get(server_id)
         news = state.forked.must_wait, peer and (peer.theirs is None, peer.lineage and peer.lineage.writes is None)
         told_ms, told_news = self._told.get(server_id, (0, None))
-        if news == told_news and state.now_ms - told_ms < min(state.settings.ping_ms, REPEAT_MS_MAX):
+        if news == told_news and state.running_ms - told_ms < min(state.settings.ping_ms, REPEAT_MS_MAX):
             return False
-        self._told[server_id] = state.now_ms, news
+        self._told[server_id] = state.running_ms, news
         if state.is_looking and not state.is_electing:
             self._election.abstain(server_id)
         else:

@@ -175,7 +175,7 @@ class ForkedPeers:
         return not self.follows and peer.makes_us_wait(has_leader=self.has_leader)
 
     def compare(
-        self, server_id: int, own: Lineage, other: Lineage, now_ms: int, *, leads: bool, is_foreign: bool = False
+        self, server_id: int, own: Lineage, other: Lineage, running_ms: int, *, leads: bool, is_foreign: bool = False
     ) -> None:
         """Record what a peer's lineage shows, and call `count` next. `leads` means that it claims to be the leader."""
         fork, known = Fork(ForkKind.FOREIGN) if is_foreign else find(own, other), self.by_id.get(server_id)
@@ -191,7 +191,7 @@ class ForkedPeers:
             has_advanced = leads and other.committed_zxid > known.lineage.committed_zxid
             theirs = theirs or known.theirs
             is_committing = (has_advanced or known.is_committing) and not other.is_waiting
-        self.by_id[server_id] = ForkedPeer(fork, other, now_ms, shared_zxid, None, theirs, is_committing)
+        self.by_id[server_id] = ForkedPeer(fork, other, running_ms, shared_zxid, None, theirs, is_committing)
 
     def count(self, log: SegmentChain, own: Lineage, end_zxid: int) -> None:
         """Go on counting the writes that each forked peer lacks."""
@@ -218,12 +218,12 @@ class ForkedPeers:
         has_given_way = any(each.ours and each.theirs and self.waits_for(each) for each in self.by_id.values())
         return own._replace(is_waiting=has_given_way, source=self.source, writes=peer.ours)
 
-    def add_diverged(self, server_id: int, now_ms: int) -> None:
+    def add_diverged(self, server_id: int, running_ms: int) -> None:
         """Record a leader that would discard committed txns, although no lineage has shown a fork."""
-        self.by_id[server_id] = ForkedPeer(Fork(ForkKind.DIVERGED), None, now_ms)
+        self.by_id[server_id] = ForkedPeer(Fork(ForkKind.DIVERGED), None, running_ms)
 
-    def expire(self, now_ms: int) -> None:
+    def expire(self, running_ms: int) -> None:
         """Forget the peers that have been silent. They may have been cured."""
         for server_id, peer in list(self.by_id.items()):
-            if now_ms - peer.heard_ms >= MEMORY_MS and not (peer.theirs and self.waits_for(peer)):
+            if running_ms - peer.heard_ms >= MEMORY_MS and not (peer.theirs and self.waits_for(peer)):
                 del self.by_id[server_id]

@@ -73,7 +73,7 @@ class Peer:
         self._waiting: dict[int, tuple[int, Join | None]] = {}
         self._possible_peers: Set[int] = frozenset()
         self._failures = 0
-        self._retry_at_ms = self._started_ms = state.now_ms
+        self._retry_at_ms = self._started_ms = state.running_ms
         self._first_choice: int | None = None
         self._last_leader: int | None = None
         self._gone: frozenset[int] = frozenset()
@@ -97,10 +97,10 @@ class Peer:
         """The latest time at which `tick` must be called, or None if no timer is running."""
         state, role = self.state, self.state.leader or self.state.learner
         is_settled = state.is_established and state.is_disk_idle and state.committed_zxid >= state.end[0]
-        is_led = state.settings.is_standalone or state.now_ms - state.evidence.led_ms < state.settings.suspicion_ms
+        is_led = state.settings.is_standalone or state.running_ms - state.evidence.led_ms < state.settings.suspicion_ms
         retries = role is None and not (state.is_electing or state.forked.must_wait or self._is_out)
         dues = (
-            None if is_settled and is_led else state.now_ms + state.settings.poll_ms,
+            None if is_settled and is_led else state.running_ms + state.settings.poll_ms,
             self._election.next_due_ms if state.is_electing else None,
             self._retry_at_ms if retries else None,
             role.next_due_ms if role is not None else None,
@@ -111,14 +111,14 @@ class Peer:
     @property
     def _is_out(self) -> bool:
         """Whether this server will certainly not lead soon."""
-        return self.state.is_disk_hung or self._abstention.lasts(self.state.now_ms)
+        return self.state.is_disk_hung or self._abstention.lasts(self.state.running_ms)
 
     # --- facts that only the owner knows ------------------------------------------------------------
 
     @compiled
-    def set_time(self, now_ms: int) -> None:
+    def set_time(self, running_ms: int) -> None:
         """Set the running clock. Call this before each event."""
-        self.state.now_ms = now_ms
+        self.state.running_ms = running_ms
 
     def set_tree_size(self, znode_count: int, *, is_memory_tight: bool) -> None:
         """Record the size of the tree, and whether the server is at its memory limit."""
@@ -161,7 +161,7 @@ class Peer:
         """Validate the state read from disk, and start looking for a leader."""
         state = self.state
         self._is_started = True
-        self._started_ms = state.leaderless_since_ms = state.now_ms
+        self._started_ms = state.leaderless_since_ms = state.running_ms
         if state.adopted_epoch > state.promised_epoch:
             state.stop(
                 "I2", state.end[0], f"epoch {state.adopted_epoch} is adopted, but only {state.promised_epoch} promised"
@@ -188,10 +188,10 @@ class Peer:
         elif state.learner is not None:
             state.learner.tick()
         elif state.is_electing:
-            self._election.tick(state.now_ms, self._awaited_voters())
+            self._election.tick(state.running_ms, self._awaited_voters())
         self._suspicion.check(state.leader or state.learner, self._new_leader)
         for link, (since_ms, _) in list(self._waiting.items()):
-            if state.now_ms - since_ms >= state.settings.init_ms or self._is_out:
+            if state.running_ms - since_ms >= state.settings.init_ms or self._is_out:
                 del self._waiting[link]
                 state.close_link(link, f"server {state.server_id} has no leader yet")
         self._advance()
@@ -201,13 +201,13 @@ class Peer:
         if (role := self.state.leader or self.state.learner) is not None:
             self._suspicion.note_contact(role)
         if self.state.leader is not None:
-            self.state.leader.heartbeats.due_ms = self.state.now_ms
-        self.state.evidence.on_paused(paused_ms, self.state.now_ms)
+            self.state.leader.heartbeats.due_ms = self.state.running_ms
+        self.state.evidence.on_paused(paused_ms, self.state.running_ms)
 
     def on_foreign_lineage(self, server_id: int, other: Lineage) -> None:
         """Take the lineage from such a handshake. It decides nothing, but shows what each side holds alone."""
         state, own = self.state, self.state.lineage_for_foreign(server_id)
-        state.forked.compare(server_id, own, other, state.now_ms, leads=False, is_foreign=True)
+        state.forked.compare(server_id, own, other, state.running_ms, leads=False, is_foreign=True)
         state.count_own_writes()
 
     def on_vote(self, vote: Vote) -> None:
@@ -235,7 +235,7 @@ class Peer:
         if is_in_doubt or (state.is_looking and not state.is_electing):
             self._advance()
             return  # The server does not reply, because its last vote is out of date.
-        wrong = self._election.receive_vote(vote, state.now_ms)
+        wrong = self._election.receive_vote(vote, state.running_ms)
         if wrong is not None:
             state.log(wrong)
         if not state.is_looking:
@@ -261,7 +261,7 @@ class Peer:
             self._refuse_learner(link)
         elif len(self._waiting) < limits.WAITING_LINKS_MAX:
             # The learner may have finished its election first. Keep the link until we know whether we lead.
-            self._waiting[link] = (state.now_ms, None)
+            self._waiting[link] = (state.running_ms, None)
         else:
             state.close_link(link, f"{limits.WAITING_LINKS_MAX} learners are already waiting")
         self._advance()
@@ -487,14 +487,14 @@ class Peer:
                 self._end_role(state.leaving)
             elif state.forked.must_wait:
                 break
-            elif state.is_looking and self._abstention.lasts(state.now_ms):
-                if self._abstention.should_announce(state.now_ms):
+            elif state.is_looking and self._abstention.lasts(state.running_ms):
+                if self._abstention.should_announce(state.running_ms):
                     for member in sorted((state.config.by_id.keys() | state.voters) - {state.server_id}):
                         self._election.abstain(member, self._election.round + 1)
                 break
             elif state.is_looking and not state.is_electing:
                 is_ready = state.is_disk_ok and state.is_disk_idle and not state.is_retired
-                if is_ready and state.now_ms >= self._retry_at_ms:
+                if is_ready and state.running_ms >= self._retry_at_ms:
                     self._elect()
                 elif self._new_leader is not None and self._can_join_ahead_of_disk():
                     self._election.follow(self._new_leader)
@@ -536,7 +536,7 @@ class Peer:
             return  # Old txns may name members that are gone, but the leader that sends them is reachable.
         if wanted is None or not state.config.version or state.has_quorum(set(wanted.by_id)):
             return
-        is_early = state.now_ms - state.leaderless_since_ms < state.settings.init_ms
+        is_early = state.running_ms - state.leaderless_since_ms < state.settings.init_ms
         if is_early or state.established_peers & (state.voters - wanted.by_id.keys()):
             return
         state.force_members(wanted)
@@ -575,7 +575,7 @@ class Peer:
             understates = is_weak and self._first_choice is None and not self._failures
             zxid = max(0, state.durable[0] - 1) if understates else state.durable[0]
             self._election.start(
-                state.now_ms,
+                state.running_ms,
                 state.adopted_epoch,
                 zxid,
                 may_stand=not state.waits_to_join,
@@ -625,7 +625,7 @@ class Peer:
         state.leaving = None
         has_failed = state.leader is not None and state.leader.has_failed
         if state.is_established:
-            state.leaderless_since_ms = state.now_ms
+            state.leaderless_since_ms = state.running_ms
         self._first_choice, state.first_choice = state.first_choice, None
         self._gone = frozenset({state.learner.leader} if state.learner and Verdict.GONE in state.verdict else ())
         if state.leader is not None:
@@ -643,9 +643,9 @@ class Peer:
             pause_ms = RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
             # Empty servers would elect one of themselves again and again, while the only one with data pauses.
             is_needed = state.given_up_zxid >= 0 and not state.config.version
-            self._retry_at_ms = state.now_ms + min(pause_ms, RETRY_MS if is_needed else state.settings.tick_ms)
+            self._retry_at_ms = state.running_ms + min(pause_ms, RETRY_MS if is_needed else state.settings.tick_ms)
         if has_failed:
-            self._abstention.begin(state.now_ms)
+            self._abstention.begin(state.running_ms)
             self._failures, state.evidence.failed_leader = 0, state.server_id
         state.leader = state.learner = None
         state.is_established = state.is_electing = state.forked.follows = False
@@ -656,15 +656,15 @@ class Peer:
         state, announced_ms = self.state, self._announced_ms
         if state.is_established and state.leaving is None:
             absent = state.config.by_id.keys() - {each.server_id for each in leader.handlers() if each.is_up_to_date}
-            since_ms = state.now_ms - state.settings.tick_ms
+            since_ms = state.running_ms - state.settings.tick_ms
             due = {each for each in absent if announced_ms.get(each, since_ms) <= since_ms}
-            announced_ms.update(dict.fromkeys(due, state.now_ms))
+            announced_ms.update(dict.fromkeys(due, state.running_ms))
             self._election.repeat_vote(due)
 
     def _awaited_voters(self) -> Set[int]:
         """Return the voters to wait for in the first tick. One of them may have gone on without this server."""
         state = self.state
-        if not state.config.version or state.now_ms - self._started_ms >= state.settings.tick_ms:
+        if not state.config.version or state.running_ms - self._started_ms >= state.settings.tick_ms:
             return frozenset()
         return (state.voters & self._possible_peers) - state.forked.by_id.keys()
 

@@ -91,19 +91,19 @@ class CatchUpMeter:
             self.received.segments += 1
             self.received.txns += units
 
-    def set_left(self, units: int, now_ms: int) -> None:
+    def set_left(self, units: int, running_ms: int) -> None:
         """Record what is still to come."""
         self._left_units = units
         if self._first is None or units > self._first[1]:
-            self._first = now_ms, units
+            self._first = running_ms, units
 
-    def read(self, now_ms: int) -> CatchUp:
+    def read(self, running_ms: int) -> CatchUp:
         """Return the estimate."""
         if self._first is None or not self._done_units:
             return CatchUp(self._done_bytes, None, None, self._is_snapshot)
         (first_ms, first_units), left = self._first, self._left_units
         total_bytes = self._done_bytes + left * self._done_bytes // self._done_units
-        left_ms = left * (now_ms - first_ms) // (first_units - left) if left < first_units else None
+        left_ms = left * (running_ms - first_ms) // (first_units - left) if left < first_units else None
         return CatchUp(self._done_bytes, total_bytes, left_ms if left else 0, self._is_snapshot)
 
 
@@ -119,22 +119,22 @@ class Abstention:
         self._until_ms: int | None = None
         self._announce_ms = 0
 
-    def begin(self, now_ms: int) -> None:
+    def begin(self, running_ms: int) -> None:
         """Abstain from now on."""
         self._duration_ms = min(2 * self._duration_ms, self._settings.silence_ms)
-        self._until_ms, self._announce_ms = now_ms + self._duration_ms, now_ms
+        self._until_ms, self._announce_ms = running_ms + self._duration_ms, running_ms
 
     def end(self) -> None:
         """Stop abstaining, because there is a leader."""
         self._until_ms, self._duration_ms = None, self._settings.tick_ms
 
-    def lasts(self, now_ms: int) -> bool:
+    def lasts(self, running_ms: int) -> bool:
         """Return whether the server abstains now."""
-        return self._until_ms is not None and now_ms < self._until_ms
+        return self._until_ms is not None and running_ms < self._until_ms
 
-    def should_announce(self, now_ms: int) -> bool:
+    def should_announce(self, running_ms: int) -> bool:
         """Return whether to tell the other servers now. Those that have a leader reply with its name."""
-        if not self.lasts(now_ms) or now_ms < self._announce_ms:
+        if not self.lasts(running_ms) or running_ms < self._announce_ms:
             return False
-        self._announce_ms = now_ms + self._settings.ping_ms
+        self._announce_ms = running_ms + self._settings.ping_ms
         return True

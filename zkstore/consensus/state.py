@@ -61,14 +61,14 @@ class PeerState(Core):
     """
 
     def __init__(
-        self, settings: PeerSettings, config: Membership, durable: DurableState, history: SegmentChain, now_ms: int
+        self, settings: PeerSettings, config: Membership, durable: DurableState, history: SegmentChain, running_ms: int
     ) -> None:
-        super().__init__(settings, config, durable, history, now_ms)
+        super().__init__(settings, config, durable, history, running_ms)
         self.leader: Leader | None = None
         self.learner: Learner | None = None
         self.is_electing = self.is_established = self.is_left_behind = self.is_retired = False
         self.is_disk_ok = True
-        self.leaderless_since_ms = now_ms
+        self.leaderless_since_ms = running_ms
 
     @property
     def role(self) -> int:
@@ -115,7 +115,7 @@ class PeerState(Core):
     @property
     def leaderless_ms(self) -> int:
         """How long this server has not heard from a leader, or as the leader from a quorum, as of the last tick."""
-        return self.now_ms - self.evidence.led_ms
+        return self.running_ms - self.evidence.led_ms
 
     @property
     def is_lagging(self) -> bool:
@@ -126,7 +126,7 @@ class PeerState(Core):
         """Return the lack of progress that keeps this server from doing its part, if any."""
         if self.is_disk_hung:
             return Stall(StallKind.DISK, self.disk_wait_ms)
-        return None if self.last_stall is None else Stall(self.last_stall[0], self.now_ms - self.last_stall[1])
+        return None if self.last_stall is None else Stall(self.last_stall[0], self.running_ms - self.last_stall[1])
 
     def caught_up(self) -> Received | None:
         """Return what this server has needed to catch up, if it is a learner."""
@@ -134,7 +134,7 @@ class PeerState(Core):
 
     def catch_up(self) -> CatchUp | None:
         """Return how far this server has got, if it is catching up with a leader."""
-        return self.learner.meter.read(self.now_ms) if self.learner and self.is_catching_up else None
+        return self.learner.meter.read(self.running_ms) if self.learner and self.is_catching_up else None
 
     # --- as the leader ----------------------------------------------------------------------------
 
@@ -169,12 +169,12 @@ class PeerState(Core):
                 self.is_voter(handle.server_id),
                 handle.is_up_to_date,
                 handle.acked_zxid,
-                self.now_ms - self.evidence.link_heard_ms[handle.link],
+                self.running_ms - self.evidence.link_heard_ms[handle.link],
                 handle.is_enrolled,
                 handle.join.local_members_crc if handle.join is not None else 0,
                 handle.acks_ms,
-                handle.latency_ms(self.now_ms),
-                self.now_ms - handle.pings_ms[0][1] if handle.pings_ms else 0,
+                handle.latency_ms(self.running_ms),
+                self.running_ms - handle.pings_ms[0][1] if handle.pings_ms else 0,
             )
             for handle in self.leader.handlers()
         ]

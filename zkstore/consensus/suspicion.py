@@ -21,16 +21,16 @@ class Suspicion:
     """One server's view of whether its leader still works."""
 
     def __init__(self, core: Core, election: FastLeaderElection) -> None:
-        self._announce_ms = core.now_ms
+        self._announce_ms = core.running_ms
         self._core = core
         self._election = election
         self._patience_ms = core.settings.suspicion_ms
-        self._chain_until_ms = core.now_ms  # A leader that falls silent before this continues a chain.
+        self._chain_until_ms = core.running_ms  # A leader that falls silent before this continues a chain.
 
     def on_vote(self, vote: Vote) -> None:
         """Record whether the sender has a leader."""
         if vote.state == LOOKING and self._core.is_voter(vote.sender):
-            self._core.evidence.looking_ms[vote.sender] = self._core.now_ms
+            self._core.evidence.looking_ms[vote.sender] = self._core.running_ms
         else:
             self._core.evidence.looking_ms.pop(vote.sender, None)
 
@@ -42,7 +42,7 @@ class Suspicion:
     def suspects(self, learner: Learner | None) -> bool:
         """Return whether this server has heard nothing from its leader for too long."""
         begin_ms = self._begin_ms(learner)
-        return begin_ms is not None and self._core.now_ms >= begin_ms
+        return begin_ms is not None and self._core.running_ms >= begin_ms
 
     def _begin_ms(self, learner: Learner | None) -> int | None:
         core = self._core
@@ -69,7 +69,7 @@ class Suspicion:
         if isinstance(role, Learner):
             is_silent = self.suspects(role)
         else:
-            is_silent = heard_ms is None or core.now_ms - heard_ms >= core.settings.suspicion_ms
+            is_silent = heard_ms is None or core.running_ms - heard_ms >= core.settings.suspicion_ms
         if not is_silent or not core.keeps_connections or core.leaving is not None:
             return
         if newest is not None and newest.adopted_epoch > role.epoch > 0:
@@ -79,15 +79,15 @@ class Suspicion:
 
     def _ask_voters(self, learner: Learner) -> None:
         core, settings = self._core, self._core.settings
-        since_ms, heard_ms = core.now_ms - settings.suspicion_ms // 2, core.evidence.leader_heard_ms
+        since_ms, heard_ms = core.running_ms - settings.suspicion_ms // 2, core.evidence.leader_heard_ms
         looking = {each for each, at_ms in core.evidence.looking_ms.items() if at_ms >= since_ms}
         if core.has_quorum({core.server_id, *looking}):
             is_chain = heard_ms < self._chain_until_ms
             self._patience_ms = min(2 * self._patience_ms, settings.silence_ms) if is_chain else settings.suspicion_ms
-            self._chain_until_ms = core.now_ms + self._patience_ms
-            core.leave(Reason.LEADER_SUSPECTED, learner.leader, core.now_ms - heard_ms)
-        elif core.now_ms < self._announce_ms:
+            self._chain_until_ms = core.running_ms + self._patience_ms
+            core.leave(Reason.LEADER_SUSPECTED, learner.leader, core.running_ms - heard_ms)
+        elif core.running_ms < self._announce_ms:
             return
-        self._announce_ms = core.now_ms + settings.election.resend_min_ms
+        self._announce_ms = core.running_ms + settings.election.resend_min_ms
         for voter in sorted(core.voters - {core.server_id, learner.leader}):
             self._election.abstain(voter)

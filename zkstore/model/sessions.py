@@ -5,7 +5,7 @@ A session expires after it has been silent for its timeout, rounded up to the ne
 request touches its session, which only records the time. The session moves to a new bucket when its old one is due, so
 a busy session costs one move per timeout instead of one per request.
 
-The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied. `now_ms`
+The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied. `running_ms`
 comes from the running clock, so that no client is blamed for a pause of the server.
 """
 
@@ -84,7 +84,7 @@ def negotiate(requested_ms: int, min_ms: int, max_ms: int) -> int:
     return max(min_ms, min(requested_ms, max_ms))
 
 
-def first_session_id(server_id: int, now_ms: int) -> int:
+def first_session_id(server_id: int, time_ms: int) -> int:
     """Return the first session id that a server issues after it starts. Later ids count up from it.
 
     From the top, the id has the low 8 bits of the server id, the low 40 bits of the clock, and 16 more bits. Those
@@ -92,7 +92,7 @@ def first_session_id(server_id: int, now_ms: int) -> int:
     signed, as on the wire, so it is negative if the top byte is 128 or more. It is never 0 or the container marker.
     """
     apart = (server_id >> 8) * _SPREAD & 0xFFFF
-    bits = (server_id & 0xFF) << 56 | (now_ms & 0xFF_FFFF_FFFF) << 16 | apart
+    bits = (server_id & 0xFF) << 56 | (time_ms & 0xFF_FFFF_FFFF) << 16 | apart
     session_id = signed64(bits)
     return session_id + 1 if session_id in (0, _CONTAINER_OWNER) else session_id
 
@@ -131,14 +131,14 @@ class SessionTracker:
         return session_id in self._sessions
 
     @compiled
-    def add(self, session_id: int, timeout_ms: int, now_ms: int) -> None:
+    def add(self, session_id: int, timeout_ms: int, running_ms: int) -> None:
         """Start tracking a session that was just active. A session that is already tracked starts over."""
         self.remove(session_id)
-        session = self._sessions[session_id] = TrackedSession(timeout_ms, now_ms)
+        session = self._sessions[session_id] = TrackedSession(timeout_ms, running_ms)
         self._put(session_id, session)
 
     @compiled
-    def touch(self, session_id: int, now_ms: i64, timeout_ms: int | None = None) -> bool:
+    def touch(self, session_id: int, running_ms: i64, timeout_ms: int | None = None) -> bool:
         """Record activity on a session. Return False if the session is not tracked.
 
         Pass `timeout_ms` if a reconnect has negotiated a new timeout.
@@ -146,7 +146,7 @@ class SessionTracker:
         session: TrackedSession | None = self._sessions.get(session_id)
         if session is None:
             return False
-        session.touched_ms = now_ms
+        session.touched_ms = running_ms
         if timeout_ms is not None and timeout_ms != session.timeout_ms:
             session.timeout_ms = timeout_ms
             # A shorter timeout may expire before the current bucket is due.
@@ -162,27 +162,27 @@ class SessionTracker:
             del self._buckets[session.bucket_ms][session_id]
 
     @compiled
-    def expired(self, now_ms: int, at_most: int, wait_ms: Callable[[int], int] | None = None) -> list[int]:
+    def expired(self, running_ms: int, at_most: int, wait_ms: Callable[[int], int] | None = None) -> list[int]:
         """Remove up to `at_most` expired sessions, and return their ids.
 
         `wait_ms` is asked about each that has timed out. It returns 0 to agree, or else when to ask it again.
 
         Each call examines a bounded number of sessions, so it may return nothing although more are due. Call it again
-        in each turn until `next_due_ms` is after `now_ms`.
+        in each turn until `next_due_ms` is after `running_ms`.
         """
         expired: list[int] = []
         checks = at_most * CHECKS_PER_EXPIRY
-        while self._bucket_times and self._bucket_times[0] <= now_ms:
+        while self._bucket_times and self._bucket_times[0] <= running_ms:
             bucket = self._buckets[self._bucket_times[0]]
             while bucket and checks and len(expired) < at_most:
                 checks -= 1
                 session_id, session = bucket.popitem()
-                left_ms = 1 if self._deadline_ms(session) > now_ms else wait_ms(session_id) if wait_ms else 0
+                left_ms = 1 if self._deadline_ms(session) > running_ms else wait_ms(session_id) if wait_ms else 0
                 if not left_ms:
                     del self._sessions[session_id]
                     expired.append(session_id)
                 else:
-                    self._put(session_id, session, ((now_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
+                    self._put(session_id, session, ((running_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
             if bucket:
                 break
             del self._buckets[heapq.heappop(self._bucket_times)]

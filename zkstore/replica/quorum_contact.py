@@ -35,7 +35,7 @@ class QuorumContact:
         self._replica = replica
         self._leases = Leases(replica, replica.expiry)  # Peers get its answers even while it is not in use.
         self._voters = self.state.voters
-        self._progress_ms = self.state.now_ms  # when an election has last advanced, or the way to a quorum was open
+        self._progress_ms = self.state.running_ms  # when an election has last advanced, or the way to a quorum was open
         self._cut_off_ms = 3 * self.state.settings.suspicion_ms // 2  # It takes less to replace a silent leader.
         self._followed_epoch = 0
 
@@ -60,7 +60,7 @@ class QuorumContact:
         """End the replica's role. Its clients wait for the next one, unless this server is the one that fails."""
         state, replica = self.state, self._replica
         self.refresh()
-        self._progress_ms = state.now_ms
+        self._progress_ms = state.running_ms
         was_silent = state.settings.suspicion_ms <= state.leaderless_ms < state.settings.sync_ms
         if was_silent and isinstance(replica.role, LearnerRole):
             # Clients may hang at the silent leader. ZooKeeper restarts their timeouts only after syncLimit.
@@ -73,7 +73,7 @@ class QuorumContact:
     def on_follow(self, epoch: int) -> None:
         """Prepare to follow."""
         self.refresh()
-        self._followed_epoch, self._progress_ms = epoch, self.state.now_ms
+        self._followed_epoch, self._progress_ms = epoch, self.state.running_ms
 
     def on_paused(self) -> None:
         """Answer no client that may have left or expired in a pause of this process. Call this before any read."""
@@ -120,8 +120,8 @@ class QuorumContact:
 
         ZooKeeper's clients leave by themselves, from a third of their timeout on, because their pings wait in line.
         """
-        state, now_ms = self.state, self.state.now_ms
-        stuck_ms = state.leaderless_ms if state.role == LEADING else now_ms - self._progress_ms
+        state, running_ms = self.state, self.state.running_ms
+        stuck_ms = state.leaderless_ms if state.role == LEADING else running_ms - self._progress_ms
         if state.role != LEADING and stuck_ms >= state.settings.ping_ms:
             self.send_on_links(Touch(TOUCH, 0, 0, ()))  # It follows the writes, and its reply waits for no disk.
         if stuck_ms < self._cut_off_ms:
@@ -133,12 +133,12 @@ class QuorumContact:
                     connection.end("its request has not reached the leader or a quorum from this server")
 
     def _check_failover(self, waited_ms: int) -> None:
-        state, now_ms = self.state, self.state.now_ms
+        state, running_ms = self.state, self.state.running_ms
         # In these cases the other servers are serving.
         is_behind = state.is_left_behind or (state.is_catching_up and state.epoch == self._followed_epoch)
         if (state.leader_id is not None or state.disk_queue_length) and not is_behind:
-            self._progress_ms = now_ms
-        is_stuck = now_ms - self._progress_ms >= state.settings.suspicion_ms
+            self._progress_ms = running_ms
+        is_stuck = running_ms - self._progress_ms >= state.settings.suspicion_ms
         limit_ms = state.settings.sync_ms + _WRITES_PER_ELECTION * state.disk_latency_ms
         if is_stuck or waited_ms >= limit_ms or not state.expects_leader:
             self._replica.end_failover(f"this server has had no leader for {waited_ms} ms")
@@ -175,7 +175,7 @@ class QuorumContact:
         """Handle a report that was repeated on a link, or its reply."""
         state, leases = self.state, self._leases
         if isinstance(message, Touched):
-            self._progress_ms = state.now_ms
+            self._progress_ms = state.running_ms
             leases.on_touched(self, server_id, message, is_of_quorum=server_id == state.leader_id)
         elif state.role == LEADING:
             leases.pass_on(self, message, partial(self._peer.relay, link))

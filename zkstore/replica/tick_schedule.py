@@ -66,7 +66,7 @@ class TickSchedule:
     def _due_after(self, delay_ms: int) -> int:
         peer = self._member.peer
         if (peer_ms := peer.next_due_ms) is not None:
-            delay_ms = min(delay_ms, max(peer_ms - peer.state.now_ms, _DELAY_MS_MIN))
+            delay_ms = min(delay_ms, max(peer_ms - peer.state.running_ms, _DELAY_MS_MIN))
         return self._replica.now_ms + delay_ms
 
     def _signs_of_work(self) -> tuple[int, ...]:

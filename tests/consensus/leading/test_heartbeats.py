@@ -59,9 +59,9 @@ def test_a_confirmation_does_not_wait_for_the_round_trip_of_another() -> None:
     heartbeats = script.role.heartbeats
     assert [heartbeats.confirm() for _ in range(3)] == [1, 2, 3]
     assert heartbeats.has_unsent_check
-    script.core.now_ms += 1
+    script.core.running_ms += 1
     heartbeats.send_check()
-    script.core.now_ms += 1
+    script.core.running_ms += 1
     heartbeats.confirm()
     assert script.sent(20) == [m.Ping(m.PING, probe, 0) for probe in (2, 3, 4)]
     script.receive(2, m.Pong(m.PONG, 3, 0, ()))

@@ -35,7 +35,7 @@ def test_a_leader_that_is_not_there_yet_is_dialled_again_and_given_up_after_a_ti
 
 def test_a_connection_attempt_reports_its_next_deadline() -> None:
     script = LearnerScript().begin()
-    began_ms = script.core.now_ms
+    began_ms = script.core.running_ms
     assert script.role.next_due_ms == began_ms + script.core.settings.tick_ms
     script.role.on_link_broken(LINK)
     again_ms = script.role.next_due_ms

@@ -202,7 +202,7 @@ class ModelServer:
 
     def give_up(self, event: ServerEvent) -> None:
         """Let all timeouts expire without a message from any peer."""
-        self._peer.state.now_ms += _LONG_MS
+        self._peer.state.running_ms += _LONG_MS
         self._peer.tick()
         # Drop the last heartbeat, which would only be lost with the link.
         self._peer.state.effects = [
@@ -265,7 +265,7 @@ class ModelServer:
         return [other for other in range(1, SIZE_MAX + 1) if other != self.server_id]
 
     def _begin_to_look(self) -> None:
-        self._peer.state.now_ms += _PAUSE_MS
+        self._peer.state.running_ms += _PAUSE_MS
         self._peer._abstention.end()
         self._peer.tick()
         self._take()

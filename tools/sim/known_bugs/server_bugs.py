@@ -83,9 +83,9 @@ def counts_by_old_members(patches: Patches) -> None:
     """
     disable_election_fallback(patches)
 
-    def heard(self: FastLeaderElection, vote: Vote, now_ms: int) -> str | None:
+    def heard(self: FastLeaderElection, vote: Vote, running_ms: int) -> str | None:
         """Ignore that a vote has a newer configuration."""
-        wrong: str | None = original(self, vote._replace(config_version=0), now_ms)
+        wrong: str | None = original(self, vote._replace(config_version=0), running_ms)
         return wrong
 
     original = patches.set(FastLeaderElection, "receive_vote", heard)

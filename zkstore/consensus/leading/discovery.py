@@ -52,7 +52,7 @@ class Discovery:
         self.phase = GATHERING
         self.epoch = 0
         self.kind: str | None = None
-        self._since_ms = core.now_ms
+        self._since_ms = core.running_ms
         self._core = core
         self._handles = handles
         self._ensemble_id = b""
@@ -102,7 +102,7 @@ class Discovery:
 
     def note_step(self) -> None:
         """Restart the timer. On slow disks, the steps together take longer than any one limit."""
-        self._since_ms = self._core.now_ms
+        self._since_ms = self._core.running_ms
 
     def tick(self) -> None:
         """Check whether a founding quorum has waited long enough, and give up if a step takes `init_ms`.
@@ -111,7 +111,7 @@ class Discovery:
         """
         core, settings = self._core, self._core.settings
         limit_ms = settings.init_ms if self.had_participants else settings.dial_ms_max
-        if core.now_ms - self._since_ms < limit_ms:
+        if core.running_ms - self._since_ms < limit_ms:
             self.gather()
             return
         obstacle = self._obstacle() and f"; {self._obstacle()}"
@@ -129,7 +129,7 @@ class Discovery:
         known = set(enrolments.values())
         if core.voters <= enrolments.keys() and LOST not in known:
             return EVERYBODY
-        has_waited = core.now_ms - self._since_ms >= core.settings.founding_ms
+        has_waited = core.running_ms - self._since_ms >= core.settings.founding_ms
         if known == {FRESH} and has_waited and not core.established_peers and core.has_quorum(set(enrolments)):
             return FOUNDING
         return None

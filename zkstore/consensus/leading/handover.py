@@ -54,12 +54,12 @@ class Handover:
     def _start(self, successors: Set[int] | None, timeout_ms: int) -> None:
         self.is_in_progress = True
         self._offered_to = successors
-        self._until_ms = self._core.now_ms + timeout_ms
+        self._until_ms = self._core.running_ms + timeout_ms
         self.advance()
 
     def tick(self) -> None:
         """Step down if a successor is ready, and check the timeout."""
-        if self._core.now_ms < self._until_ms:
+        if self._core.running_ms < self._until_ms:
             self.advance()
         elif self._offered_to is None:
             self._core.leave(Reason.NO_SUCCESSOR)
@@ -113,14 +113,14 @@ class DiskMonitor:
         self._broadcast = broadcast
         self._handles = handles
         self._handover = handover
-        self._checked_ms = core.now_ms
+        self._checked_ms = core.running_ms
         self._slow_ms = 0  # how long the disk has been busy since it was last seen to keep up
         self._patience_ms = core.settings.sync_ms // 2 * (_SUCCESSOR_FACTOR if is_successor else 1)
 
     def tick(self) -> None:
         """Compare the disk with the followers, and start a handover if it is due."""
         core, latency_ms = self._core, self._core.disk_latency_ms
-        passed_ms, self._checked_ms = core.now_ms - self._checked_ms, core.now_ms
+        passed_ms, self._checked_ms = core.running_ms - self._checked_ms, core.running_ms
         followers = follower_latencies_ms(core, self._handles) if latency_ms >= SLOW_DISK_MS else {}
         faster = {each for each in followers if followers[each] * _SLOWER_FACTOR <= latency_ms}
         if not core.has_quorum(faster):
@@ -143,7 +143,7 @@ class DiskMonitor:
 def follower_latencies_ms(core: Core, handles: dict[int, LearnerHandler]) -> dict[int, int]:
     """Return the acknowledgement latency of each follower that is in sync and has a vote."""
     return {
-        handle.server_id: handle.latency_ms(core.now_ms)
+        handle.server_id: handle.latency_ms(core.running_ms)
         for handle in handles.values()
         if handle.is_up_to_date and handle.has_vote and handle.server_id in core.config.voters
     }

@@ -34,7 +34,7 @@ class Heartbeats:
     )  # fmt: skip
 
     def __init__(self, core: Core, handles: Mapping[int, LearnerHandler]) -> None:
-        self.due_ms = self._pinged_ms = core.now_ms
+        self.due_ms = self._pinged_ms = core.running_ms
         self.has_unsent_check = False
         self._core = core
         self._handles = handles
@@ -47,9 +47,9 @@ class Heartbeats:
     def ping(self) -> None:
         """Send a Ping with the commit point to every learner that has joined."""
         core = self._core
-        self.due_ms = core.now_ms + core.settings.ping_ms
+        self.due_ms = core.running_ms + core.settings.ping_ms
         self._probe += 1
-        self._pinged_ms = core.now_ms
+        self._pinged_ms = core.running_ms
         if self.has_unsent_check:
             self.has_unsent_check = False
             self._probes.append((self._probe, self._asked_ticket))
@@ -57,7 +57,7 @@ class Heartbeats:
             if handle.stage != WAITING:
                 committed = min(core.known_committed, handle.committed_limit)
                 handle.sent_committed = max(handle.sent_committed, committed)
-                handle.pings_ms.append((self._probe, core.now_ms))
+                handle.pings_ms.append((self._probe, core.running_ms))
                 core.send(handle.link, Ping(PING, self._probe, committed))
 
     def was_sent(self, probe: int) -> bool:
@@ -93,7 +93,7 @@ class Heartbeats:
     @compiled
     def send_check(self) -> None:
         """Send the Ping that a check waits for, unless one of this millisecond is still in flight."""
-        if self.has_unsent_check and (not self._probes or self._core.now_ms > self._pinged_ms):
+        if self.has_unsent_check and (not self._probes or self._core.running_ms > self._pinged_ms):
             self.ping()
 
 

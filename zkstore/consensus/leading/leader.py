@@ -142,13 +142,13 @@ class Leader:
             self._refuse(link, f"server {self.core.server_id} has {limits.LEARNERS_MAX} learners, which is the limit")
             return
         self._handles[link] = LearnerHandler(link)
-        self.core.evidence.link_heard_ms[link] = self.core.now_ms
+        self.core.evidence.link_heard_ms[link] = self.core.running_ms
 
     def on_link_broken(self, link: int) -> None:
         """Remove a broken link."""
         if (handle := self._handles.pop(link, None)) is not None:
             votes = handle.has_vote and self.core.is_voter(handle.server_id)
-            self.core.evidence.on_link_lost(link, handle.server_id if votes else None, self.core.now_ms)
+            self.core.evidence.on_link_lost(link, handle.server_id if votes else None, self.core.running_ms)
 
     def _drop(self, handle: LearnerHandler, reason: str) -> None:
         self.on_link_broken(handle.link)
@@ -183,7 +183,7 @@ class Leader:
 
     @compiled
     def _heard(self, handle: LearnerHandler) -> None:
-        self.core.evidence.link_heard_ms[handle.link] = self.core.now_ms
+        self.core.evidence.link_heard_ms[handle.link] = self.core.running_ms
         # A learner replies only to what has reached it, so here even a Pong shows that the history is flowing.
         if self.phase == SYNCING and handle.has_vote and handle.stage >= PLACED and not handle.has_adopted:
             self.watchdog.note_progress()
@@ -229,7 +229,7 @@ class Leader:
         for former in [former for former in self._handles.values() if former.server_id == join.server_id]:
             self._drop(former, f"server {join.server_id} has connected again")
         handle.joined(join)
-        core.evidence.on_joined(join.server_id, core.now_ms)
+        core.evidence.on_joined(join.server_id, core.running_ms)
         ability = core.abilities.get(join.server_id)
         handle.takes_leader_acks = ability is not None and ability.takes_leader_acks
         if not handle.has_vote:
@@ -459,7 +459,7 @@ class Leader:
         if self._handles and core.known_committed > before:
             for handle in list(self._handles.values()):
                 # After a LeaderAck, a follower commits once its disk has the txn. A late disk must not delay that.
-                if handle.sent_leader_ack < core.known_committed or handle.latency_ms(core.now_ms) >= LATE_DISK_MS:
+                if handle.sent_leader_ack < core.known_committed or handle.latency_ms(core.running_ms) >= LATE_DISK_MS:
                     self._feed(handle)
                 if not handle.is_enrolled:
                     self._enrol(handle)
@@ -496,7 +496,7 @@ class Leader:
         """The last time since which a quorum has been heard, or None if too few followers are connected."""
         core = self.core
         heard = {handle.server_id: core.evidence.link_heard_ms[link] for link, handle in self._handles.items()}
-        return agreed_point(core.config.quorums, {**heard, core.server_id: core.now_ms})
+        return agreed_point(core.config.quorums, {**heard, core.server_id: core.running_ms})
 
     @property
     def next_due_ms(self) -> int | None:
@@ -504,11 +504,11 @@ class Leader:
         if self.is_standalone:
             return None
         core, handles = self.core, self._handles.values()
-        is_busy = self.handover.is_in_progress or core.evidence.stuck_links(core.now_ms)
+        is_busy = self.handover.is_in_progress or core.evidence.stuck_links(core.running_ms)
         are_in_sync = all(handle.is_up_to_date and not self.watchdog.lag_ms(handle) for handle in handles)
         if is_busy or not are_in_sync or not core.has_quorum(self._connected_voters()):
-            return min(self.heartbeats.due_ms, core.now_ms + core.settings.poll_ms)
-        heard_ms = min(core.evidence.link_heard_ms.values(), default=core.now_ms)
+            return min(self.heartbeats.due_ms, core.running_ms + core.settings.poll_ms)
+        heard_ms = min(core.evidence.link_heard_ms.values(), default=core.running_ms)
         return min(self.heartbeats.due_ms, heard_ms + core.settings.silence_ms)
 
     def _connected_voters(self) -> set[int]:
@@ -520,7 +520,7 @@ class Leader:
         if self.is_standalone:
             self._check_counter()
             return
-        if core.now_ms >= self.heartbeats.due_ms:
+        if core.running_ms >= self.heartbeats.due_ms:
             self.heartbeats.ping()
         if self.phase == ACTIVE:
             self.watchdog.tick()
@@ -533,7 +533,7 @@ class Leader:
             return
         self.broadcast.trim()
         self._resume_learners()
-        alive = self._connected_voters() | core.evidence.reconnecting(core.now_ms)
+        alive = self._connected_voters() | core.evidence.reconnecting(core.running_ms)
         if not core.has_quorum(alive):
             core.leave(Reason.NO_QUORUM, ", ".join(map(str, sorted(alive))))
         elif self._is_disk_stuck():
@@ -543,7 +543,7 @@ class Leader:
         elif (stall := self._stall()) is not None:
             text = core.leave(*stall)
             core.log(f"this server steps down, so that another one can lead: {text}", is_warning=True)
-            core.last_stall = StallKind.NO_COMMITS, core.now_ms - self.watchdog.waited_ms
+            core.last_stall = StallKind.NO_COMMITS, core.running_ms - self.watchdog.waited_ms
         elif self.handover.is_in_progress:
             self.handover.tick()
         else:
@@ -555,7 +555,7 @@ class Leader:
         core, waited_ms = self.core, self.watchdog.waited_ms
         if waited_ms >= core.settings.silence_ms and not core.has_quorum({core.server_id}):
             return Reason.NO_COMMITS, waited_ms
-        if (stuck := core.evidence.stuck_links(core.now_ms)) and core.has_quorum(stuck):
+        if (stuck := core.evidence.stuck_links(core.running_ms)) and core.has_quorum(stuck):
             return Reason.LINKS_STUCK, ", ".join(map(str, sorted(stuck)))
         return None
 
@@ -568,7 +568,7 @@ class Leader:
         if self.phase == DISCOVERING:  # Its votes got through, so the others may be unable to dial it.
             return waited_ms >= core.settings.ping_ms and not self._discovery.had_participants
         is_stalled = waited_ms >= core.settings.sync_ms // 2 or self._stall() is not None
-        return core.first_choice is None and (is_stalled or bool(core.evidence.lost_in_silence(core.now_ms)))
+        return core.first_choice is None and (is_stalled or bool(core.evidence.lost_in_silence(core.running_ms)))
 
     def _resume_learners(self) -> None:
         """Go on with the learners that wait for this server's log to be read, or for a Commit."""
@@ -608,7 +608,7 @@ class Leader:
         """Drop the learners that are silent, and those that serve although they lag. Those rejoin to catch up."""
         core, limit_ms = self.core, self.core.settings.silence_ms
         for handle in list(self._handles.values()):
-            if core.now_ms - core.evidence.link_heard_ms[handle.link] >= limit_ms:
+            if core.running_ms - core.evidence.link_heard_ms[handle.link] >= limit_ms:
                 self._drop(handle, f"server {handle.server_id} was silent for {limit_ms} ms")
             elif handle.is_up_to_date and self.watchdog.lag_ms(handle) >= limit_ms:
                 reason = f"server {handle.server_id} is {limit_ms} ms behind: its disk or its link is too slow"

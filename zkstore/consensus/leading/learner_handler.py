@@ -156,11 +156,11 @@ class LearnerHandler:
         self.has_vote = self.is_enrolled = join.enrolment == ENROLLED
 
     @compiled
-    def send(self, zxid: int, size: int, now_ms: int) -> None:
+    def send(self, zxid: int, size: int, running_ms: int) -> None:
         """Record that a segment of `size` bytes, ending at `zxid`, has been sent."""
         self.unacked.append((zxid, size))
         self.unacked_bytes += size
-        self.unacked_since_ms.append(now_ms)
+        self.unacked_since_ms.append(running_ms)
 
     def clear_unacked(self) -> None:
         """Clear the send window, because its segments will be sent again."""
@@ -169,20 +169,20 @@ class LearnerHandler:
         self.unacked_since_ms.clear()
 
     @compiled
-    def ack(self, zxid: int, now_ms: int) -> None:
+    def ack(self, zxid: int, running_ms: int) -> None:
         """Record that the learner has everything up to `zxid` on disk."""
         if zxid > self.acked_zxid:
             self.acked_zxid = zxid
         while self.unacked and self.unacked[0][0] <= zxid:
             self.unacked_bytes -= self.unacked.popleft()[1]
-            self._last_ack_ms = now_ms - self.unacked_since_ms.popleft()
+            self._last_ack_ms = running_ms - self.unacked_since_ms.popleft()
             self.acks_ms.add(self._last_ack_ms)
 
     @compiled
-    def latency_ms(self, now_ms: int) -> int:
+    def latency_ms(self, running_ms: int) -> int:
         """Return how long the last acknowledgement took, or the next one if that is longer already."""
         waits = self.unacked_since_ms
-        return max(self._last_ack_ms, now_ms - waits[0]) if waits else self._last_ack_ms
+        return max(self._last_ack_ms, running_ms - waits[0]) if waits else self._last_ack_ms
 
     def echoed(self, probe: int) -> None:
         """Record that the learner has replied to all Pings up to this one."""

@@ -68,7 +68,7 @@ class Synchronisation:
         self._broadcast = broadcast
         self._epoch = epoch
         self._initial = core.end
-        self._progress_ms = core.now_ms
+        self._progress_ms = core.running_ms
 
     @property
     def is_complete(self) -> bool:
@@ -81,7 +81,7 @@ class Synchronisation:
 
         A snapshot in transit counts as progress, because its duration depends on the network and the size of the tree.
         """
-        return self._core.now_ms - self._progress_ms < self._core.settings.init_ms or any(
+        return self._core.running_ms - self._progress_ms < self._core.settings.init_ms or any(
             handle.stage in (SNAPSHOT, INSTALLING) for handle in self._handles.values()
         )
 
@@ -92,7 +92,7 @@ class Synchronisation:
         handle.awaits_log = not core.history.prefetch(zxid, _READ_BYTES)
         if handle.awaits_log:
             return None
-        self._progress_ms = core.now_ms
+        self._progress_ms = core.running_ms
         own_end = self._end_at_or_before(zxid)
         if own_end is None or (own_end == point and zxid < self._readable_from(handle)):
             self._send_snapshot(handle, zxid)
@@ -105,7 +105,7 @@ class Synchronisation:
             handle.stage = FEEDING
             handle.sent = point
             handle.clear_unacked()
-            handle.ack(zxid, core.now_ms)
+            handle.ack(zxid, core.running_ms)
             return self.feed(handle)
         elif own_end[0] == zxid:
             reason = (
@@ -154,7 +154,7 @@ class Synchronisation:
         """Record that the snapshot at `point` has been sent. Return why it is unusable, or None."""
         if handle.stage != SNAPSHOT:
             return None  # The learner's Position arrived before this report.
-        self._progress_ms = self._core.now_ms
+        self._progress_ms = self._core.running_ms
         handle.stage = INSTALLING
         if self._core.history.prefetch(point[0], _READ_BYTES) and self._end_at_or_before(point[0]) != point:
             return f"the log was purged after the snapshot at {point[0]:#x} while it was sent; join again"
@@ -172,8 +172,8 @@ class Synchronisation:
     @compiled
     def acked(self, handle: LearnerHandler, zxid: int) -> None:
         """Record that the learner has everything up to `zxid` on disk, which advances its window."""
-        self._progress_ms = self._core.now_ms
-        handle.ack(zxid, self._core.now_ms)
+        self._progress_ms = self._core.running_ms
+        handle.ack(zxid, self._core.running_ms)
 
     @compiled
     def feed(self, handle: LearnerHandler) -> str | None:
@@ -222,7 +222,7 @@ class Synchronisation:
         if segment.last_zxid > self.sent_zxid:
             self.sent_zxid = segment.last_zxid
         self._advance_committed(handle)
-        handle.send(segment.last_zxid, len(segment.data), self._core.now_ms)
+        handle.send(segment.last_zxid, len(segment.data), self._core.running_ms)
         claims = handle.claims.pop(segment.last_zxid, ())
         self._core.send(handle.link, Propose(PROPOSE, segment.data, handle.sent_committed, claims))
         if handle.new_leader is None:

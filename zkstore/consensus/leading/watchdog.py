@@ -16,36 +16,36 @@ class Watchdog:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._waiting_since_ms: int | None = core.now_ms
+        self._waiting_since_ms: int | None = core.running_ms
         self._commits: deque[tuple[int, int]] = deque()  # (when it was first seen, commit point), oldest first
 
     @property
     def waited_ms(self) -> int:
         """How long the leader has waited for its learners without any progress."""
-        return 0 if self._waiting_since_ms is None else self._core.now_ms - self._waiting_since_ms
+        return 0 if self._waiting_since_ms is None else self._core.running_ms - self._waiting_since_ms
 
     @property
     def commit_age_ms(self) -> int | None:
         """How long ago the commit point has last advanced, or None before the first tick."""
-        return self._core.now_ms - self._commits[-1][0] if self._commits else None
+        return self._core.running_ms - self._commits[-1][0] if self._commits else None
 
     def note_progress(self) -> None:
         """Record a step towards the first commit."""
-        self._waiting_since_ms = self._core.now_ms
+        self._waiting_since_ms = self._core.running_ms
 
     def tick(self) -> None:
         """Look at the commit point of an established leader."""
         core, commits = self._core, self._commits
         has_advanced = not commits or commits[-1][1] != core.known_committed
         if has_advanced:
-            commits.append((core.now_ms, core.known_committed))
-        while len(commits) > 1 and core.now_ms - commits[1][0] > core.settings.silence_ms:
+            commits.append((core.running_ms, core.known_committed))
+        while len(commits) > 1 and core.running_ms - commits[1][0] > core.settings.silence_ms:
             commits.popleft()
         if core.known_committed == core.end[0]:
             self._waiting_since_ms = None
         elif has_advanced or self._waiting_since_ms is None:
-            self._waiting_since_ms = core.now_ms
+            self._waiting_since_ms = core.running_ms
 
     def lag_ms(self, handle: LearnerHandler) -> int:
         """Return the age of the oldest commit that a learner has not stored. Beyond `silence_ms`, it may be older."""
-        return next((self._core.now_ms - seen_ms for seen_ms, zxid in self._commits if zxid > handle.acked_zxid), 0)
+        return next((self._core.running_ms - seen_ms for seen_ms, zxid in self._commits if zxid > handle.acked_zxid), 0)

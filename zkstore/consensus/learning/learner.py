@@ -129,7 +129,7 @@ class Learner:
         self.is_established = False
         self.next_link = first_link
         self._dial_ms = dial_ms
-        self._began_ms = core.evidence.leader_heard_ms = core.now_ms
+        self._began_ms = core.evidence.leader_heard_ms = core.running_ms
         self._dial_at_ms: int | None = None
         self._dials = 0
         self._acked_epoch = -1
@@ -139,9 +139,9 @@ class Learner:
         self._leader_acked_zxid = 0
         self._joins_ahead = not core.is_disk_idle
         self._joined_zxid = core.end[0] if self._joins_ahead else 0
-        self._had_room_ms = self._ponged_ms = self._reported_ms = core.now_ms
+        self._had_room_ms = self._ponged_ms = self._reported_ms = core.running_ms
         self._probe = 0
-        self.meter = CatchUpMeter(Received(core.end[0], core.now_ms), is_snapshot=False)
+        self.meter = CatchUpMeter(Received(core.end[0], core.running_ms), is_snapshot=False)
         self._deposed_ms: int | None = None  # when a vote has shown that the leader has stepped down
         self._lacking: tuple[int, int] | None = None  # when a vote has named a commit that is not here, and its zxid
 
@@ -164,7 +164,7 @@ class Learner:
             self._disconnect(Reason.WRONG_SERVER, self.leader, server_id)
             return
         self.stage = JOINING
-        self._began_ms = core.evidence.leader_heard_ms = core.now_ms
+        self._began_ms = core.evidence.leader_heard_ms = core.running_ms
         version, wish = core.config.version, core.local_members_crc
         ensemble_id = core.ensemble_id or b""
         spoken = core.version_with(self.leader)
@@ -178,7 +178,7 @@ class Learner:
             return
         self.link = None
         if self.stage == DIALLING:
-            self._dial_at_ms = self.core.now_ms + RETRY_MS * self._dials
+            self._dial_at_ms = self.core.running_ms + RETRY_MS * self._dials
         else:
             self.core.leave(Reason.LINK_BROKEN, self.leader)
 
@@ -220,13 +220,13 @@ class Learner:
     def tick(self) -> None:
         """Check the timeouts, and dial again if a retry is due."""
         core, (timeout_ms, reason, facts) = self.core, self._first_timeout()
-        if core.now_ms >= timeout_ms:
+        if core.running_ms >= timeout_ms:
             self._disconnect(reason, *facts)
-        elif self._lacking is not None and core.now_ms - self._lacking[0] >= core.settings.ping_ms:
+        elif self._lacking is not None and core.running_ms - self._lacking[0] >= core.settings.ping_ms:
             self._check_lag(self._lacking[1])
         elif self._joins_ahead and self.stage < SYNCING and core.is_disk_idle:
             self._disconnect(Reason.CAN_VOTE_AGAIN)
-        elif self._dial_at_ms is not None and core.now_ms >= self._dial_at_ms:
+        elif self._dial_at_ms is not None and core.running_ms >= self._dial_at_ms:
             self.begin()
         else:
             self._check_disk()
@@ -242,35 +242,35 @@ class Learner:
             return  # Only a vote from after the leader has adopted this epoch says anything about it.
         if vote.state != LEADING or lineage.adopted_epoch > self.epoch:
             if self._deposed_ms is None:
-                self._deposed_ms = core.now_ms if self.is_established else core.now_ms - core.settings.ping_ms
+                self._deposed_ms = core.running_ms if self.is_established else core.running_ms - core.settings.ping_ms
         elif leads and self.is_established:
-            self._lacking = self._lacking or (core.now_ms, lineage.committed_zxid)
+            self._lacking = self._lacking or (core.running_ms, lineage.committed_zxid)
         elif leads and self.stage in _FEEDABLE:
-            self.meter.set_left(txns_between(core.end[0], max(core.end[0], lineage.committed_zxid)), core.now_ms)
+            self.meter.set_left(txns_between(core.end[0], max(core.end[0], lineage.committed_zxid)), core.running_ms)
 
     def _check_lag(self, committed_zxid: int) -> None:
         core, self._lacking = self.core, None
         if committed_zxid > core.end[0]:
             self._disconnect(Reason.LAGGING, self.leader)
             core.log(f"{core.leaving}; it serves no clients until it has caught up", is_warning=True)
-            core.last_stall = StallKind.LAG, core.now_ms - core.settings.silence_ms
+            core.last_stall = StallKind.LAG, core.running_ms - core.settings.silence_ms
 
     def _report_progress(self) -> None:
         """Repeat the last Pong while Pings wait behind other data, and log how a long catch-up is going."""
         core, heard_ms = self.core, self.core.evidence.leader_heard_ms
-        is_due = heard_ms > self._ponged_ms and core.now_ms - self._ponged_ms >= core.settings.tick_ms
+        is_due = heard_ms > self._ponged_ms and core.running_ms - self._ponged_ms >= core.settings.tick_ms
         if is_due and self.stage >= SYNCING and core.takes_lineages(self.leader):
             self._pong()
-        if self.is_catching_up and core.now_ms - self._reported_ms >= _REPORT_MS:
-            self._reported_ms = core.now_ms
-            core.log(f"this server is catching up: it has {self.meter.read(core.now_ms)}")
+        if self.is_catching_up and core.running_ms - self._reported_ms >= _REPORT_MS:
+            self._reported_ms = core.running_ms
+            core.log(f"this server is catching up: it has {self.meter.read(core.running_ms)}")
 
     def _check_disk(self) -> None:
         """Leave if the disk hangs. Do so early if no more txns fit, because the clients would hang here too."""
         core = self.core
         if not (self.is_established and core.is_backlog_full):
-            self._had_room_ms = core.now_ms
-        if core.is_disk_hung or min(core.now_ms - self._had_room_ms, core.disk_wait_ms) >= STALLED_DISK_MS:
+            self._had_room_ms = core.running_ms
+        if core.is_disk_hung or min(core.running_ms - self._had_room_ms, core.disk_wait_ms) >= STALLED_DISK_MS:
             self._disconnect(Reason.LEARNER_DISK_HUNG, core.disk_wait_ms, core.backlog_bytes)
             core.log(f"{core.leaving}; this server leaves the ensemble until they are written", is_warning=True)
 
@@ -281,7 +281,7 @@ class Learner:
         """Process a message from the leader. An unexpected message ends the link and the role."""
         if link != self.link or self.stage == DIALLING:
             return  # The message belongs to an earlier link.
-        self.core.evidence.leader_heard_ms = self.core.now_ms
+        self.core.evidence.leader_heard_ms = self.core.running_ms
         problem = self._dispatch(message)
         if problem is not None:
             self.core.log(problem)
@@ -290,7 +290,7 @@ class Learner:
     def on_partial_message(self, link: int) -> None:
         """Record that more of a long message has arrived."""
         if link == self.link:
-            self.core.evidence.leader_heard_ms = self.core.now_ms
+            self.core.evidence.leader_heard_ms = self.core.running_ms
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
         """Install the rows of the incoming snapshot from memory, rather than from the link."""
@@ -364,7 +364,7 @@ class Learner:
         if core.ensemble_id != message.ensemble_id:
             core.set_ensemble_id(message.ensemble_id)
         self.epoch, self._leader_lineage = message.epoch, message.lineage
-        self.stage, self._began_ms = PROMISING, core.now_ms
+        self.stage, self._began_ms = PROMISING, core.running_ms
         if self._joins_ahead:
             if message.epoch > core.last_promise:
                 core.promise(message.epoch)
@@ -404,7 +404,7 @@ class Learner:
             self._arriving = (message.zxid, message.crc)
             self.meter = CatchUpMeter(self.meter.received, is_snapshot=True)
             if message.size_bytes is not None:
-                self.meter.set_left(message.size_bytes, core.now_ms)
+                self.meter.set_left(message.size_bytes, core.running_ms)
             core.install_begin(message.zxid, message.crc, message.digest)
         elif isinstance(message, SnapshotRows) and self.stage == RECEIVING:
             size_bytes = core.install_rows(message.rows)
@@ -476,7 +476,7 @@ class Learner:
         """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
         core = self.core
         if self.stage == SERVING and not self.is_established and core.committed_zxid >= self._serve_from_zxid:
-            self.is_established, self.meter.received.ended_ms = True, core.now_ms
+            self.is_established, self.meter.received.ended_ms = True, core.running_ms
             assert self.link is not None
             core.effects.append(Follow(self.epoch, self.leader, self.link, core.is_voter(core.server_id)))
 
@@ -521,7 +521,7 @@ class Learner:
         return problem
 
     def _pong(self) -> None:
-        self._ponged_ms = self.core.now_ms
+        self._ponged_ms = self.core.running_ms
         self._reply(Pong(PONG, self._probe, self.core.committed_zxid, ()))
 
     @compiled
@@ -536,7 +536,7 @@ class Learner:
     def _continue_joining(self, effect: DiskEffect) -> None:
         core = self.core
         if self.stage == PROMISING:
-            self._began_ms = core.now_ms
+            self._began_ms = core.running_ms
         match effect:
             case Promise() if self.stage == PROMISING:
                 self._ack_epoch()

@@ -85,7 +85,7 @@ def refuses_snapshot(core: Core, leader: int, epoch: int, zxid: int) -> bool:
 def _refuse(core: Core, leader: int, invariant: str, zxid: int, demand: str) -> None:
     reason = f"{demand}, but all up to {core.known_committed:#x} is committed here"
     if core.is_enrolled and core.is_voter(core.server_id):
-        core.forked.add_diverged(leader, core.now_ms)
+        core.forked.add_diverged(leader, core.running_ms)
         core.leave(Reason.BAD_MESSAGE, reason)
     else:
         core.stop(invariant, zxid, f"{reason} (the histories have forked: see `zkstore manual recovery`)")

@@ -61,7 +61,7 @@ def diff_source(state: PeerState, config: Config, directory: DataDirectory) -> t
 
 
 def _sides(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[dict[int, ForkedPeer]]:
-    unheard = dict.fromkeys(foreign_ids, ForkedPeer(Fork(ForkKind.FOREIGN), None, state.now_ms))
+    unheard = dict.fromkeys(foreign_ids, ForkedPeer(Fork(ForkKind.FOREIGN), None, state.running_ms))
     sides: dict[tuple[Fork, bytes | None], dict[int, ForkedPeer]] = defaultdict(dict)
     for server_id, forked in sorted({**unheard, **state.forked.by_id}.items()):
         sides[forked.fork, foreign_ids.get(server_id)][server_id] = forked
@@ -122,7 +122,7 @@ def _diff(sources: dict[int, tuple[str, ...]]) -> Iterator[str]:
 
 
 def _serves(state: PeerState, other: ForkedPeer) -> bool:
-    lineage, is_heard = other.lineage, state.now_ms - other.heard_ms < MEMORY_MS
+    lineage, is_heard = other.lineage, state.running_ms - other.heard_ms < MEMORY_MS
     return is_heard and lineage is not None and bool(lineage.has_leader) and not lineage.is_waiting
 
 

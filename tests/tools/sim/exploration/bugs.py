@@ -89,7 +89,7 @@ def the_epoch_goes_on_disk_before_the_history(patch: Patch) -> None:
 
     def adopt(self: Core, epoch: int) -> None:
         self._disk.appendleft((fx.Adopt(epoch), None, 0))
-        self._queued_ms.appendleft(self.now_ms)
+        self._queued_ms.appendleft(self.running_ms)
         self.effects.append(fx.Adopt(epoch))
 
     def carry_out(
