@@ -141,6 +141,31 @@ def test_a_directory_without_its_newest_logs_is_a_finding(tmp_path: Path, capsys
     assert_finding(data, "the logs end at 0x1, before the snapshot of 0x4e", capsys)
 
 
+def test_a_server_without_a_log_is_imported_as_advised_and_nothing_is_said_to_be_missing(
+    tmp_path: Path, capsys: Capture
+) -> None:
+    data, _ = incidents.Incident({"log.4f": None, "log.1": None}, sample="plain").write(tmp_path)
+    assert import_.main([str(data), str(tmp_path / "own")]) == 1
+    told = capsys.readouterr().err
+    assert "unless the server is new, or was sent this snapshot" in told and "--up-to 0x4e" in told
+    assert import_.main([str(data), str(tmp_path / "own"), "--up-to", "0x4e"]) == 0
+    assert "missing" not in "".join(capsys.readouterr())
+
+
+@pytest.mark.parametrize(
+    ("number", "has_snapshot", "is_whole"), [(13, False, True), (13, True, True), (14, False, False), (14, True, False)]
+)
+def test_an_empty_last_log_is_only_a_warning_if_its_name_continues_the_txns(
+    tmp_path: Path, capsys: Capture, number: int, has_snapshot: bool, is_whole: bool
+) -> None:
+    files = {f"log.{incidents.EPOCH + number:x}": b""}
+    files |= {f"snapshot.{incidents.EPOCH + 12:x}": incidents.tree(12)} if has_snapshot else {}
+    root = formats.place(incidents.member(tmp_path / "data"), files)
+    assert import_.main([str(root), str(tmp_path / "own")]) == (0 if is_whole else 1)
+    assert " is empty" in capsys.readouterr().err
+    assert (tmp_path / "own").exists() == is_whole
+
+
 def test_an_export_needs_no_log(tmp_path: Path) -> None:
     assert import_.main([str(incidents.member(tmp_path / "data")), str(tmp_path / "own")]) == 0
     assert export.main(["--format", "apache", str(tmp_path / "own"), str(tmp_path / "out")]) == 0

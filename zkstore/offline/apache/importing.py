@@ -112,7 +112,8 @@ def recover(
         for first_zxid in (max((zxid for zxid in logs if zxid <= base_zxid + 1), default=0), 0):
             needed = [file for zxid, file in logs.items() if zxid >= first_zxid]
             plain = {unpacker.plain(file): file for file in needed if file not in files.unread}
-            index = LogIndex(list(plain), progress, {file: files.unread[file] for file in files.unread.keys() & needed})
+            unread = {file: files.unread[file] for file in files.unread.keys() & needed}
+            index = LogIndex(list(plain), progress, unread, base_zxid)
             if not index.gaps(base_zxid, min(index.last_zxid(), limit_zxid)):
                 break
         end_zxid = max(base_zxid, index.last_zxid(limit_zxid))
@@ -134,7 +135,8 @@ def recover(
     unfinished.accepted.add(Kind.REDUNDANT)
     for file in files.unopened:
         report.add(Kind.MISSING, files.unread[file])
-    if (lost := files.missing_logs(index.last_zxid(), base_zxid)) and not files.is_unused_export(digest):
+    lost = files.missing_logs(index.last_zxid(), base_zxid)
+    if lost and base_zxid < limit_zxid and not files.is_unused_export(digest):
         report.add(Kind.MISSING, lost)
     left_out = []
     for file in sorted({*files.snapshots, *files.logs, *files.unread} - {*snapshots.values(), *logs.values()}):

@@ -57,15 +57,16 @@ class ApacheFiles(NamedTuple):
 
     def missing_logs(self, logged_zxid: int, snapshot_zxid: int) -> str:
         """Say what shows that the newest logs are missing, or return "". The zxids are the newest of each kind."""
-        what = "there is no log"
-        if self.logs or logged_zxid:
+        what, unless = "there is no log", ", unless the server is new, or was sent this snapshot and no txn since"
+        if self.logs or logged_zxid or any(file.name.startswith("log.") for file in self.unread):
             # A member may have been sent its snapshot, but a standalone server logs each txn first.
             if not 0 < logged_zxid < snapshot_zxid or epoch_of(snapshot_zxid):
                 return ""
-            what = f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}"
+            what, unless = f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}", ""
+        what += f", so any later writes are missing{unless}"
         if self.log_directory is not None:
-            return f"{self.log_directory}: {what}, so any later writes are missing. Is the right volume mounted there?"
-        return f"{what}, so any later writes are missing. If there is a dataLogDir, give --log-directory"
+            return f"{self.log_directory}: {what}. Is the right volume mounted there?"
+        return f"{what}. If there is a dataLogDir, give --log-directory"
 
     def is_unused_export(self, digest: SnapshotDigest | None) -> bool:
         """Return whether this is as an export or a repair writes it. `digest` is that of the newest snapshot.

@@ -135,8 +135,10 @@ class LogIndex:
         snapshot_zxids: set it to the zxids of the server's snapshots, which reveal gaps at the end of an epoch.
     """
 
-    def __init__(self, files: list[Path], progress: Progress, unread: Mapping[Path, str] = {}) -> None:
-        """`unread` has a message for each further log that is of no use."""
+    def __init__(
+        self, files: list[Path], progress: Progress, unread: Mapping[Path, str] = {}, snapshot_zxid: int = 0
+    ) -> None:
+        """`unread` has a message for each further log that is of no use. `snapshot_zxid` is the newest snapshot's."""
         self.blocks: list[Block] = []
         self.report = Report()
         self.conflicts: list[Conflict] = []
@@ -145,8 +147,6 @@ class LogIndex:
         self._odd_versions: set[int] = set()
         self._flaws: list[int] = []  # the zxids after which txns may be missing
         self._names = {zxid_in_name(file) or 0 for file in files}
-        for file, text in unread.items():
-            self._add_flaw((zxid_in_name(file) or LAST_ZXID) - 1, text)
         found: list[Block] = []
         done, total = 0, sum(file.stat().st_size for file in files)
         for file in files:
@@ -165,6 +165,13 @@ class LogIndex:
                 self.blocks.append(block._replace(first_zxid=max(block.first_zxid, last_zxid + 1)))
                 self.late_zxids += [self.blocks[-1].first_zxid] if block in late else []
                 last_zxid = block.last_zxid
+        for file, text in unread.items():
+            zxid = zxid_in_name(file) or LAST_ZXID
+            is_next = last_zxid < zxid and follows(max(last_zxid, snapshot_zxid), zxid) and snapshot_zxid <= zxid
+            if is_next and file.is_file() and not file.stat().st_size:
+                self.report.warn(f"{file.name} is empty, as after a crash while the server began a new log")
+            else:
+                self._add_flaw(zxid - 1, text)
 
     def between(self, after_zxid: int, up_to_zxid: int) -> range:
         """Return the numbers of the blocks that hold the zxids after `after_zxid` up to `up_to_zxid`."""

@@ -77,7 +77,8 @@ class ApacheSource(Source):
         self._states: dict[Path, SnapshotState] = {}
         self._files = files
         lost_logs = {file: text for file, text in files.unread.items() if file.name.startswith("log")}
-        self._index = index = LogIndex(files.logs, progress, lost_logs)
+        named_zxid = max(filter(None, map(zxid_in_name, files.snapshots)), default=0)
+        self._index = index = LogIndex(files.logs, progress, lost_logs, named_zxid)
         self._bodies = lru_cache(1)(Block.bodies)
         index.report.where = path
         info.report.include(index.report)
