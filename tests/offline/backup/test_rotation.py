@@ -70,7 +70,7 @@ def test_old_backups_make_room_on_a_full_disk(server: Server, disk: Path, capsys
     small_disk.fill(disk)
     assert back_up(server, "--keep", "48", "--keep-bytes", "1G") == 0
     assert "for lack of disk space" in capsys.readouterr().err
-    assert DiskSpace.at(disk).free_bytes > DiskSpace.at(disk).low_bytes(1 << 20)
+    assert DiskSpace.at(disk).free_bytes > DiskSpace.at(disk).needed_bytes(1 << 20)
 
 
 def leave_free(disk: Path, free_bytes: int) -> None:
@@ -91,6 +91,16 @@ def test_a_disk_that_is_merely_low_on_space_costs_no_backup(disk: Path) -> None:
         leave_free(disk, 3 << 20)
         assert back_up(server, "--keep", "48") == 0
     assert len(list(old[0].parent.iterdir())) == 13
+
+
+def test_a_disk_that_slowly_fills_past_the_warning_costs_no_backup(disk: Path, tmp_path: Path) -> None:
+    with Server(tmp_path / "data") as server, connect_blocking(server.address) as client:
+        client.create("/app", os.urandom(200_000))
+        command = ["backup", "--keep=48", str(server.data_dir), str(disk)]
+        assert [zkstore(command) for _ in range(4)] == [0] * 4
+        leave_free(disk, DiskSpace.at(disk).low_bytes(0) + 300_000)
+        assert [zkstore(command) for _ in range(4)] == [0] * 4
+    assert len(list(disk.glob("*.zkb"))) == 8
 
 
 def test_a_backup_over_the_network_makes_room_on_a_volume_of_its_own(disk: Path, tmp_path: Path) -> None:

@@ -160,15 +160,13 @@ class Rotation:
                 )
 
     def _drop_surplus(self) -> None:
-        """Apply the count and the budget. Then avoid the server's warning, and leave it room for its history."""
+        """Apply the count and the budget. Then leave a server on this disk the room into which its files will grow."""
         used_bytes = self._written_bytes + sum(backup.size_bytes for backup in self._old)
         while self._old and (self.kept > self._count_max or used_bytes > self._bytes_max):
             used_bytes -= self._old[0].size_bytes
             self._delete(self._old[0])
         space, info = DiskSpace.at(self._directory), self._info
-        is_beside = _runs_beside(self._directory, info)
-        self._free(space.low_bytes(self._tree_bytes if is_beside else 0), self._old[:])
-        if is_beside:
+        if _runs_beside(self._directory, info):
             history_bytes = min(info.history_bytes_max or 0, space.total_bytes // 2)
             self._free(space.full_bytes + growth_bytes(info.total_bytes, self._tree_bytes, history_bytes), self._old[:])
 
