@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
-import errno
 import itertools
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import lmdb
 import pytest
 
 from tests.storage.histories import History, create, flip, log_zxids, rewrite_segment
-from zkstore.common import system
 from zkstore.errors import DamageError, DiskFullError, FormatTooNewError, StorageError
 from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
-from zkstore.storage.log_metadata import Epochs, LastForgetRequest, read_log_metadata
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 
 EPOCH = 1 << 32
@@ -406,33 +403,4 @@ def test_a_large_value_is_written_once_unless_that_costs_a_slow_sync(
     assert journaled(1, 0.004, 500_000) == 1
     assert journaled(1, 0.004, 500_000) == 0
     assert list(log.read(0)) == history.segments
-    log.close()
-
-
-@pytest.mark.parametrize(("epoch", "commits"), [(1, 0), (127, 2), (300, 0), (511, 2), (70_000, 0)])
-@pytest.mark.parametrize("other_bytes", [0, 1_950])
-def test_the_steps_of_an_election_need_no_commit_if_they_change_one_byte(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, epoch: int, commits: int, other_bytes: int
-) -> None:
-    log = Log(tmp_path)
-    log.set_takeover_state([bytes(other_bytes)])  # Two large values spread the table over several pages.
-    log.set_last_forget_request(LastForgetRequest(1, "", bytes(other_bytes)))
-    log.set_epochs(Epochs(epoch, epoch), enrols=True)
-    monkeypatch.setattr(log.table_file, "write", write := Mock(wraps=log.table_file.write))
-    monkeypatch.setattr(system, "sync_data", sync := Mock(wraps=system.sync_data))
-    log.set_epochs(Epochs(epoch + 1, epoch))
-    log.set_epochs(Epochs(epoch + 1, epoch + 1), enrols=True)
-    assert (write.call_count, sync.call_count) == (commits, 2 - commits)
-    log.set_budget(1)
-    log.abandon()
-    assert read_log_metadata(tmp_path).epochs == (epoch + 1, epoch + 1)
-
-
-def test_a_promise_whose_sync_fails_ends_all_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    log = Log(tmp_path)
-    monkeypatch.setattr(system, "sync_data", Mock(side_effect=OSError(errno.ENOSPC, "no space")))
-    with pytest.raises(StorageError, match="what is on disk is unknown"):
-        log.set_epochs(Epochs(1, 0))
-    with pytest.raises(StorageError, match="writes are disabled"):
-        log.set_epochs(Epochs(1, 0))
     log.close()

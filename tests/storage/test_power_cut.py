@@ -133,7 +133,7 @@ def test_whatever_the_disk_kept_acknowledged_segments_are_there_and_others_whole
         found = restarted(after)
         assert found in [model.chain[start:end] for end in range(len(acknowledged), len(model.chain) + 1)]
         log = Log(after)
-        assert log.epochs in (epochs, model.epochs)
+        assert log.epochs == epochs
         log.close()
 
 

@@ -341,6 +341,7 @@ class Checkpoint:
             env.sync(urgency)
         except StorageError:
             if not self._is_copy:
+                self._close()  # Only LMDB writes into a file that it has open.
                 self._apply_undo()  # Keep the undo record: it is unknown how much of this batch is on disk.
             raise
         if self._is_copy:  # A crash leaves the old file or the new one.

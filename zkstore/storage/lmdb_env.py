@@ -127,7 +127,6 @@ class Environment:
                 self._check_not_truncated(file)
             if not read_only:
                 self.descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
-                self._extend_file()
                 self._note_size()
             self.is_blank = read_only and self._env.stat()["entries"] == 0
             may_create = not (checks_pages and self._env.stat()["entries"])  # Another kind of file must stay as it is.
@@ -145,10 +144,12 @@ class Environment:
 
     def close(self) -> None:
         """Unmap and close the files. Closing twice is harmless."""
-        if self.descriptor >= 0 and not self.is_cut:
-            self._extend_file()
+        needed_bytes = self._needed_bytes() if self.descriptor >= 0 and self._may_extend and not self.is_cut else 0
         self._env.close()
         if self.descriptor >= 0:
+            with suppress(OSError):  # If the file reaches to its last page, the next open needs no child process.
+                if os.fstat(self.descriptor).st_size < needed_bytes:
+                    os.ftruncate(self.descriptor, needed_bytes)
             os.close(self.descriptor)
             self.descriptor = -1
 
@@ -328,13 +329,6 @@ class Environment:
             except DamageError as error:
                 message = f"the file has {file_bytes} bytes where {needed} were written"
                 raise DamageError(message, where=file) from error
-
-    def _extend_file(self) -> None:
-        """Extend the file to its last page, so that the next open needs no child process."""
-        needed = self._needed_bytes()
-        with suppress(OSError):
-            if self._may_extend and os.fstat(self.descriptor).st_size < needed:
-                os.ftruncate(self.descriptor, needed)
 
     def _needed_bytes(self) -> int:
         pages: int = self._env.info()["last_pgno"] + 1

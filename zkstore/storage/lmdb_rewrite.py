@@ -9,15 +9,13 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from itertools import islice
-from operator import ne
 from pathlib import Path
 from typing import Final
 
 import lmdb
 
-from zkstore.common import system
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.tree import DIGEST_MASK
@@ -25,8 +23,6 @@ from zkstore.protocol.segment import Segment
 from zkstore.storage import tree_image
 from zkstore.storage.durable_files import is_in_place, owner_only_opener, storage_errors, sync_directory, sync_file
 from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error
-from zkstore.storage.lmdb_file.page_file import PageFile
-from zkstore.storage.lmdb_file.tables import tables
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 from zkstore.storage.tree_image import ImageMark
@@ -53,30 +49,6 @@ class LogEnvironment(Environment):
     def is_in_place(self) -> bool:
         """Whether a start would find the open file."""
         return is_in_place(self.descriptor, self.path / "data.mdb")
-
-    def overwrite_metadata(self, name: bytes, old: bytes, new: bytes) -> bool:
-        """Change a small value durably with one sync, where a commit takes two. Return False if it needs a commit.
-
-        That works if the values differ in a single byte, which is overwritten in its page. LMDB has no checksums, so a
-        crash or a reader finds a valid file with one value or the other. Raises DiskFullError and StorageError.
-        """
-        if len(old) != len(new) or sum(map(ne, old, new)) != 1:
-            return False
-        self.check_writable()
-        with self.write_lock(), storage_errors(self.path):  # A batch would move the value to another page.
-            at = None
-            with suppress(StorageError, KeyError), PageFile(self.path / "data.mdb") as file:
-                at = tables(file, file.newest())[b"meta"].offset_of(name, old)
-            if at is None or not self.is_in_place:
-                return False
-            os.pwrite(self.descriptor, new, at)
-            try:
-                system.sync_data(self.descriptor)
-            except OSError as error:
-                self.disable_writes()
-                raise StorageError(f"what is on disk is unknown: {error.strerror}", where=self.path) from error
-            with self.view() as view:  # With a damaged meta page, LMDB may use another copy of the value.
-                return bool(view.get(name, db=self.databases[b"meta"]) == new)
 
     def restore_file(self) -> None:
         """Go on with a copy of the open file, which has lost its name. Raises StorageError."""

@@ -140,7 +140,7 @@ class Log(MetadataTable):
         else:
             self._journal = Journal(self.path / "journal")
             self._generation_file = GenerationFile(self.path / "generation")
-        if not self._generation.is_closed:  # A killed server may have overwritten its epochs, and not synced them.
+        if not self._generation.is_closed:  # Release 0.7.0 overwrote its epochs in place, and synced them later.
             with suppress(DiskFullError), storage_errors(self._file):
                 system.sync_data(self._env.descriptor)
         if not self._metadata:
@@ -454,11 +454,7 @@ class Log(MetadataTable):
         with self._rolling_back() if is_lowered else self._journal_lock:
             with storage_errors(self.path):
                 failpoints.hit("log.facts.before_write")
-            changed = [name for name, row in rows.items() if row != self._metadata.get(name)]
-            is_election = changed == [b"epochs"] and not is_lowered  # All clients wait for each of its steps.
-            old, new = self._metadata.get(b"epochs", b""), rows.get(b"epochs", b"")
-            if not (is_election and self._env.overwrite_metadata(b"epochs", old, new)):
-                self._env.write(put_all)
+            self._env.write(put_all)
             self._metadata |= rows
             self._mark_end()
         failpoints.hit("log.facts.after_sync")

@@ -235,10 +235,6 @@ class PageFile:
             return None
         return self.columns(page, at - 1, at)[1][0]
 
-    def value_offset(self, page: TreePage, key: bytes) -> int:
-        """Return where in the file the small value of `key` begins. This leaf must have the key."""
-        return page.number * self.page_bytes + page.offsets[self.key_position(page, key) - 1] + _NODE_BYTES + len(key)
-
     def rows(self, page: TreePage, first: int = 0, *, flags_known: int = 0) -> Rows:
         """Return a leaf's rows from index `first` on. Large values are limited to about `SLICE_BYTES`."""
         return list(zip(*self.columns(page, first, flags_known=flags_known), strict=True))

@@ -75,10 +75,6 @@ class Table:
             self._file.check_not_overwritten(self._meta.txnid)
             yield from values
 
-    def offset_of(self, key: bytes, value: bytes) -> int | None:
-        """Return where in the file this small value begins, or None if the key has another. Raises DamageError."""
-        return self._file.value_offset(self._last_leaf, key) if self.get(key) == value else None
-
     def floor(self, key: bytes) -> tuple[bytes, bytes] | None:
         """Return the last row whose key is less than or equal to `key`. Raises DamageError and MovedOnError."""
         if self.root.page == NO_PAGE:
