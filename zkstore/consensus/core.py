@@ -522,9 +522,11 @@ class Core:
     def force_members(self, members: Membership) -> None:
         """Replace the committed configuration without consensus, because too many of its voters are gone."""
         gone = ", ".join(map(str, sorted(self.voters - members.by_id.keys())))
-        self.log(
-            f"this server continues without servers {gone}, which have no server.N line here and cannot be reached"
+        text = (
+            f"this server continues without servers {gone}, which have no server.N line here and cannot be reached."
+            f" Its log ends at zxid {self.end[0]:#x}, and writes that only those servers have stored may be missing"
         )
+        self.effects.append(LogLine(text, is_warning=True, event="forced"))
         reached = self.config.ensemble_version
         self.config, self.pending = replace(members, version=0, ensemble_version=reached), None
         self.given_up_zxid = self.end[0]

@@ -241,10 +241,11 @@ class Confirmed(NamedTuple):
 
 
 class LogLine(NamedTuple):
-    """A line for the server's diagnostic log, such as a step of an election."""
+    """A line for the server's diagnostic log, such as a step of an election. `event` also lists it in `status`."""
 
     text: str
     is_warning: bool = False
+    event: str = ""
 
 
 class Stop(NamedTuple):

@@ -2,19 +2,21 @@
 
 The operator wrote the local lines for this start, so their addresses apply at once. Data that was copied, restored or
 moved must not dial the old addresses, where the original ensemble may still be running. The lines do not decide who
-votes: a leader proposes that change once a quorum has been started with the same lines.
+votes: a leader proposes that change once a quorum has been started with the same lines. Servers that leave never get
+those lines, so the operator can name them instead (see `is_agreed`).
 
 The local lines apply until the ensemble has committed exactly these members. After that, later reconfigurations take
 precedence.
 
 The lines may omit so many voters that the rest are not a quorum of the committed membership, because hosts were lost or
-this is a copy with fewer servers. Such a change could never be committed. So if none of the omitted servers can be
-reached, the lines also decide the voters (see `Peer`). All voters in the lines must then take part in the first epoch,
-so that the most recent log is among them.
+this is a copy with fewer servers. Without the omitted servers, such a change could never be committed. So if none of
+them calls or answers, the lines also decide the voters (see `Peer`). All voters in the lines must then take part in the
+first epoch, so that the most recent log is among them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Set
 from typing import TypeAlias
 
 from zkstore.consensus.membership import WILDCARDS, Membership, ServerLine
@@ -33,6 +35,16 @@ def is_superseded(named: Membership, before: Membership, now: Membership, *, cli
         return False
     is_news = now.version > before.version
     return now.has_same_members(named) or (clients_decide and is_news and not all_addresses_differ(named, now))
+
+
+def is_agreed(named: Membership, committed: Membership, agreeing: Set[int], removed: Set[int]) -> bool:
+    """Return whether a leader proposes its lines, which the servers in `agreeing` have.
+
+    One server's outdated or incomplete file must not expel the others. So omitted servers count only if the operator
+    has named them as `removed`.
+    """
+    ids = {*agreeing}
+    return committed.has_quorum(ids | (removed - named.by_id.keys()) if named.has_quorum(ids) else ids)
 
 
 def all_addresses_differ(named: Membership, agreed: Membership) -> bool:

@@ -58,8 +58,8 @@ class Peer:
 
     __slots__ = (
         "_abstention", "_announced_ms", "_config_changes", "_election", "_failures", "_first_choice", "_fork_notices",
-        "_gone", "_has_left_epoch_0", "_is_started", "_last_leader", "_new_leader", "_next_link", "_possible_peers",
-        "_retry_at_ms", "_started_ms", "_suspicion", "_waiting", "state",
+        "_gone", "_has_left_epoch_0", "_is_started", "_last_leader", "_new_leader", "_next_link", "_omitted_heard_ms",
+        "_possible_peers", "_retry_at_ms", "_started_ms", "_suspicion", "_waiting", "state",
     )  # fmt: skip
 
     def __init__(self, state: PeerState) -> None:
@@ -73,7 +73,7 @@ class Peer:
         self._waiting: dict[int, tuple[int, Join | None]] = {}
         self._possible_peers: Set[int] = frozenset()
         self._failures = 0
-        self._retry_at_ms = self._started_ms = state.running_ms
+        self._retry_at_ms = self._started_ms = self._omitted_heard_ms = state.running_ms
         self._first_choice: int | None = None
         self._last_leader: int | None = None
         self._gone: frozenset[int] = frozenset()
@@ -128,9 +128,12 @@ class Peer:
         """Read the other servers' protocol versions from this mapping, which the owner keeps up to date."""
         self.state.abilities = abilities
 
-    def set_peers(self, *, possible: Set[int], established: Set[int]) -> None:
-        """Record the servers that have neither failed a dial nor been refused, and those that belong to an ensemble."""
-        self._possible_peers, self.state.established_peers = possible, established
+    def set_peers(self, *, possible: Set[int], established: Set[int], heard: Set[int] = frozenset()) -> None:
+        """Record the servers that have neither failed a dial nor been refused, and those that belong to an ensemble.
+
+        `heard` are the servers that call or answer, even if the handshake then fails.
+        """
+        self._possible_peers, self.state.established_peers, self.state.heard_peers = possible, established, heard
 
     def set_diff_source(self, source: tuple[str, ...]) -> None:
         """Record how an operator reads this server's data. Forked servers quote it in their advice."""
@@ -529,15 +532,17 @@ class Peer:
     def _force_local_members(self) -> None:
         """Force the locally configured members if they omit voters without which no quorum is possible.
 
-        The omitted voters must have been unreachable for `init_ms`. A leader among them calls well within that time.
+        The omitted voters must have been silent for `init_ms`. One that is refused may still belong to a quorum that
+        commits writes, and one that has just fallen silent may only be restarting.
         """
         state, wanted = self.state, self.state.local_members
         if state.is_catching_up:
             return  # Old txns may name members that are gone, but the leader that sends them is reachable.
         if wanted is None or not state.config.version or state.has_quorum(set(wanted.by_id)):
             return
-        is_early = state.running_ms - state.leaderless_since_ms < state.settings.init_ms
-        if is_early or state.established_peers & (state.voters - wanted.by_id.keys()):
+        if state.heard_omitted_voters:
+            self._omitted_heard_ms = state.running_ms
+        if state.running_ms - max(state.leaderless_since_ms, self._omitted_heard_ms) < state.settings.init_ms:
             return
         state.force_members(wanted)
         state.forked.by_id.clear()  # This server may be one of the survivors that it has waited for.

@@ -55,6 +55,7 @@ class PeerSettings(NamedTuple):
         election: The timing of elections.
         local_members: The members in the local configuration if that applies (see `local_config`), else None. A leader
             proposes them once a quorum has the same ones.
+        removed_servers: The servers that `local_members` omits on purpose. They count as having the same ones.
         reconfig_enabled: Whether clients may change the membership.
         ability: The protocol versions that this server speaks, and whether it pins the ensemble's version.
         epoch_counter_max: The zxid counter at which a leader starts a new epoch. It leaves room for pending txns.
@@ -71,6 +72,7 @@ class PeerSettings(NamedTuple):
     in_flight_bytes_max: int = limits.IN_FLIGHT_BYTES_MAX
     in_flight_segments_max: int = limits.IN_FLIGHT_SEGMENTS_MAX
     local_members: Membership | None = None
+    removed_servers: frozenset[int] = frozenset()
     reconfig_enabled: bool = False
     is_standalone: bool = False
     leaves_ensemble: bool = False

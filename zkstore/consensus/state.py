@@ -5,6 +5,7 @@ Code outside this package only reads it, and a test checks that. Every change co
 
 from __future__ import annotations
 
+from collections.abc import Set
 from typing import Final, NamedTuple
 
 from zkstore.common.summary import Summary
@@ -58,6 +59,7 @@ class PeerState(Core):
         is_established: Whether the role has finished synchronising, and so has emitted `Lead` or `Follow`.
         is_left_behind: Whether this server's last leader has continued without it, while it could not vote.
         is_retired: Whether this server is shutting down, and stays out of elections.
+        heard_peers: The other servers that call or answer, whether or not they are admitted.
     """
 
     def __init__(
@@ -68,6 +70,7 @@ class PeerState(Core):
         self.learner: Learner | None = None
         self.is_electing = self.is_established = self.is_left_behind = self.is_retired = False
         self.is_disk_ok = True
+        self.heard_peers: Set[int] = frozenset()
         self.leaderless_since_ms = running_ms
 
     @property
@@ -205,6 +208,12 @@ class PeerState(Core):
     def pending_config(self) -> Membership | None:
         """The configuration that is logged but not known to be committed, if any."""
         return self.pending[1] if self.pending else None
+
+    @property
+    def heard_omitted_voters(self) -> set[int]:
+        """The voters that the local configuration omits, but that are known to run."""
+        heard = {*self.heard_peers, *self.established_peers}
+        return (heard & self.voters) - (self.local_members or self.config).by_id.keys()
 
     @property
     def required_version(self) -> int:

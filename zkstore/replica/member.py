@@ -426,7 +426,8 @@ class Member:
             if learner.local_members_crc == wanted.members_crc
         }
         agreeing = agreeing & self.synced_learners() | {self.replica.settings.server_id}
-        return wanted if self.members.has_quorum(agreeing) else None
+        removed = self.peer.state.settings.removed_servers
+        return wanted if local_config.is_agreed(wanted, self.members, agreeing, removed) else None
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""

@@ -39,7 +39,7 @@ class Events:
             f" {stop}: from {base} and {_counted(report.txns, 'txn')} of the"
             f" log, in {took_ms:.0f} ms"
         )
-        self._add(logger, "recovery", store.log.epochs.current, text)
+        self.add(logger, "recovery", store.log.epochs.current, text)
 
     def on_looking(self, reason: str, silent_ms: int = 0) -> None:
         """Note why this server has no leader. The first reason is the cause, and later ones are failed attempts.
@@ -59,7 +59,7 @@ class Events:
             how = f"a snapshot of {size_text(received.snapshot_bytes)} and {how}"
         took_ms = received.ended_ms - received.began_ms
         text = f"caught up with {leader} from zxid {received.from_zxid:#x} by {how}, in {took_ms} ms"
-        self._add(logger, "catch-up", epoch, text)
+        self.add(logger, "catch-up", epoch, text)
 
     def on_serving(self, logger: logging.Logger, epoch: int, role: str, *, leads: bool = False) -> None:
         """Note that this server has the `role` now. To join a leader that has led before is no election."""
@@ -67,11 +67,12 @@ class Events:
         if self._lost is not None:
             lost_ms, reason = self._lost
             text += f" again after {monotonic_ms() - lost_ms} ms. Cause: {reason}"
-        self._add(logger, "election" if is_election else "join", epoch, text)
+        self.add(logger, "election" if is_election else "join", epoch, text)
         self._served_epoch, self._lost = epoch, None
 
-    def _add(self, logger: logging.Logger, kind: str, epoch: int, text: str) -> None:
-        logger.info("%s", text, extra={"event": kind})
+    def add(self, logger: logging.Logger, kind: str, epoch: int, text: str, level: int = logging.INFO) -> None:
+        """Log an event, and keep it."""
+        logger.log(level, "%s", text, extra={"event": kind})
         self.recent.append({"time_ms": wall_ms(), "kind": kind, "epoch": epoch, "text": text})
 
 

@@ -12,6 +12,7 @@ from trio.testing import MockClock
 from tests.net.peers.ensemble import Ensemble, RawPeer, Server, commit, ensemble_of, join, vote, warnings_in
 from tests.waiting import DEADLINE_S
 from zkstore import limits
+from zkstore.net.peers import admission
 from zkstore.net.peers.authentication import DIALLED, WAS_DIALLED, EnsembleSecret
 from zkstore.net.peers.frames import (
     GOSSIP,
@@ -304,3 +305,16 @@ async def test_handshake_fields_of_a_later_version_are_ignored() -> None:
     assert decode_hello(encode_hello(nowhere)) == nowhere
     reply = HelloReply(VERSION, 2, b"", "", said)
     assert decode_hello_reply(encode_hello_reply(reply)) == reply
+
+
+@pytest.mark.parametrize("dials", [1, 2], ids=["it answers", "it calls"])
+async def test_a_server_with_another_secret_is_heard_until_it_falls_silent(
+    mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch, dials: int
+) -> None:
+    first, second = server(1, *SECRET.texts), server(2, *OTHER.texts)
+    (second if dials == 1 else first).port.shun({dials})
+    monkeypatch.setattr(admission, "monotonic_ms", lambda: 0)
+    async with ensemble_of(first, second):
+        assert (first.port.heard, first.port.reaches(2)) == ({2}, False)
+        monkeypatch.setattr(admission, "monotonic_ms", lambda: 10_000)
+        assert not first.port.heard

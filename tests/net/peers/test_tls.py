@@ -107,6 +107,19 @@ async def test_a_certificate_that_was_revoked_is_not_accepted(
         )
 
 
+@pytest.mark.parametrize("dials", [1, 2], ids=["it answers", "it calls"])
+async def test_a_server_with_a_revoked_certificate_is_heard(
+    authority: Authority, mock_clock: MockClock, dials: int
+) -> None:
+    lost = authority.client("lost")
+    first = server(1, certificates(authority, crl_file=authority.revoke(lost)))
+    second = server(2, certificates(authority, lost))
+    first.port.admission.lines = {2: ()}
+    (second if dials == 1 else first).port.shun({dials})
+    async with ensemble_of(first, second):
+        assert (first.port.heard, first.port.reaches(2)) == ({2}, False)
+
+
 async def test_a_revocation_breaks_the_open_links_of_that_server_only(
     authority: Authority, mock_clock: MockClock
 ) -> None:

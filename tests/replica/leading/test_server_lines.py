@@ -182,7 +182,24 @@ def test_a_leader_with_other_spellings_of_the_hosts_takes_a_reconfig() -> None:
     assert members_of(ensemble) == {1, 3}
 
 
-def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_found_them_for_long() -> None:
+@pytest.mark.parametrize(("count", "staying"), [(2, 1), (3, 1), (5, 2), (6, 3)])
+def test_half_of_the_voters_leave_by_consensus_only_if_the_operator_names_them(count: int, staying: int) -> None:
+    everybody, lines = range(1, count + 1), harness.members(*range(1, staying + 1))
+    ensemble = Ensemble(*everybody)
+    ensemble.settle()
+    for removed, voters in ((), everybody), (everybody[staying:], lines.voters):
+        for server_id in sorted(lines.voters):
+            ensemble[server_id].settings = ensemble[server_id].settings._replace(removed_servers=frozenset(removed))
+            restart(ensemble, server_id, lines)
+        ensemble.leader().peer.offer_leadership(1)
+        ensemble.pass_time(3_000)
+        assert (ensemble.leader().server_id, members_of(ensemble)) == (1, set(voters))
+    assert not any("continues without" in note for node in ensemble.nodes.values() for note in node.notes)
+    ensemble.check()
+
+
+@pytest.mark.parametrize(("established", "heard"), [({4}, set()), (set(), {4})], ids=["admitted", "refused"])
+def test_lines_without_lost_servers_count_only_when_nobody_has_heard_them_for_long(established, heard) -> None:
     ensemble = Ensemble(1, 2, 3, 4, 5)
     assert ensemble.leader().client().create(b"/a").code == 0
     ensemble.settle()
@@ -194,15 +211,19 @@ def test_lines_without_servers_that_are_lost_for_good_count_when_nobody_has_foun
     ensemble.pass_time(15_000)
     assert not any(node.peer.state.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.state.established_peers = {4}
+        ensemble[server_id].peer.set_peers(possible={1, 2}, established=established, heard=heard)
     ensemble.pass_time(15_000)
     assert not any(node.peer.state.role == LEADING for node in ensemble.nodes.values() if node.is_up)
     for server_id in (1, 2):
-        ensemble[server_id].peer.state.established_peers = set()
-    ensemble.pass_time(5_000)
+        ensemble[server_id].peer.set_peers(possible={1, 2}, established=set(), heard={1, 2})
+    ensemble.pass_time(15_000)
+    assert ensemble[1].peer.state.config.voters == {1, 2, 3, 4, 5}, "server 4 may only be restarting"
+    ensemble.pass_time(10_000)
     assert members_of(ensemble) == {1, 2}
     assert ensemble.leader().client().get_data(b"/a").code == 0
-    assert any("continues without servers 3, 4, 5" in note for note in ensemble[1].notes + ensemble[2].notes)
+    for server_id in (1, 2):
+        (note,) = (note for note in ensemble[server_id].notes if "continues without servers 3, 4, 5" in note)
+        assert note.endswith("may be missing")
     ensemble.check()
 
 

@@ -229,6 +229,15 @@ async def test_a_server_whose_tree_differs_stops_and_says_how(configs: dict[int,
     assert "the tree's digest is 0000000000003039, the leader's was " in str(error)
 
 
+async def test_forced_members_are_a_warning_and_a_recent_event(
+    configs: dict[int, Config], caplog: pytest.LogCaptureFixture
+) -> None:
+    async with open_service(configs[1]) as server:
+        server.peers.handlers[LogLine](LogLine("writes may be missing", is_warning=True, event="forced"))
+        assert (caplog.records[-1].levelname, caplog.records[-1].event) == ("WARNING", "forced")
+        assert server.view.events.recent[-1]["text"] == "writes may be missing"
+
+
 async def test_a_leaders_rejection_is_logged_once_until_the_server_serves_again(
     configs: dict[int, Config], caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -36,7 +36,7 @@ class FakeLinks:
     def __init__(self) -> None:
         self.admission = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None, foreign_ids={})
         self.missing = frozenset()
-        self.elders = frozenset({3})
+        self.elders = self.heard = frozenset({3})
         self.members: dict[int, Any] = {}
         self.listeners: list[Listener] = []
         self.clients: list[str] = []  # the client addresses that were requested
@@ -69,8 +69,8 @@ class FakePeer:
         self.config, self.pending_config, self.state = config, pending, self
         vars(self).update(facts)
 
-    def set_peers(self, *, possible, established):
-        self.established_peers = established
+    def set_peers(self, *, possible, established, heard):
+        self.established_peers, self.heard_peers = established, heard
 
 
 def make(
@@ -160,7 +160,7 @@ def test_a_server_that_is_no_member_says_what_becomes_of_it(
 
 def test_consensus_learns_which_servers_already_belong_to_an_ensemble() -> None:
     _, peer, _ = make()
-    assert peer.state.established_peers == {3}
+    assert peer.state.established_peers == peer.state.heard_peers == {3}
 
 
 def test_a_peer_port_that_moves_is_listened_at(

@@ -125,6 +125,18 @@ def test_nobody_is_told_to_start_the_servers_that_a_survivor_has_left_out() -> N
     assert first.cure.endswith("keep it off") and survivor.cure.startswith("Wait")
 
 
+def test_nobody_is_told_to_stop_an_omitted_server_that_runs() -> None:
+    omits = {"omitted_ids": [1, 2], "heard_ids": [1, 2]}
+    refused = dict.fromkeys((1, 2), "TLS: certificate revoked")
+    first, _, survivor = judged({1: "", 2: "", 3: {**LOOKING, "unreachable": refused, **omits}}).faults
+    assert "do not stop it" in first.cure and "ssl.quorum" in first.cure
+    assert "while it hears servers 1 and 2" in survivor.cause and survivor.cure.startswith(
+        "Do not stop servers 1 and 2"
+    )
+    (note,) = judged({3: omits}).notes
+    assert "of server 3 omit servers 1 and 2, but that change has not committed" in note
+
+
 def test_a_removed_server_does_not_blame_the_members_for_their_silence() -> None:
     health = judge([healthy()[2]._replace(server_id=4)], dict.fromkeys((1, 2, 3), "answers only its members"))
     assert [fault[:2] for fault in health.faults] == [(4, FaultKind.NO_MEMBER)]

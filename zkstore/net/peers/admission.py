@@ -35,7 +35,7 @@ from zkstore.protocol.messages import (
 from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 
 _LINE: Final = "line"
-_CLONE_SILENCE_MS: Final = 6_000  # A refused server dials again well within this time.
+_REDIAL_MS_MAX: Final = 6_000  # A refused server dials again well within this time.
 _LINEAGE: Final = "lineage"
 _RUN_ID: Final = "run_id"
 _ONLY_BY_GOSSIP: Final = frozenset({Query, QueryReply, ExpiryCheck, ExpiryReply})
@@ -93,6 +93,17 @@ class PeerAdmission:
         self.on_clone: Callable[[int], None] = lambda server_id: None
         self.server_id = server_id
         self._is_member = is_member
+        self._heard_ms: dict[int, int] = {}
+
+    def note_heard(self, server_id: int) -> None:
+        """Record that a server has called or answered. It needs no proof, because that only prevents forcing."""
+        self._heard_ms[server_id] = monotonic_ms()
+
+    def heard_ids(self) -> set[int]:
+        """Return the servers that keep calling or answering, and forget the others."""
+        since_ms = monotonic_ms() - _REDIAL_MS_MAX
+        self._heard_ms = {server_id: at_ms for server_id, at_ms in self._heard_ms.items() if at_ms > since_ms}
+        return set(self._heard_ms)
 
     @property
     def duplicate_ids(self) -> list[int]:
@@ -100,7 +111,7 @@ class PeerAdmission:
         return [
             server_id
             for server_id, (run_id, at_ms) in self.clones.items()
-            if monotonic_ms() - at_ms < _CLONE_SILENCE_MS and self.dialled_runs.get(server_id) not in (None, run_id)
+            if monotonic_ms() - at_ms < _REDIAL_MS_MAX and self.dialled_runs.get(server_id) not in (None, run_id)
         ]
 
     def hello(self, purpose: str, to: int) -> Hello:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from zkstore.consensus.dialling.race import Address
-from zkstore.net.listeners import Encryption
+from zkstore.net.listeners import Encryption, unmapped
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.connection import PeerConnection
 from zkstore.net.peers.dialler import Dialled, Dialler, DialResults
@@ -119,6 +119,17 @@ class Connector:
             dialler.destination.demote(connection.target)
             if reason is not None:
                 self.reach.failures[connection.server_id] = f"{dialler.text}: {reason}"
+
+    def refused(self, connection: PeerConnection, reason: str, admission: PeerAdmission) -> None:
+        """Record which server has shown that it runs, although either side has broken off the handshake."""
+        if connection.is_dialled and "answers there" not in reason:
+            admission.note_heard(connection.server_id)
+        elif not connection.is_dialled and "certificate" in reason:  # It has sent no id, so its address must tell.
+            caller = address_of(unmapped(connection.host))
+            for server_id in admission.lines:
+                dialler = self._gossip().member_dialler(server_id)
+                if dialler and any(caller in map(address_of, ips) for ips in dialler.resolved.values()):
+                    admission.note_heard(server_id)
 
     def _check_certificate(self, connection: PeerConnection, hello: Hello, is_proved: bool) -> str:
         """Return why the caller's certificate contradicts its Hello, or "" if it matches or is not checked."""

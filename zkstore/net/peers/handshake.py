@@ -132,6 +132,8 @@ class IncomingHandshake:
 
     def _take_hello(self, body: bytes) -> HandshakeResult:
         hello = decode_hello(body, self._versions)
+        if hello.receiver == self._admission.server_id:
+            self._admission.note_heard(hello.sender)
         secret = self._admission.secret
         fields = hello.fields or {}
         refusal = ""

@@ -253,6 +253,11 @@ class PeerLinks:
         return {one for one in self.admission.elders if self.reaches(one) or one not in self._connector.reach.missing}
 
     @property
+    def heard(self) -> Set[int]:
+        """The servers that are connected, or that keep calling or answering although the handshake fails."""
+        return {*self._gossip.state.dialled, *self._gossip.state.accepted, *self.admission.heard_ids()}
+
+    @property
     def foreign_ids(self) -> dict[int, bytes]:
         """The reachable members that belong to another ensemble, with its id."""
         return {one: each for one, each in self.admission.foreign_ids.items() if one not in self.missing}
@@ -449,6 +454,8 @@ class PeerLinks:
         except PeerGoneError as gone:
             self._drop(connection, None if self._log.log_if_routine(connection, str(gone)) else str(gone))
         except ProtocolError as error:
+            if connection.stage is _HANDSHAKE:
+                self._connector.refused(connection, str(error), self.admission)
             connection.flush()  # Send any pending TLS alert.
             connection.discard()  # Closing with unread input would reset the connection.
             self._drop(connection, connection.reason or str(error))

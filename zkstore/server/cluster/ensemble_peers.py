@@ -219,7 +219,9 @@ class EnsemblePeers:
     # --- role changes -----------------------------------------------------------------------------
 
     def _log(self, effect: LogLine) -> None:
-        if effect.is_warning:
+        if effect.event:
+            self._events.add(logger, effect.event, self._peer.state.epoch, effect.text, logging.WARNING)
+        elif effect.is_warning:
             self._attempts.warn(effect.text)
         elif self._peer.state.role == LOOKING:
             self._attempts.info(effect.text)

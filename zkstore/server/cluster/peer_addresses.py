@@ -64,7 +64,7 @@ class PeerAddresses:
         if state.ensemble_id is not None and (state.adopted_epoch > 0 or state.has_lost_data):
             admission.ensemble_id = state.ensemble_id
         possible = state.config.voters - self._links.missing - admission.foreign_ids.keys()
-        self._peer.set_peers(possible=possible, established=self._links.elders)
+        self._peer.set_peers(possible=possible, established=self._links.elders, heard=self._links.heard)
         memberships = (state.config, state.pending_config, state.local_members)
         if memberships == self._memberships or state.is_catching_up:
             return

@@ -32,7 +32,7 @@ class EnsembleConfig:
         config_file: the zoo.cfg to update after a reconfig. None if reconfig is off or the lines come from elsewhere.
         standalone_enabled: if true, a reconfig must leave at least two voters; otherwise one is enough.
         is_founder: whether an ensemble may begin with this server's empty data directory.
-        init_limit, sync_limit: in ticks; see `consensus.settings.PeerSettings`.
+        removed_servers, init_limit, sync_limit: see `consensus.settings.PeerSettings`.
         listens_everywhere: listen for peers on all interfaces, regardless of this server's own line.
         encryption: what the peer port accepts. It is EITHER while an ensemble migrates to TLS.
         dials_tls: whether outgoing connections to peers use TLS.
@@ -49,6 +49,7 @@ class EnsembleConfig:
     config_file: Path | None = None
     standalone_enabled: bool = True
     is_founder: bool = True
+    removed_servers: frozenset[int] = frozenset()
     init_limit: int = INIT_LIMIT_TICKS
     sync_limit: int = SYNC_LIMIT_TICKS
     listens_everywhere: bool = False

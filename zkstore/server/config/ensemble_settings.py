@@ -39,6 +39,8 @@ class EnsembleSettings:
         "run standalone if there is only one server.N line; false makes an ensemble of one")
     founders: frozenset[int] | None = setting(None, "zkstore.founders", parse.server_ids,
         "ids of the servers that may form a new ensemble (by default, all), or the word none; others wait to join")
+    removed_servers: frozenset[int] = setting(frozenset(), "zkstore.removedServers", parse.server_ids,
+        "ids of the servers whose server.N lines you have removed; needed to remove half of the voters while they run")
     init_limit: int = setting(INIT_LIMIT_TICKS, "initLimit", plain.whole_number(1),
         "ticks that a newly elected leader waits for a quorum, in each step of starting its term")
     sync_limit: int = setting(SYNC_LIMIT_TICKS, "syncLimit", plain.whole_number(1),

@@ -73,6 +73,7 @@ class Facts(NamedTuple):
         member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
             are empty unless it is a member of a zkstore ensemble.
         omitted_ids: the members that an operator has removed from its server.N lines.
+        heard_ids: the voters among those that call or answer, even if they are refused.
         is_enrolled, waits_to_join: see `consensus.enrolment`.
         sync_ms: syncLimit.
         disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how long it has been far behind, and
@@ -107,6 +108,7 @@ class Facts(NamedTuple):
     leader_id: int | None = None
     member_ids: Sequence[int] = ()
     omitted_ids: Sequence[int] = ()
+    heard_ids: Sequence[int] = ()
     votings: Sequence[Voting] = ()
     learners: Sequence[Learner] = ()
     is_enrolled: bool = True

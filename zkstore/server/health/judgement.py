@@ -38,6 +38,10 @@ _CHECK_IT_RUNS: Final = (
     "Check that it runs, and that the network passes the traffic of its quorum port: firewalls, proxies, and"
     " large packets (MTU)"
 )
+_REJOIN: Final = (
+    "Let all servers accept each other's certificates and secrets again, and remove servers only once there is a"
+    " leader. If too many are lost for that, put back the lines of all that run: `zkstore manual recovery`"
+)
 _CURES_BY_FAILURE: Final = (
     ("two servers seem", _ONE_ID),
     ("expired", _RENEW),
@@ -249,7 +253,9 @@ class _Judge:
             cause = f"it {'follows the leader' if follows else 'leads'}, but {servers_text(failures)} cannot reach it"
             return FaultKind.NETWORK, _because(cause, why), _cure_of_link(why)
         cure = _cure_of(why)
-        if omitting := [key for key, each in self._facts.items() if server_id in each.omitted_ids]:
+        if any(server_id in each.heard_ids for each in self._facts.values()):
+            cure = f"It runs: do not stop it yet. {_cure_of_link(why)}"
+        elif omitting := [key for key, each in self._facts.items() if server_id in each.omitted_ids]:
             cure = f"The server.N lines of {servers_text(omitting)} leave it out. If that is meant, keep it off"
         return FaultKind.MISSING, _because(f"it cannot be reached from {servers_text(failures)}", why), cure
 
@@ -294,11 +300,16 @@ class _Judge:
         elif facts.waits_to_join and self._leader_id is None:
             missing = f", but cannot reach {servers_text(facts.unreachable)}" if facts.unreachable else ""
             why, cure = WAITS_TO_JOIN + missing, HOW_TO_JOIN
+        elif _lacks_quorum(facts) and facts.heard_ids:
+            heard = servers_text(facts.heard_ids)
+            why = f"it has no quorum, and does not go on alone while it hears {heard}, which its server.N lines omit"
+            cure = f"Do not stop {heard}: writes may be stored only there. {_REJOIN}"
         elif _lacks_quorum(facts):
             why = f"there is no quorum without {servers_text(facts.unreachable or self._voters)}"
             cure = "Cure the missing servers' faults. Only if they are lost for good: `zkstore manual recovery`"
             if facts.omitted_ids and {*facts.unreachable} <= {*facts.omitted_ids}:
                 cure = "Wait: its server.N lines leave them out, so it goes on without them after initLimit"
+                cure += ". If they are only cut off, stop it now, or it loses their writes"
         elif self._leader_id is None and _lacks_quorum(facts, voteless):
             why = f"an empty or damaged data directory leaves {servers_text(voteless)} without a vote"
             cure = "Start all voters. If that does not help: `zkstore manual recovery`"
@@ -352,6 +363,13 @@ class _Judge:
             yield f"clients are refused from {', '.join(refused)}; `zkstore limits` lists all"
         if outsiders := {*(self._learners or ())} - self._ids:
             yield f"the leader is followed by {servers_text(outsiders)}, which its members do not include"
+        omitting = [each for each in self._facts.values() if each.has_leader and each.heard_ids]
+        if leaving := {server_id for each in omitting for server_id in each.heard_ids}:
+            yield (
+                f"the server.N lines of {servers_text(each.server_id for each in omitting)} omit"
+                f" {servers_text(leaving)}, but that change has not committed. Stop none of those until it has: see"
+                " Add or remove servers in `zkstore manual ensemble`"
+            )
         voters = self._voters & self._facts.keys()
         if set() < (others := {key for key in voters if not self._facts[key].inherits_acl}) < voters:
             yield (

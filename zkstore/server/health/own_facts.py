@@ -93,6 +93,7 @@ class OwnFacts:
             facts._replace(
                 member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
                 omitted_ids=sorted(state.config.by_id.keys() - (state.local_members or state.config).by_id.keys()),
+                heard_ids=sorted(state.heard_omitted_voters),
                 votings=[Voting.of(each) for each in configs],
                 learners=[_learner(state, each) for each in state.learners()],
                 is_enrolled=state.is_enrolled,
