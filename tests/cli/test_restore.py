@@ -143,23 +143,15 @@ def test_options_for_a_live_server_create_no_directory(
     assert "are for a live server" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(
-    ("told", "is_begun"),
-    [
-        (["--to", "a:1", "--subtree", "/a"], True),
-        (["--to", "a:1", "--subtree", "/a", "--dry-run"], False),
-        (["n"], False),
-    ],
-)
-def test_an_interrupted_restore_reports_what_may_have_been_written(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, told: list[str], is_begun: bool
+def test_a_restore_that_is_interrupted_while_it_reads_has_written_nothing(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupted(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
 
     monkeypatch.setattr(restore, "open_for_copy", interrupted)
-    assert restore.main(["saved.zkb", *told]) == 1
-    assert ("Run the same command again to finish" in capsys.readouterr().err) is is_begun
+    assert restore.main(["saved.zkb", "--to", "a:1", "--subtree", "/a"]) == 1
+    assert capsys.readouterr().err == "zkstore restore: stopped\n"
 
 
 def test_newer_znodes_are_deleted_unless_they_have_a_live_ephemeral_below(

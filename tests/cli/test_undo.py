@@ -256,7 +256,8 @@ def test_super_gets_the_same_plans_from_a_server_as_from_its_directory(tmp_path:
             assert undo.main([str(server.data_dir), *asked, "--json"]) == 0
             from_files = capsys.readouterr().out
             assert undo.main([*live, *asked, "--json"]) == 0
-            assert json.loads(capsys.readouterr().out) == json.loads(from_files)
+            other = {"command": "names the source"}
+            assert json.loads(capsys.readouterr().out) | other == json.loads(from_files) | other
         assert undo.main([*live, "--txn", "0x999"]) == undo.main([*live[:3], "digest:a:b", *asked, "--apply"]) == 1
         assert re.search("there is no txn 0x999 .*only the user super", capsys.readouterr().err, re.DOTALL)
         assert undo.main([*live, *asked, "--apply"]) == 0

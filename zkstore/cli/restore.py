@@ -21,7 +21,8 @@ from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client.restoring import executor, subtrees
 from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.control import live_plans
-from zkstore.errors import StorageError
+from zkstore.errors import StorageError, ZkStoreError
+from zkstore.history import deletions
 from zkstore.model import paths
 from zkstore.offline.backup import restore
 from zkstore.offline.inspection.last_write import LastWrite, last_write
@@ -68,9 +69,7 @@ def main(arguments: list[str]) -> int:
         parser.error("--subtree PATH and --to HOST:PORT must be given together")
     if options.server is None and (options.dry_run or options.overwrite or options.target is not None):
         parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
-    writes = options.server is not None and not options.dry_run
-    rest = "; the writes made so far stay. Run the same command again to finish"
-    return conclude("restore", partial(_restore, options), stopped=f"stopped{rest if writes else ''}")
+    return conclude("restore", partial(_restore, options), stopped="stopped")
 
 
 def _restore(options: argparse.Namespace, report: Report) -> Result:
@@ -101,9 +100,21 @@ def _into_server(
     znodes = _counted(view.znodes(below.encode()), progress)
     wanted, ephemerals = subtrees.relocated(znodes, below.encode(), (options.target or below).encode())
     view.check()
+    if not wanted and ephemerals:
+        raise StorageError(f"{below} is ephemeral at {view.zxid:#x}, so only its own session could create it")
     if not wanted:
-        raise StorageError(f"there is no {below} at {view.zxid:#x}", where=options.source, advice="Try another --at")
-    (_, steps, _), warnings = trio.run(_restore_subtree, options, wanted, progress)
+        advice = "Try another --at; `zkstore inspect SOURCE deleted` lists what was deleted, and when"
+        raise StorageError(f"there is no {below} at {view.zxid:#x}", where=options.source, advice=advice)
+    if deletion := deletions.under_way(source, below.encode(), view.zxid):
+        source.report.warn(f"{deletion.warning_for(view.zxid)}. For all of it, use --at {deletion.whole_zxid:#x}")
+    finish = f"Run it again with --at {view.zxid:#x} to finish"  # "1h ago" and "now" move on.
+    try:
+        (_, steps, _), warnings = trio.run(_restore_subtree, options, wanted, progress)
+    except KeyboardInterrupt:
+        raise StorageError("stopped" if options.dry_run else f"stopped; the writes so far stay. {finish}") from None
+    except ZkStoreError as error:
+        error.__notes__ = [note.replace(executor.RUN_AGAIN, finish) for note in getattr(error, "__notes__", ())]
+        raise
     source.report.warn(*warnings)
     time_ms = source.time_ms_at(view.zxid)  # For one subtree, it is not worth reading all znodes.
     if options.json:

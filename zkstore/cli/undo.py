@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -20,11 +21,11 @@ from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.client import connect_string
 from zkstore.client.restoring import executor
-from zkstore.client.restoring.planner import Plan
 from zkstore.control import live_plans, local_servers, remote_history
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.history import undo
 from zkstore.model import zxid as zxids
+from zkstore.model.paths import text_of
 from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.source import open_source
@@ -34,9 +35,10 @@ _EPILOG: Final = """\
 The history comes from your server on this machine. With --to or a profile, it comes from that server, where you must be
 super. Or name a SOURCE: a data directory (its server may be running), or a backup made with --history.
 
-Without --apply, the command only shows the writes. With --apply, it first compares every znode with the server, and
-writes nothing if somebody has changed one since. The writes are sent as one transaction if they fit in one request,
-and otherwise as several. If the command is interrupted, it says how to finish.
+Without --apply, the command only shows the writes, and the command that makes exactly those. `undo PATH --apply` takes
+the change that is the last one when it runs, which need not be the one that you saw. With --apply, every znode is first
+compared with the server, and nothing is written if one has changed after the txns that are reverted. The writes are one
+transaction if they fit in one request, and otherwise several. An interrupted command says how to finish.
 
 Sequential names continue where they were. If an ACL in the subtree refuses the writes and you may change it, the ACL
 gets a temporary entry for you. Ephemeral znodes belong to their sessions and stay as they are.
@@ -45,20 +47,24 @@ Exit code 0: shown, or done; 1: it failed, or somebody changed a znode meanwhile
 
 examples:
   zkstore undo /app/config
-  zkstore undo /app --since "1h ago" --apply
-  zkstore undo /var/lib/zkstore --txn 0x100000042
+  zkstore undo --txn 0x100000042 --apply
+  zkstore undo /app --since "1h ago"
   zkstore undo /var/lib/zkstore --subtree /app --since "1h ago"
   zkstore undo /var/lib/zkstore --subtree /app --since "1h ago" --to 127.0.0.1:2181 --apply
   zkstore undo --profile ensemble/client-super --subtree /app --since "1h ago" --apply
 """
 
+_SELECTORS: Final = ("--txn", "--subtree", "--since", "--until")
+
 
 def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
-    is_last = options.txn is None and options.since is None
     if (options.txn is None) == (options.subtree is None) or None not in (options.txn, options.since):
         parser.error("say what to undo: a znode's PATH, --txn ZXID, or --subtree PATH with --since ZXID|TIME")
+    if options.until is not None and options.since is None:
+        parser.error("--until needs --since")
+    options.words, options.pinned = _without_selection(arguments, options), []
     if options.source is None and options.log_directory is not None:
         parser.error("--log-directory is for a data directory as SOURCE")
     if options.source is None or (options.apply and options.server is None):
@@ -68,23 +74,57 @@ def main(arguments: list[str]) -> int:
         warnings: list[str] = []
         if reverted is None or options.server is not None:
             reverted, warnings = trio.run(_run_on_server, options, reverted)
-        _print(options, zxids.text(reverted.back_to_zxid), reverted.plan, warnings)
+        _print(options, reverted, warnings)
         return 0
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
+        error.__notes__ = [
+            note.replace(executor.RUN_AGAIN, _finish(options)) for note in getattr(error, "__notes__", ())
+        ]
         credentials.print_failure("undo", error)
         return 1
     except KeyboardInterrupt:
-        again = f"it with --txn {options.txn} instead of the path" if is_last else "the same command again"
-        rest = f"; some of the writes may be made already. Run {again} to finish" if options.txn or not is_last else ""
-        terminal.print_error(f"zkstore undo: stopped{rest if options.apply else ''}")
+        rest = f"; some of the writes may be made already. {_finish(options)}"
+        terminal.print_error(f"zkstore undo: stopped{rest if options.apply and options.pinned else ''}")
         return 1
+
+
+def _without_selection(arguments: list[str], options: argparse.Namespace) -> list[str]:
+    """Return the arguments that name the source, the server and the login. A password is left for the user to add."""
+    kept, words = [], iter(arguments)
+    for word in words:
+        name, equals, _ = word.partition("=")
+        if name in (*_SELECTORS, "--auth"):
+            kept += ["--auth", "..."] * (name == "--auth")
+            if not equals:
+                next(words, None)
+        elif word not in ("--apply", "--json", "--") and str(Path(word)) != options.znode:
+            kept.append(word)
+    return kept
+
+
+def _selection(top: str, since_zxid: int, until_zxid: int) -> list[str]:
+    return ["--subtree", top, "--since", zxids.text(since_zxid), "--until", zxids.text(until_zxid)]
+
+
+def _pin(options: argparse.Namespace, reverted: undo.Undo) -> None:
+    """Note the arguments that select the same txns at any later time, whatever is written meanwhile."""
+    by_zxids = _selection(options.subtree, reverted.back_to_zxid, reverted.until_zxid)
+    options.pinned = ["--txn", options.txn] if options.txn else by_zxids
+
+
+def _command(options: argparse.Namespace, *words: str) -> str:
+    return shlex.join(["zkstore", "undo", *options.words, *words])
+
+
+def _finish(options: argparse.Namespace) -> str:
+    return f"To finish, run: {_command(options, *options.pinned, '--apply')}"
 
 
 def _take_znode(options: argparse.Namespace) -> None:
     """Take the argument for a znode if no option says what to undo, unless it is a data directory."""
-    path = options.source
+    path, options.znode = options.source, None
     if path and path.is_absolute() and options.txn is options.subtree is None and not os.path.lexists(path / "format"):
-        options.source, options.subtree = None, str(path)
+        options.source, options.subtree, options.znode = None, str(path), str(path)
 
 
 def _use_local_server(parser: Parser, options: argparse.Namespace) -> None:
@@ -112,11 +152,20 @@ def _plan_from_files(options: argparse.Namespace) -> undo.Undo:
         if options.txn is not None:
             reverted = undo.of_txn(source, time_parsing.require_zxid(options.txn))
         else:
-            reverted = undo.since(source, path_of(options.subtree), source.resolve_since(options.since))
+            reverted = undo.since(
+                source, path_of(options.subtree), source.resolve_since(options.since), _until(options)
+            )
+        if options.server is None and not source.info.holder:
+            options.words += ["--to", "HOST:PORT"]
         source.check_views()
         source.report.accepted.add(Kind.REDUNDANT)
         source.report.require()
+    _pin(options, reverted)
     return reverted
+
+
+def _until(options: argparse.Namespace) -> int | None:
+    return None if options.until is None else time_parsing.require_zxid(options.until)
 
 
 async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None) -> tuple[undo.Undo, list[str]]:
@@ -129,7 +178,8 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
         if reverted is None and options.txn is not None:
             reverted = await remote_history.of_txn(client, time_parsing.require_zxid(options.txn))
         elif reverted is None:
-            reverted = await remote_history.since(client, path_of(options.subtree), options.since)
+            reverted = await remote_history.since(client, path_of(options.subtree), options.since, _until(options))
+        _pin(options, reverted)
         reverted = reverted._replace(plan=await live_plans.for_undo(client, reverted.plan))
         if not options.apply:
             return reverted, []
@@ -137,22 +187,28 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
         return reverted, await executor.execute(client, reverted.plan, progress, advance_max=options.advance_max)
 
 
-def _print(options: argparse.Namespace, back_to: str, plan: Plan, warnings: list[str]) -> None:
+def _print(options: argparse.Namespace, reverted: undo.Undo, warnings: list[str]) -> None:
+    back_to, plan, steps = zxids.text(reverted.back_to_zxid), reverted.plan, reverted.plan.steps
+    if deletion := reverted.cut_short:
+        whole = _command(options, *_selection(text_of(deletion.path), deletion.whole_zxid, deletion.zxid))
+        warnings.append(f"{deletion.warning_for(reverted.back_to_zxid)}. To preview all of it: {whole}")
     for warning in warnings:
         terminal.print_error(f"zkstore undo: warning: {warning}")
-    steps = plan.steps
+    command = None if options.apply or not steps else _command(options, *options.pinned, "--apply")
     if options.json:
         value = {"back_to": back_to, "steps": list(map(step_value, steps)), "ephemerals_left_out": plan.ephemerals}
-        terminal.print_json({**value, "is_applied": options.apply, "warnings": warnings}, indent=2, is_ascii=True)
+        applied = {"is_applied": options.apply, "command": command, "warnings": warnings}
+        terminal.print_json({**value, **applied}, indent=2, is_ascii=True)
         return
     if options.txn and options.subtree:
         terminal.print_text(f"the last change at or below {path_text(path_of(options.subtree))} is --txn {options.txn}")
     for step in steps:
         terminal.print_text(step_text(step))
-    flags = "--apply" if options.server else "--to HOST:PORT --apply"
-    done = "done" if options.apply else f"nothing was done; {flags} does it" if steps else "nothing to do"
+    done = "done" if options.apply else "nothing was done" if steps else "nothing to do"
     print(f"back to {back_to}: {counted(len(steps), 'write')}: {done}")
     note_ephemerals(plan.ephemerals)
+    if command:
+        terminal.print_text(f"to make these writes: {command}")
     if options.txn and options.subtree and not steps:
         print('to undo an earlier change, name the znode itself, or add a time, such as --since "10m ago"')
 
@@ -174,7 +230,8 @@ def _parser() -> Parser:
         "--subtree", metavar="PATH", help="revert the changes at and below PATH: the last one, or all with --since"
     )
     parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time to revert the subtree to")
-    parser.add_flag("--apply", text="make the writes; the default is a preview")
+    parser.add_argument("--until", metavar="ZXID", help="with --since: leave the changes after this zxid alone")
+    parser.add_flag("--apply", text="make the writes, as they are planned now; the default is a preview")
     add_advance_max(parser)
     server_options.add_arguments(
         parser, aliases=["--to"], is_online=lambda options: options.apply or options.profile or not options.source

@@ -34,8 +34,7 @@ async def _require_parents(client: Client, changes: list[RecordChange]) -> None:
             child = next(path for path in created if parent_of(path) == parent)
             raise StorageError(
                 f"{child.decode()} cannot be recreated, because {parent.decode()} is gone, too",
-                advice=f"Undo that first: `zkstore inspect SOURCE history {quote(parent.decode())}` tells when it"
-                " was deleted",
+                advice=f"Undo that first: `zkstore inspect SOURCE deleted {quote(parent.decode())}` tells how",
             )
 
 

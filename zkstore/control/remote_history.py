@@ -87,7 +87,7 @@ async def of_txn(client: Client, zxid: int) -> undo.Undo:
     return await trio.to_thread.run_sync(undo.of_txn, await _open(client), zxid, abandon_on_cancel=True)
 
 
-async def since(client: Client, top: bytes, when: str) -> undo.Undo:
+async def since(client: Client, top: bytes, when: str, until_zxid: int | None) -> undo.Undo:
     """Plan to undo the changes to a subtree since a zxid, or a time in this machine's zone. Raises ZkStoreError."""
     history = await _open(client)
     if (zxid := time_parsing.zxid_of(when)) is None:
@@ -95,7 +95,7 @@ async def since(client: Client, top: bytes, when: str) -> undo.Undo:
         is_before_all = not history.info.start.zxid and first_ms is not None and time_ms < first_ms
         text = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
         zxid = 0 if is_before_all else await client.history.resolve(text)
-    return await trio.to_thread.run_sync(undo.since, history, top, zxid, abandon_on_cancel=True)
+    return await trio.to_thread.run_sync(undo.since, history, top, zxid, until_zxid, abandon_on_cancel=True)
 
 
 async def _open(client: Client) -> _History:

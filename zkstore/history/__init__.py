@@ -2,6 +2,7 @@
 
     access          which past values a caller may see
     copy_check      whether a caller may copy a whole past tree
+    deletions       deleted znodes, grouped by subtree
     undo            the writes that would undo a change
     walk            scans of the log, forwards or backwards
     recent_origins  where sessions wrote from, kept between backward scans

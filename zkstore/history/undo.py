@@ -14,20 +14,20 @@ from zkstore.client.restoring import planner
 from zkstore.client.restoring.planner import RecordChange
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import NoAuthError, StorageError
-from zkstore.history import walk
+from zkstore.history import deletions, walk
 from zkstore.history.access import HistoryAccess
 from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import TreeHistory
 from zkstore.model import quota_paths
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import CONFIG, is_at_or_below, parent_of, text_of
-from zkstore.model.record import acl_of, czxid_of
-from zkstore.model.txns import Txn, paths_of
+from zkstore.model.record import acl_of, children_ever, czxid_of, stat_of
+from zkstore.model.txns import paths_of
 from zkstore.offline.inspection import diff, txn_listing
-from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _FIRST_SPAN_TXNS: Final = 64
+_PARENTS_CHECKED_MAX: Final = 3  # Each takes a scan of the log.
 _NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
 
 
@@ -45,10 +45,8 @@ class PastTree(Protocol):
         """Yield a subtree in path order."""
 
 
-class History(Protocol):
-    """A part of `offline.inspection.source.Source`, which a server can provide over the network too."""
-
-    info: SourceInfo
+class History(deletions.TxnLog, Protocol):
+    """A log with its trees."""
 
     @property
     def archive_hint(self) -> str:
@@ -57,15 +55,19 @@ class History(Protocol):
     def view(self, zxid: int | None = None) -> PastTree:
         """Return the tree at `zxid`, or the newest."""
 
-    def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
-        """Yield at least these txns, as far as they are known. Segments without `containing` are skipped."""
-
 
 class Undo(NamedTuple):
-    """The writes that restore some znodes to their state at `back_to_zxid`."""
+    """The writes that restore some znodes to their state at `back_to_zxid`.
+
+    Attributes:
+        until_zxid: the last txn that is undone, unless the plan is made from the current tree.
+        cut_short: the deletion of a subtree of which the plan brings back only a part.
+    """
 
     plan: planner.Plan
     back_to_zxid: int
+    until_zxid: int = 0
+    cut_short: deletions.Deletion | None = None
 
 
 def last_change(source: History, top: bytes) -> int:
@@ -84,20 +86,31 @@ def last_change(source: History, top: bytes) -> int:
 def of_txn(source: History, zxid: int) -> Undo:
     """Plan to undo one txn, starting from the tree right after it. Raises StorageError."""
     paths = _paths_of_txn(source, zxid)
-    return Undo(planner.plan(_changes(source.view(zxid), source.view(zxid - 1), paths)), zxid - 1)
+    return _checked(source, planner.plan(_changes(source.view(zxid), source.view(zxid - 1), paths)), zxid - 1, zxid)
 
 
-def since(source: History, top: bytes, zxid: int) -> Undo:
-    """Plan to undo all changes to a subtree after `zxid`. Raises StorageError.
+def since(source: History, top: bytes, zxid: int, until_zxid: int | None = None) -> Undo:
+    """Plan to undo the changes to a subtree after `zxid`, up to `until_zxid` or else all. Raises StorageError.
 
     This compares two trees, so it needs no log.
     """
-    now, past = source.view(), source.view(zxid)
+    if until_zxid is not None and until_zxid < zxid:
+        raise StorageError(f"the end, {zxids.text(until_zxid)}, is before the beginning, {zxids.text(zxid)}")
+    now, past = source.view(until_zxid), source.view(zxid)
     _check_exists(top, now, past, zxid)
     # Compare Stats too: they hold the sequence counters, and reveal the parents of created and deleted znodes.
     differences = diff.differences(now.slices(top), past.slices(top), has_stats=True, has_ephemerals=True)
     changes = (RecordChange(each.path, each.before, each.after) for each in differences)
-    return Undo(planner.plan(filter(_needs_undo, changes)), zxid)
+    return _checked(source, planner.plan(filter(_needs_undo, changes)), zxid, now.zxid)
+
+
+def _checked(source: History, plan: planner.Plan, zxid: int, until_zxid: int) -> Undo:
+    """Look whether the plan recreates a parent whose children were deleted just before `zxid`."""
+    created = {path: then for path, now, then in plan.changes if now is None and then is not None}
+    tops = [path for path, then in created.items() if parent_of(path) not in created and children_ever(then)]
+    tops.sort(key=lambda path: -stat_of(created[path]).pzxid)
+    found = (deletions.under_way(source, top, zxid) for top in tops[:_PARENTS_CHECKED_MAX])
+    return Undo(plan, zxid, until_zxid, next(filter(None, found), None))
 
 
 class LiveUndo(NamedTuple):

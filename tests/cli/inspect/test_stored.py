@@ -11,6 +11,7 @@ import pytest
 from tests.offline.inspection.command_line import run
 from tests.offline.inspection.directories import Made, make
 from tests.storage.histories import History, create
+from zkstore.cli.common.screen import Screen
 from zkstore.cli.inspect import summary
 from zkstore.server.health.large_znodes import LargeZnodes
 from zkstore.storage.store import Store
@@ -32,6 +33,13 @@ def test_segments_are_listed_as_they_were_written(made: Made) -> None:
     written = [(hex(each.first_zxid), hex(each.last_zxid), len(each.data)) for each in made.history.segments]
     assert [(row["first_zxid"], row["zxid"], row["bytes"]) for row in rows] == written
     assert sum(row["txns"] for row in rows) == len(made.states) - 1
+
+
+def test_a_terminal_gets_the_newest_segments_and_the_total(made: Made, monkeypatch: pytest.MonkeyPatch) -> None:
+    header, *rows, total = run([str(made.root), "segments"])[1].splitlines()
+    monkeypatch.setattr(Screen, "limit", lambda *_: 25)  # Only a terminal has a limit without --limit.
+    older = f"({len(rows) - 20} older ones; --limit 0 shows all)"
+    assert run([str(made.root), "segments"])[1].splitlines() == [header, older, *rows[-20:], total]
 
 
 def test_snapshots_are_listed_with_their_znodes(made: Made) -> None:

@@ -100,10 +100,10 @@ class Screen:
 
         return count
 
-    def limit(self, requested: int | None) -> int | None:
+    def limit(self, requested: int | None, default: int = _SHOWN_LIMIT) -> int | None:
         """Return how many entries to show, or None for all. Only text on a terminal is limited by default."""
         if requested is None:
-            return _SHOWN_LIMIT if self.is_terminal and not self.is_json else None
+            return default if self.is_terminal and not self.is_json else None
         return requested or None
 
     def finish(self) -> None:

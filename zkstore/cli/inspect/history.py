@@ -12,11 +12,13 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
+from zkstore.cli.inspect.deleted import restore_command, server_of
 from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.summary import forgotten_text
 from zkstore.common.durations import duration_text
 from zkstore.consensus.membership import parse
 from zkstore.errors import ConfigError, StorageError
+from zkstore.history import deletions
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import is_text
 from zkstore.model.forgetting import ForgetTarget
@@ -70,6 +72,9 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
             _print(version, origin, screen)
     if position[0] < 0:
         raise _never_existed_error(source, path, up_to_zxid)
+    if version.what is ChangeKind.DELETED and (deletion := deletions.under_way(source, path, version.zxid - 1)):
+        command = restore_command(source, options, deletion, server_of(source))
+        source.report.warn(f"{deletion.warning_for(version.zxid - 1)}. To bring back all of it: {command}")
     for note in source.info.forgotten if not screen.is_json else ():
         if ForgetTarget(note.path.encode(), note.with_subtree).covers(path):
             screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))

@@ -41,6 +41,7 @@ COMMANDS: Final = {
     "writes": ("zkstore.cli.inspect.writes", "who wrote most: by client, path, kind or minute"),
     "history": ("zkstore.cli.inspect.history", "every version of a znode, and what changed"),
     "blame": ("zkstore.cli.inspect.history", "who last changed a znode, and when"),
+    "deleted": ("zkstore.cli.inspect.deleted", "the subtrees that were deleted, and the commands that restore them"),
     "verify": ("zkstore.cli.inspect.verification", "check everything"),
     "web": ("zkstore.cli.inspect.web", "browse everything on a web page (also --web)"),
 }
@@ -81,6 +82,7 @@ examples:
   zkstore inspect data log --path /app --from "2h ago"
   zkstore inspect /var/lib/zookeeper writes --by path --from "1h ago"
   zkstore inspect data history /app/config
+  zkstore inspect data deleted /app
   zkstore inspect data/snapshots/0000000100000007 top --by data
 """
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -20,6 +21,7 @@ from zkstore.offline.inspection.time_parsing import require_zxid
 # The widths are fixed, so that millions of segments can be printed while they are read.
 _SEGMENT_LINE: Final = "{first_zxid:<14}  {zxid:<14}  {txns:>7}  {bytes:>10}  {crc:<8}  {kept_in}"
 _SNAPSHOT_LINE: Final = "{zxid:<14}  {znodes:>10}  {bytes:>12}  {kind:<10}  {name}"
+_NEWEST_MAX: Final = 20
 
 
 def add_arguments(parser: Parser, name: str) -> None:
@@ -27,12 +29,14 @@ def add_arguments(parser: Parser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print a line for each segment or snapshot, oldest first, and their totals."""
+    """Print a line for each segment or snapshot, oldest first, and their totals. A terminal gets only the newest."""
     rows_of, line = (_segments, _SEGMENT_LINE) if name == "segments" else (_snapshots, _SNAPSHOT_LINE)
     after_zxid = -1 if options.after is None else require_zxid(options.after)
     limit, count, txns, size_bytes, cursor = screen.limit(options.limit), 0, 0, 0, ""
+    wants_newest = limit is not None and options.limit is options.after is None
+    newest: deque[str] = deque(maxlen=_NEWEST_MAX)
     for row in rows_of(source, after_zxid, source.resolve_or_newest(options.at)):
-        if limit is not None and count >= limit and row["zxid"] != cursor:
+        if not wants_newest and limit is not None and count >= limit and row["zxid"] != cursor:
             print_next_page_hint(options, cursor, screen)
             return 0
         if screen.is_json:
@@ -40,9 +44,13 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         else:
             if not count:
                 screen.line(line.format_map({key: key.replace("_", " ").upper() for key in row}))
-            screen.line(escape_line(line.format_map({key: "-" if each is None else each for key, each in row.items()})))
+            text = escape_line(line.format_map({key: "-" if each is None else each for key, each in row.items()}))
+            (newest.append if wants_newest else screen.line)(text)
         count, cursor = count + 1, row["zxid"]
         txns, size_bytes = txns + row.get("txns", 0), size_bytes + row["bytes"]
+    if newest:
+        left_out = [f"({count - len(newest):,} older ones; --limit 0 shows all)"] * (count > len(newest))
+        screen.line("\n".join([*left_out, *newest]))
     if not count:
         screen.note(f"there are no {name} here; `zkstore manual durability` says when a server writes them")
     elif txns and not screen.is_json:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from shlex import quote
 from typing import TYPE_CHECKING, Final, cast
 
 from zkstore.cli.shell import access, formatting, help_pages, membership, quotas, watches, znodes
@@ -59,7 +60,7 @@ async def _version(shell: Shell, line: CommandLine) -> CommandResult:
 
 async def _history(shell: Shell, line: CommandLine) -> CommandResult:
     if line.words:
-        path = escape_line(line.word(0))
+        path = quote(escape_line(line.word(0)))
         raise UsageError(
             f"history lists the shell's last commands. For a znode's history, run `zkstore inspect DIR history {path}`"
             f" on a server. `zkstore undo {path}` shows its last change"

@@ -36,6 +36,9 @@ Progress: TypeAlias = Callable[[str], None]
 ADVANCE_MAX: Final = 10_000_000
 """How far a sequence counter is advanced by default. No request sets it, so each number costs a create and a delete."""
 
+RUN_AGAIN: Final = "Run it again to finish"
+"""A caller replaces this advice if the same command might plan other writes the next time."""
+
 # A number in a name that is further ahead of the parent's counter is taken for a timestamp.
 _BY_NAME_MAX: Final = 100_000
 # The most writes per transaction when there are several, so that other clients do not wait long.
@@ -292,7 +295,7 @@ class _Run:
         if self._made or is_open or isinstance(error, errors.ClientError):
             total = len(self._plan.steps)
             note = f"some of the writes may be made already (at least {min(self._made, total):,} of {total:,})"
-            error.__notes__ = [f"{note}. Run it again to finish"]
+            error.__notes__ = [f"{note}. {RUN_AGAIN}"]
             if is_open:
                 error.add_note("until then, some ACLs have one more entry, which lets you write")
 

@@ -30,7 +30,10 @@ _EXPORT: Final = re.compile(rb'\s*\{\s*"format"\s*:\s*"zkstore tree"')
 _APACHE_NAME: Final = re.compile(r"(snapshot|log)\.[0-9a-f]+\b")
 _HEAD_BYTES: Final = 512
 _UNINITIALISED_NAMES: Final = frozenset({"lock", "log", "opening", "myid"})
-_IMPORT_ADVICE: Final = "Look at it with `zkstore inspect`, or make a data directory of it with `zkstore import`"
+_IMPORT_ADVICE: Final = (
+    "Look at it with `zkstore inspect`, bring a subtree back from it with `zkstore restore --subtree`,"
+    " or make a data directory of it with `zkstore import`"
+)
 _PATH_ADVICE: Final = "Name a data directory, one of its snapshots, or a backup"
 
 

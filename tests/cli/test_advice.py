@@ -1,0 +1,199 @@
+"""Commands that zkstore prints are run word for word, after others have written. They do what was shown, or refuse."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.interop.processes import ServerProcess
+from tools.harness.servers.under_test import CHECKOUT
+from zkstore.cli.main import main
+from zkstore.client import BlockingClient, connect_blocking
+from zkstore.client.restoring import executor
+from zkstore.control import local_servers
+from zkstore.errors import ConnectionLossError
+
+pytestmark = pytest.mark.thorough
+
+Run = Callable[..., str]
+TOP = "/my app's $HOME"
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+    server = ServerProcess(tmp_path_factory.mktemp("advice") / "the data")
+    server.start()
+    yield server
+    server.close()
+
+
+@pytest.fixture
+def client(server: ServerProcess, monkeypatch: pytest.MonkeyPatch) -> Iterator[BlockingClient]:
+    here = [each for each in local_servers.running() if each.data_dir == server.data_dir]
+    monkeypatch.setattr(local_servers, "running", lambda: here)
+    with connect_blocking(f"127.0.0.1:{server.port}") as client:
+        for path in ("", "/config", "/db", "/db/url"):
+            client.create(TOP + path, b"good")
+        yield client
+        for name in set(client.children("/")) - {"zookeeper"}:
+            client.delete(f"/{name}", recursive=True)
+
+
+@pytest.fixture
+def run(capsys: pytest.CaptureFixture[str]) -> Run:
+    def run(*words: object, code: int = 0) -> str:
+        exit_code = main(list(map(str, words)))
+        out, errors = capsys.readouterr()
+        assert exit_code == code, out + errors
+        return errors + out
+
+    return run
+
+
+def advice(output: str, after: str = "") -> list[str]:
+    """Return the arguments of the first command that ends a line."""
+    found = re.search(rf"(?m){after}.*?(?:: |^ +)zkstore ((?:undo|restore) .*)$", output)
+    assert found, output
+    return shlex.split(found[1])
+
+
+def tree(client: BlockingClient, path: str = TOP) -> dict[str, bytes | None]:
+    found = {path.removeprefix(TOP): client.get(path)[0]}
+    for name in client.children(path):
+        found |= tree(client, f"{path}/{name}")
+    return found
+
+
+def delete_one_by_one(client: BlockingClient) -> int:
+    for path in ("/db/url", "/db", "/config", ""):
+        client.delete(TOP + path)
+    return client.get("/")[1].pzxid
+
+
+def asking(form: str, server: ServerProcess, client: BlockingClient) -> list[object]:
+    since = hex(client.get(f"{TOP}/db/url")[1].czxid)
+    return {
+        "path": [TOP],
+        "path and server": ["--to", f"127.0.0.1:{server.port}", f"{TOP}/"],
+        "files": [server.data_dir, f"--subtree={TOP}"],
+        "since": [TOP, "--since", since],
+        "files since": [server.data_dir, "--subtree", TOP, "--since", since],
+    }[form]
+
+
+FORMS = pytest.mark.parametrize("form", ["path", "path and server", "files", "since", "files since"])
+
+
+@FORMS
+def test_an_undo_makes_the_previewed_writes_and_leaves_later_ones(
+    server: ServerProcess, client: BlockingClient, run: Run, form: str
+) -> None:
+    before = tree(client)
+    client.set(f"{TOP}/config", b"spoilt")
+    command = advice(run("undo", *asking(form, server, client)).splitlines()[-1])
+    from_json = shlex.split(json.loads(run("undo", *asking(form, server, client), "--json"))["command"])[1:]
+    client.create(f"{TOP}/order", b"paid")
+    client.set(f"{TOP}/db", b"later")
+    for each in (command, from_json):  # A second run must not undo the undo.
+        run(*each)
+        assert tree(client) == before | {"/order": b"paid", "/db": b"later"}
+
+
+@FORMS
+def test_an_undo_refuses_if_a_previewed_znode_has_changed(
+    server: ServerProcess, client: BlockingClient, run: Run, form: str
+) -> None:
+    client.set(f"{TOP}/config", b"spoilt")
+    command = advice(run("undo", *asking(form, server, client)))
+    client.set(f"{TOP}/config", b"mended")
+    assert "nothing was done" in run(*command, code=1)
+    assert tree(client)["/config"] == b"mended"
+
+
+def test_advice_has_no_password(server: ServerProcess, client: BlockingClient, run: Run) -> None:
+    for login in (["--auth", "digest:me:secret"], ["--auth=digest:me:secret"]):
+        said = run("undo", server.data_dir, "--subtree", TOP, *login)
+        assert "secret" not in said
+        assert "--auth ..." in said
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, ConnectionLossError])
+def test_an_interrupted_undo_or_restore_says_how_to_finish_the_same_writes(
+    server: ServerProcess, client: BlockingClient, run: Run, error: type[BaseException]
+) -> None:
+    async def fail(*_: object) -> None:
+        raise error
+
+    before, zxid = tree(client), client.set(f"{TOP}/config", b"spoilt").mzxid
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(executor._Run, "write", fail)
+        copy = ["--subtree", TOP, "--as", "/copy", "--to", f"127.0.0.1:{server.port}"]
+        assert f"again with --at {zxid:#x} to finish" in run("restore", server.data_dir, *copy, code=1)
+        command = advice(run("undo", TOP, "--apply", code=1))
+    client.create(f"{TOP}/order", b"paid")
+    run(*command)
+    assert tree(client) == before | {"/order": b"paid"}
+
+
+def test_a_deleted_subtree_comes_back_whole(server: ServerProcess, client: BlockingClient, run: Run) -> None:
+    before = tree(client)
+    delete_one_by_one(client)
+    listed = run("inspect", server.data_dir, "deleted")
+    assert re.match(rf"0x\w+  .*  {re.escape(TOP)}  4 znodes  session 0x\w+ from 127.0.0.1:\d+\n", listed)
+    client.create(TOP, b"another program's")
+    assert "on the server already" in run(*advice(listed), code=1)
+    assert tree(client) == {"": b"another program's"}
+    client.delete(TOP)
+    run(*advice(listed))
+    assert tree(client) == before
+
+
+def test_pages_of_deletions_make_the_whole_list(server: ServerProcess, client: BlockingClient, run: Run) -> None:
+    client.delete(f"{TOP}/config")
+    client.delete(f"{TOP}/db", recursive=True)
+    asked = ["inspect", server.data_dir, "deleted", TOP, "--json"]
+    first, cursor = run(*asked, "--limit", 1).splitlines()
+    assert [json.loads(first)[key] for key in ("path", "znodes")] == [f"{TOP}/db", 2]
+    assert f"{first}\n{run(*asked, '--after', json.loads(cursor)['after'])}" == run(*asked)
+
+
+def test_history_warns_of_an_empty_parent(server: ServerProcess, client: BlockingClient, run: Run) -> None:
+    before = tree(client)
+    delete_one_by_one(client)
+    run(*advice(run("inspect", server.data_dir, "history", TOP), "lost 3 of its 4 znodes"))
+    assert tree(client) == before
+
+
+@pytest.mark.parametrize("flags", [[], ["--apply"]])
+def test_undo_warns_of_an_empty_parent(client: BlockingClient, run: Run, flags: list[str]) -> None:
+    before = tree(client)
+    delete_one_by_one(client)
+    preview = run(*advice(run("undo", TOP, *flags), "lost 3 of its 4 znodes"))
+    assert "warning" not in preview
+    run(*advice(preview))
+    assert tree(client) == before
+
+
+def test_restore_warns_of_an_empty_parent(server: ServerProcess, client: BlockingClient, run: Run) -> None:
+    before, zxid = tree(client), delete_one_by_one(client)
+    asked = ["restore", server.data_dir, "--subtree", TOP, "--to", f"127.0.0.1:{server.port}"]
+    found = re.search(r"lost 3 of its 4 znodes.* use (--at \w+)", run(*asked, "--at", hex(zxid - 1)))
+    assert found
+    assert "warning" not in run(*asked, *found[1].split())
+    assert tree(client) == before
+
+
+def test_what_apache_has_deleted_comes_back(
+    server: ServerProcess, client: BlockingClient, run: Run, tmp_path: Path
+) -> None:
+    sample = CHECKOUT / "data/samples/apache-3.8.0/plain/data"
+    rows = [json.loads(line) for line in run("inspect", sample, "deleted", "--json").splitlines()]
+    row = next(each for each in rows if each["path"] == "/gone-3")
+    run(*shlex.split(row["command"].replace("HOST:PORT", f"127.0.0.1:{server.port}"))[1:])
+    assert client.exists("/gone-3")
+    assert "restore --subtree" in run("undo", sample, "--subtree", "/gone-3", code=1)
