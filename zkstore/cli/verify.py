@@ -7,11 +7,10 @@ import os
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from shlex import quote
 from typing import Any
 
 from zkstore.cli.common import terminal
-from zkstore.cli.common.apache_verdict import apache_repair_result, startup_fields, startup_text
+from zkstore.cli.common.apache_verdict import apache_repair_result, source_words, startup_fields, startup_text
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, VERIFY_STEPS, progress_to_stderr
 from zkstore.cli.common.screen import path_text
@@ -72,7 +71,7 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     else:
         with any_source.open_any(options.directory, options.log_directory, progress) as (source, _):
             checked = any_source.check(source, progress, options.jute_maxbuffer)
-            advice, apache = startup_text(source), startup_fields(source)
+            advice, apache = startup_text(source, options), startup_fields(source, options)
     report.include(checked.report)
     walked = _walked_text(checked)
     if checked.findings and is_own:
@@ -88,8 +87,7 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
 
 
 def _source_words(options: argparse.Namespace) -> str:
-    log = f" --log-directory {quote(str(options.log_directory))}" if options.log_directory else ""
-    return quote(str(options.directory)) + log
+    return source_words(options.directory, options.log_directory)
 
 
 def _advice(options: argparse.Namespace, for_standalone: str) -> str:

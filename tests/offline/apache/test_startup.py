@@ -24,7 +24,7 @@ from tests.trials import require
 from tests.waiting import DEADLINE_S
 from tools.harness.fake_apache import formats as f
 from tools.harness.servers import under_test
-from zkstore.cli import diff, verify
+from zkstore.cli import diff, import_, verify
 from zkstore.offline.any_source import open_any
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.server.runtime import memory
@@ -160,6 +160,38 @@ def test_a_large_txn_is_no_problem_with_the_maxbuffer_that_verify_names(tmp_path
     assert "0x20000000d in log.20000000d, the end of session 0x7" in problem["cause"]
     assert "-Djute.maxbuffer=3145728" in problem["cure"]
     assert verified(capsys, places, "--jute-maxbuffer", "3M")[0] == 0
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("place", ["log", "snapshot"])
+def test_only_apaches_own_limit_is_named_for_a_huge_value(place: str, tmp_path: Path, capsys: Capture) -> None:
+    huge = bytes(65 << 20)
+    changes = incidents.last_log(txn(13, huge), txn(14))
+    if place == "snapshot":
+        changes = {f"snapshot.{EPOCH + 12:x}": incidents.tree(12).replace(f.buffer(b"value 7."), f.buffer(huge))}
+        changes = {name: f.sealed(content[:-13]) for name, content in changes.items()}
+    places = Incident(changes).write(tmp_path)
+    (problem,) = verified(capsys, places)[1]["apache"]["problems"]
+    assert "is intact" in problem["cause"]
+    assert f"-Djute.maxbuffer={66 << 20}" in problem["cure"]
+    assert verified(capsys, places, "--jute-maxbuffer", "66M")[0] == 0
+    assert import_.main([str(places[0]), str(tmp_path / "new")]) == 0
+    assert run([str(tmp_path / "new"), "ls", "/"])[1].count("n1") == (6 if place == "log" else 4)
+
+
+@pytest.mark.thorough
+def test_a_huge_txn_is_found_behind_damage(tmp_path: Path) -> None:
+    (name, content), *_ = incidents.last_log(txn(13), txn(14, bytes(65 << 20))).items()
+    data, _ = Incident({name: flip(13)(content)}).write(tmp_path)
+    assert "/n14" in run([str(data), "log"])[1]
+
+
+def test_the_advised_repair_works_word_for_word(tmp_path: Path, capsys: Capture) -> None:
+    places = Incident({incidents.NEW_LOG: flip(11)}, in_log_directory="log.*").write(tmp_path / "a b")
+    (problem,) = verified(capsys, places)[1]["apache"]["problems"]
+    words = shlex.split(problem["cure"].split("`")[1].replace("NEWDIR", str(tmp_path / "new")))
+    assert verify.main([*words[2:], "--json"]) == 1
+    assert json.loads(capsys.readouterr().out)["zxid"] == hex(EPOCH + 10)
 
 
 @pytest.mark.parametrize("name", [name for name in INCIDENTS if re.search("log.* is missing|one zxid|is zeros", name)])

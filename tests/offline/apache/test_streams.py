@@ -37,10 +37,18 @@ def test_a_stream_that_ends_too_early_says_where() -> None:
         window(bytes(10), 3).need(11)
 
 
-@pytest.mark.parametrize("length", [-2, 1 << 30])
-def test_an_impossible_length_is_damage(length: int) -> None:
-    with pytest.raises(DamageError, match=f"a field cannot have {length} bytes, at byte 0"):
-        window(formats.i32(length), 4).buffer()
+def test_a_negative_length_is_damage() -> None:
+    with pytest.raises(DamageError, match="a field cannot have -2 bytes, at byte 0"):
+        window(formats.i32(-2), 4).buffer()
+
+
+def test_a_length_beyond_the_end_of_the_file_is_damage_and_costs_no_memory(tmp_path: Path) -> None:
+    (file := tmp_path / "file").write_bytes(formats.i32(1 << 30) + bytes(3 * streams.PIECE_BYTES))
+    with file.open("rb") as content:
+        view = StreamWindow(streams.pieces(content, file), file, lambda: None)
+        with pytest.raises(DamageError, match=f"or a length is damaged: {1 << 30} more bytes are needed, at byte 4"):
+            view.buffer()
+    assert len(view.data) == streams.PIECE_BYTES
 
 
 def test_gzip_is_unpacked_piece_by_piece() -> None:

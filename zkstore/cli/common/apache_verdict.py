@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import shlex
+from pathlib import Path
 from typing import Any, Final
 
 from zkstore.cli.common.screen import path_text
@@ -12,7 +14,7 @@ from zkstore.model.paths import text_of
 from zkstore.offline.apache.repair import ApacheRepair, repair
 from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
 from zkstore.offline.apache.source import ApacheSource
-from zkstore.offline.apache.startup import NOT_CHECKED, Startup
+from zkstore.offline.apache.startup import NOT_CHECKED, Problem, Startup
 from zkstore.offline.inspection.source import Source
 from zkstore.storage.tree_image import Progress
 
@@ -23,7 +25,12 @@ _MEMBER_ADVICE: Final = (
 )
 
 
-def startup_text(source: Source) -> str:
+def source_words(path: Path, log_directory: Path | None) -> str:
+    """Return the arguments that name a source, for a command that the user can paste."""
+    return shlex.join([str(path), *(["--log-directory", str(log_directory)] if log_directory else [])])
+
+
+def startup_text(source: Source, options: argparse.Namespace) -> str:
     """Return the verdict, and a cure for each finding by its number. Only Apache's directories have one."""
     if not isinstance(source, ApacheSource) or source.homes is None:
         return ""
@@ -32,7 +39,7 @@ def startup_text(source: Source) -> str:
     numbers = {finding.message: number for number, finding in enumerate(source.report.findings, 1)}
     cures: dict[str, list[int]] = {}
     for problem in sorted(startup.problems, key=lambda each: numbers[each.text]):
-        cures.setdefault(problem.cure, []).append(numbers[problem.text])
+        cures.setdefault(_cure(problem, source, options), []).append(numbers[problem.text])
     lines = [_verdict(startup)]
     lines += [f"  cure for {', '.join(map(str, sorted(set(some))))}: {cure}." for cure, some in cures.items()]
     lines.append(f"Not checked: {', '.join(NOT_CHECKED)}.")
@@ -41,7 +48,13 @@ def startup_text(source: Source) -> str:
     return "\n".join(lines)
 
 
-def startup_fields(source: Source) -> dict[str, Any]:
+def _cure(problem: Problem, source: Source, options: argparse.Namespace) -> str:
+    """Make the command of a repair complete. Without the dataLogDir, it would leave out the newest writes."""
+    limit = f" --jute-maxbuffer {size}" if (size := getattr(options, "jute_maxbuffer", None)) else ""
+    return problem.cure.replace("SOURCE", source_words(source.info.path, options.log_directory) + limit)
+
+
+def startup_fields(source: Source, options: argparse.Namespace) -> dict[str, Any]:
     """Return the JSON field `apache`, or nothing for anything but Apache's directories."""
     if not isinstance(source, ApacheSource) or (startup := source.startup) is None:
         return {}
@@ -50,7 +63,9 @@ def startup_fields(source: Source) -> dict[str, Any]:
             "where": str(problem.file),
             "kind": problem.kind,
             "releases": problem.releases or "all",
-            **{name: getattr(problem, name) for name in ("message", "cause", "cure")},
+            "message": problem.message,
+            "cause": problem.cause,
+            "cure": _cure(problem, source, options),
         }
         for problem in startup.problems
     ]

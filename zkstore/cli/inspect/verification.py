@@ -28,9 +28,8 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         fields = checked._asdict()
         del fields["awaiting"], fields["report"], fields["last_write"]
         fields["last_write_ms"] = checked.last_write and checked.last_write.time_ms
-        screen.value(
-            {**fields, "findings": [finding.message for finding in checked.findings], **startup_fields(source)}
-        )
+        fields["findings"] = [finding.message for finding in checked.findings]
+        screen.value(fields | startup_fields(source, options))
         return Result()
     images = counted(checked.images, "tree", "checkpoints and snapshots")
     walked = (
@@ -39,7 +38,8 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     )
     if checked.files:
         walked += f", {counted(checked.files, 'LMDB file')}"
-    return Result(startup_text(source), claim=claim_of(checked, walked), done=f"checked {walked}", lists_findings=True)
+    advice = startup_text(source, options)
+    return Result(advice, claim=claim_of(checked, walked), done=f"checked {walked}", lists_findings=True)
 
 
 def claim_of(checked: CheckResult, walked: str) -> str:

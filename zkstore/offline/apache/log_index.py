@@ -25,7 +25,6 @@ from zkstore.apache.txns import ERROR, HEADER_BYTES, header_of, is_same_txn
 from zkstore.errors import DamageError
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.offline.apache.snapshot_reader import FORMAT_VERSION, check_version, may_be_newer
-from zkstore.offline.apache.streams import FIELD_BYTES_MAX
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.tree_image import Progress
@@ -40,7 +39,7 @@ _ENTRY: Final = Struct(">qi12xq")  # checksum, length, zxid
 _BODY_AT: Final = 12
 _TRAILER: Final = ord("B")
 _BLOCK_BYTES: Final = 1 << 17
-_LIKE_AN_ENTRY: Final = re.compile(rb"(?=\0{4}(?!\0{4}).{4}[\0-\3])", re.DOTALL)
+_LIKE_AN_ENTRY: Final = re.compile(rb"(?=\0{4}(?!\0{4}).{4}[\0-\x7f])", re.DOTALL)
 
 
 class Block(NamedTuple):
@@ -317,12 +316,22 @@ def _entries_at(content: BinaryIO, at: int, size_bytes: int) -> tuple[list[bytes
     content.seek(at)
     data = content.read(size_bytes)
     length = int.from_bytes(data[8:_BODY_AT])
-    if len(data) - _BODY_AT <= length <= FIELD_BYTES_MAX:
-        content.seek(at + _BODY_AT + length)
-        if content.read(1) == b"B":
-            content.seek(at)
-            data = content.read(_BODY_AT + length + 1)
+    if len(data) - _BODY_AT <= length and _is_intact(content, at + _BODY_AT, length, int.from_bytes(data[:8])):
+        content.seek(at)
+        data = content.read(_BODY_AT + length + 1)
     return _entries(data)
+
+
+def _is_intact(content: BinaryIO, at: int, length: int, checksum: int) -> bool:
+    """Check a body in pieces, so that a damaged length costs no memory. Only the file's size limits a txn."""
+    content.seek(at + length)
+    if content.read(1) != b"B":
+        return False
+    content.seek(at)
+    computed = 1
+    for left in range(length, 0, -_BLOCK_BYTES):
+        computed = adler32(content.read(min(left, _BLOCK_BYTES)), computed)
+    return computed == checksum
 
 
 def _has_more(content: BinaryIO) -> bool:

@@ -22,7 +22,8 @@ from zkstore.apache.tree import ApacheTree
 from zkstore.apache.txns import DIGEST_VERSION
 from zkstore.errors import DamageError, FormatTooNewError, ProtocolError
 from zkstore.model.acl import Acl
-from zkstore.offline.apache.streams import FIELD_BYTES_MAX, StreamWindow, pieces
+from zkstore.model.integers import INT32_MAX
+from zkstore.offline.apache.streams import StreamWindow, pieces
 from zkstore.offline.backup.compressed_files import read_so_far
 from zkstore.storage.durable_files import unreadable
 from zkstore.storage.tree_image import gc_paused
@@ -100,7 +101,7 @@ def _read(
             stream = amend(pieces(content, file))
             window = StreamWindow(stream, file, lambda: progress(f"{file.name}: {read_so_far(content)}"))
             _read_header(window)
-            _feed(window, snapshot_records.read(window, tree, FIELD_BYTES_MAX))
+            _feed(window, snapshot_records.read(window, tree, INT32_MAX))
             _check_seal(window)
             return LoadedSnapshot(tree, _read_ending(window))
     except OSError as error:
@@ -115,7 +116,7 @@ def acls(path: Path) -> Iterator[tuple[Acl, ...]]:
     with path.open("rb") as content:
         window = StreamWindow(pieces(content, path), path, lambda: None)
         _read_header(window)
-        _feed(window, snapshot_records.read_up_to_znodes(window, tree, FIELD_BYTES_MAX))
+        _feed(window, snapshot_records.read_up_to_znodes(window, tree, INT32_MAX))
     yield from tree.acls.values()
 
 
@@ -135,7 +136,7 @@ def needed_bytes(path: Path) -> int:
         window = StreamWindow(pieces(content, path), path, lambda: None)
         with suppress(DamageError, ProtocolError, FormatTooNewError):
             _read_header(window)
-            for needed in snapshot_records.read(window, tree, FIELD_BYTES_MAX):
+            for needed in snapshot_records.read(window, tree, INT32_MAX):
                 # A compressed piece is used up only when the next one is read.
                 read_bytes = content.tell()
                 window.need(needed)

@@ -47,7 +47,7 @@ NOT_CHECKED: Final = (
 
 _COMPRESSIONS: Final = {".gz": b"\x1f\x8b", ".snappy": snappy.MAGIC}
 _EXTRA_BYTES_MIN: Final = 1024
-_REPAIR: Final = "write a repaired copy with `zkstore verify --repair-to NEWDIR`, which lists what is lost"
+_REPAIR: Final = "write a repaired copy with `zkstore verify SOURCE --repair-to NEWDIR`, which lists what is lost"
 
 # The second group of releases looks up ACLs as it replays. The third also renews the ACL of a znode that exists.
 _OLD_ACLS: Final = "up to 3.8.3, 3.9.0 and 3.9.1"

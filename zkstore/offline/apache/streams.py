@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable, Iterator
+from functools import cached_property
 from pathlib import Path
 from struct import Struct
 from typing import BinaryIO, Final
@@ -17,8 +18,9 @@ from zkstore.offline.apache import snappy
 
 PIECE_BYTES: Final = 1 << 20
 
-FIELD_BYTES_MAX: Final = 64 << 20
-"""A longer string or buffer is treated as corruption. Apache's own limit, jute.maxbuffer, is 1 MiB by default."""
+_UNPROVED_BYTES_MAX: Final = 64 << 20
+"""Apache reads a field of any length that jute.maxbuffer allows. A longer one than this is more often a damaged length,
+so it is buffered only if the file really has that many bytes."""
 
 _LONG: Final = Struct(">q")
 _GZIP_MAGIC: Final = b"\x1f\x8b"
@@ -76,6 +78,8 @@ class StreamWindow:
 
     def need(self, count: int) -> None:
         """Ensure that `data` has `count` bytes after `at`. Raises DamageError if the stream ends first."""
+        if count > _UNPROVED_BYTES_MAX and self.offset + count > self._size_bytes:
+            raise self.damage(f"the file is truncated, or a length is damaged: {count} more bytes are needed")
         if len(self.data) - self.at < count and not self._fill(count):
             raise DamageError(
                 f"the file is truncated: it ends at byte {self._before + len(self.data)}", where=self.where
@@ -117,7 +121,7 @@ class StreamWindow:
     def length(self) -> int:
         """Read a length, which is -1 for null. Raises DamageError if it is out of range."""
         length = self.int32()
-        if not -1 <= length <= FIELD_BYTES_MAX:
+        if length < -1:
             self.at -= 4
             raise self.damage(f"a field cannot have {length} bytes")
         return length
@@ -125,6 +129,11 @@ class StreamWindow:
     def damage(self, message: str) -> DamageError:
         """Return an error that names the current offset."""
         return DamageError(f"{message}, at byte {self.offset}", where=self.where)
+
+    @cached_property
+    def _size_bytes(self) -> int:
+        with self.where.open("rb") as file:
+            return sum(map(len, pieces(file, self.where)))
 
     def _fill(self, count: int) -> bool:
         parts = [self.data[self.at :]]
