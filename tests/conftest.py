@@ -26,7 +26,9 @@ from tools.harness import old_releases
 from zkstore.consensus.dialling.hosts import HostCache
 from zkstore.net.resolver import RESOLVER
 
-pytest_plugins = [f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process", "python_alone")]
+pytest_plugins = [
+    f"tests.plugins.{name}" for name in ("gates", "selection", "scheduling", "evidence", "own_process", "python_alone")
+]
 
 # Use the same examples in every run (--hypothesis-seed gives others), and never fail because the machine is busy.
 settings.register_profile(

@@ -10,7 +10,7 @@ import pytest
 
 IN_CI: Final = bool(os.environ.get("CI"))
 NEEDS_ALL: Final = bool(os.environ.get("TESTS_NEED_ALL_PROGRAMS"))
-"""Set by .ci/run, which installs them. `CI=true` alone must work on a machine without them."""
+"""Set by the gates, which install them. `CI=true` alone must work on a machine without them."""
 
 PART: Final = 1 if os.environ.get("TESTS_ALL_TRIALS") else 4
 

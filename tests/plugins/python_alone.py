@@ -1,6 +1,7 @@
 """The marker `python_alone`: the test patches something that compiled code does not look up at each call.
 
-Such a test is skipped while the extension is used, and CI's second run takes it. Without the marker, the patch fails.
+Such a test is skipped while the extension is used, and the release gate runs it in Python alone. Without the marker,
+the patch fails.
 """
 
 from __future__ import annotations

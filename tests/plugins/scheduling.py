@@ -2,7 +2,7 @@
 
 There are more workers than cores, because tests wait for their servers. `heavy` tests wait longest, so half of the
 workers begin with them, while the other half keep the cores busy with the rest. No more than that many heavy tests ever
-run at once.
+run at once, and none runs beside a simulation. The gates go further, and run heavy tests beside no others.
 """
 
 from __future__ import annotations
@@ -19,14 +19,23 @@ from typing import Final
 
 import pytest
 
+from tests.plugins.gates import PARTS
 from tests.trials import IN_CI
 
 _POLL_S: Final = 0.01
+_SIMULATIONS: Final = "tests/tools/sim/"
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
-    spare = 4 if IN_CI and not config.option.again else 2
-    return None if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ else (os.cpu_count() or 1) + spare
+    if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
+        return None
+    is_mixed = IN_CI and not config.option.again and not config.option.part
+    return (os.cpu_count() or 1) + (0 if _takes_only_heavy_tests(config) else 4 if is_mixed else 2)
+
+
+def _takes_only_heavy_tests(config: pytest.Config) -> bool:
+    part = PARTS.get(config.option.part)
+    return config.option.markexpr == "heavy" if part is None else "light" not in part.kinds
 
 
 def _worker_count(config: pytest.Config) -> int:
@@ -49,13 +58,22 @@ def _slot(path: Path, total: int) -> Iterator[None]:
         yield
 
 
+@contextmanager
+def _no_slot_taken(path: Path) -> Iterator[None]:
+    """Wait until all slots are free, and keep them so. Several processes can do that at once."""
+    with path.open("a+b") as file:
+        fcntl.lockf(file, fcntl.LOCK_SH)
+        yield
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     workers = _worker_count(item.config)
-    if workers == 1 or not _is_heavy(item):
+    is_heavy, is_simulation = _is_heavy(item), item.nodeid.startswith(_SIMULATIONS)
+    if workers == 1 or _takes_only_heavy_tests(item.config) or not (is_heavy or is_simulation):
         return (yield)
-    shared = Path(item.config.option.basetemp).parent  # xdist gives each worker a folder in it.
-    with _slot(shared / "slots", workers // 2):
+    slots = Path(item.config.option.basetemp).parent / "slots"  # xdist gives each worker a folder beside it.
+    with _slot(slots, workers // 2) if is_heavy else _no_slot_taken(slots):
         return (yield)
 
 
@@ -64,7 +82,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Deal out the `first` and the `heavy` tests. Each worker begins at the head of an equal slice of the items."""
     yield
     count, workers = len(items), _worker_count(config)
-    if workers == 1:
+    if workers == 1 or _takes_only_heavy_tests(config):
         return
     first = dict.fromkeys(item for item in items if item.get_closest_marker("first"))
     dealt = first | dict.fromkeys(filter(_is_heavy, items))

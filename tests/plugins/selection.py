@@ -1,7 +1,8 @@
-"""Which tests a run takes. Markers alone decide; pyproject.toml says what each means.
+"""Which tests a run takes. Markers decide; pyproject.toml says what each means.
 
 A plain `pytest` runs before every change, so it leaves out the `thorough` and the `heavy` tests. To run these, set
 `CI=true`, name their marker with `-m`, or name their file. The `long` tests run only with `-m long`.
+A gate instead names one of the parts in `gates.py`.
 """
 
 from __future__ import annotations
@@ -12,17 +13,19 @@ from typing import Final
 
 import pytest
 
+from tests.plugins import gates
 from tests.trials import IN_CI
 from zkstore import native
 
 SLOW: Final = frozenset({"thorough", "heavy"})
 
 AGAIN: Final = {"python-alone": {"request_path", "python_alone"}, "other-hosts": {"localhost"}}
-"""CI's later runs, and the markers of the tests that each takes."""
+"""The release gate's second runs, and the markers of the tests that each takes."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--again", choices=list(AGAIN), help="take the tests that CI runs a second time in this way")
+    parser.addoption("--part", choices=list(gates.PARTS), help="take this part of a gate")
+    parser.addoption("--again", choices=list(AGAIN), help="take the tests that a gate runs a second time in this way")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -40,7 +43,14 @@ def _asked_markers(config: pytest.Config) -> set[str]:
 
 
 def _takes_slow_tests(config: pytest.Config) -> bool:
-    return IN_CI or bool(config.option.again) or not SLOW.isdisjoint(_asked_markers(config))
+    return IN_CI or bool(config.option.again or config.option.part) or not SLOW.isdisjoint(_asked_markers(config))
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare each worker the import of files that the part has no test in."""
+    if config.option.part and collection_path.suffix == ".py":
+        return gates.omits(config.option.part, collection_path.relative_to(config.rootpath).as_posix()) or None
+    return None
 
 
 @pytest.hookimpl(trylast=True)
@@ -48,7 +58,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Runs after `-m` and `-k` have selected."""
     named = {Path(argument.partition("::")[0]).resolve() for argument in config.args}
     markers = {item: {marker.name for marker in item.iter_markers()} for item in items}
-    taken = [item for item in items if "long" not in markers[item] or "long" in _asked_markers(config)]
+    if config.option.part:
+        taken = [item for item in items if gates.part_of(item.nodeid, markers[item]) == config.option.part]
+        if config.args_source is not pytest.Config.ArgsSource.ARGS and not config.option.keyword:
+            gates.require_whole(config.option.part, [item.nodeid for item in taken])
+    else:
+        taken = [item for item in items if "long" not in markers[item] or "long" in _asked_markers(config)]
     if config.option.again:
         taken = [item for item in taken if AGAIN[config.option.again] & markers[item]]
     if not _takes_slow_tests(config) and "long" not in _asked_markers(config):

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from itertools import accumulate
 from pathlib import Path
 from typing import Any
@@ -13,11 +10,10 @@ from unittest.mock import Mock
 import pytest
 
 from tests.plugins import scheduling
+from tests.plugins.small_suite import output_of
 from zkstore import native
 
 pytestmark = pytest.mark.thorough
-
-ROOT = Path(__file__).parents[2]
 
 MARKED = """
 import pytest
@@ -63,20 +59,9 @@ from zkstore.model.watches import Watches
 @pytest.mark.python_alone
 def test_marked(monkeypatch): monkeypatch.setattr(Watches, "changed", None)
 def test_method(monkeypatch): monkeypatch.setattr(Watches, "changed", None)
-def test_global(monkeypatch): monkeypatch.setattr("zkstore.model.watches.ROOT", None)
+def test_global(monkeypatch): monkeypatch.setattr("zkstore.model.watches._WATCH_BYTES", None)
 def test_interpreted_method(monkeypatch): monkeypatch.setattr(Watches, "by_path", None)
 """
-
-
-def output_of(folder: Path, source: str, *arguments: str, **variables: str) -> str:
-    """What pytest prints for a suite of one file, with this project's plugins and settings."""
-    (folder / "tests").mkdir()
-    (folder / "tests/test_it.py").write_text(source)
-    (folder / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text().replace('["."]', f'["{ROOT}"]'))
-    plugins = ",".join(f"tests.plugins.{name}" for name in ("selection", "scheduling", "own_process", "python_alone"))
-    environ = os.environ | {"PYTHONPATH": str(ROOT), "PYTEST_PLUGINS": plugins, "CI": "true"} | variables
-    command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={folder / 'temporary'}", *arguments]
-    return subprocess.run(command, cwd=folder, env=environ, text=True, stdout=subprocess.PIPE, check=False).stdout
 
 
 @pytest.mark.parametrize(
@@ -89,6 +74,8 @@ def output_of(folder: Path, source: str, *arguments: str, **variables: str) -> s
         ("", "-k test_heavy", "heavy"),
         ("", "tests/test_it.py", "plain thorough heavy request patching"),
         ("true", "--again=python-alone", "request patching"),
+        ("", "--part package", "plain thorough request patching"),
+        ("", "--part servers", "heavy"),
     ],
 )
 def test_markers_select_the_tests(tmp_path: Path, ci: str, arguments: str, taken: str) -> None:
@@ -99,6 +86,14 @@ def test_markers_select_the_tests(tmp_path: Path, ci: str, arguments: str, taken
 def test_only_half_of_the_workers_run_heavy_tests_at_once(tmp_path: Path) -> None:
     assert "8 passed" in output_of(tmp_path, CROWD, "-n2")
     assert max(accumulate(map(int, (tmp_path / "running").read_text().split()))) == 1
+
+
+def test_no_heavy_test_runs_beside_a_simulation(tmp_path: Path) -> None:
+    simulations = CROWD.replace("@pytest.mark.heavy\n", "").replace("1\\n", "100\\n")
+    (tmp_path / "tests/tools/sim").mkdir(parents=True)
+    (tmp_path / "tests/tools/sim/test_seeds.py").write_text(simulations)
+    assert "16 passed" in output_of(tmp_path, CROWD, "-n2")
+    assert set(accumulate(map(int, (tmp_path / "running").read_text().split()))) <= {0, 1, 100, 200}
 
 
 def test_half_of_the_workers_begin_with_heavy_tests_and_the_others_with_slow_ones() -> None:

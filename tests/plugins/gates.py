@@ -1,0 +1,107 @@
+"""Divides the tests between the two gates, `.ci/run` and `.ci/release`. `pytest --part NAME` runs one part.
+
+A test belongs to the first part that takes it, and the last two parts take what is left. So only a `long` test can be
+in no gate. A part has either heavy tests or none: a busy core can cost an ensemble with a short tick its leader.
+
+In a gate, a test that is skipped has failed, unless no installation could make it run.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Generator
+from typing import Final, Literal, NamedTuple, TypeVar
+
+import pytest
+
+from tests.trials import NEEDS_ALL
+from tools.harness.old_releases import RELEASES
+
+Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
+
+
+class Part(NamedTuple):
+    """The tests of these kinds whose ids, without `tests/`, begin with one of these regular expressions."""
+
+    kinds: Collection[Literal["light", "heavy", "long"]]
+    patterns: Collection[str]
+
+
+PARTS: Final = {
+    "ensembles": Part(
+        ["heavy"],
+        [
+            "interop/test_ensemble.py::test_writes_in_flight_when_all_are_killed",
+            "interop/test_ensemble.py::test_what_was_acknowledged_survives_leaders_that_are_killed",
+            "interop/test_leader_changes.py::test_clients_stay_connected",
+            rf"released/test_upgrade.py::.*\[{RELEASES[-1]}\]",
+            "test_manual.py::.*readme",
+        ],
+    ),
+    "systemd": Part(["heavy", "long"], ["provisioning/test_service_page.py"]),
+    "suites": Part(["heavy"], ["interop/test_kazoo_suite.py", "interop/test_tooz_suite.py", "interop/test_curator.py"]),
+    "browsers": Part(["heavy"], ["web/in_browser/"]),
+    "releases": Part(["heavy"], ["released/"]),
+    "debian": Part(["long"], ["test_debian.py", "tools/image/test_image.py"]),
+    "chart": Part(["long"], ["tools/image/test_chart_in_cluster.py"]),
+    "tools": Part(["light"], ["tools/"]),
+    "tools-with-servers": Part(["heavy"], ["tools/"]),
+    "servers": Part(["heavy"], [""]),
+    "package": Part(["light"], ["(?!tools/)"]),
+}
+
+_UNAVOIDABLE_SKIPS: Final = (
+    # Each of these tests runs with the C extension or without it, and the gates try both.
+    "it patches compiled code",
+    "this process runs ",
+    "the C extension is not built",
+    # These need another user, kernel, Python or build of LMDB than the gates run on.
+    "root may write everywhere",
+    "needs Linux 6.15",
+    "this Python can always limit them",
+    "this build of lmdb has no LMDB 1.0",
+    "this file system has no direct writes",
+)
+
+
+def part_of(test_id: str, markers: Collection[str]) -> str | None:
+    """Return the part that takes a test, or None if it runs only by `pytest -m long`."""
+    kind = "long" if "long" in markers else "heavy" if "heavy" in markers else "light"
+    for name, part in PARTS.items():
+        if kind in part.kinds and any(_matches(pattern, test_id) for pattern in part.patterns):
+            return name
+    return None
+
+
+def omits(name: str, file: str) -> bool:
+    """Return whether the part surely takes no test of this file."""
+    return not any(_matches(pattern.partition("::")[0], file) for pattern in PARTS[name].patterns)
+
+
+def require_whole(name: str, test_ids: Collection[str]) -> None:
+    """Refuse to run a part that has lost a test, as by a renaming."""
+    for pattern in PARTS[name].patterns:
+        if not any(_matches(pattern, test_id) for test_id in test_ids):
+            raise pytest.UsageError(f"no test of the part {name} matches {pattern!r}; correct PARTS in {__file__}")
+
+
+def _matches(pattern: str, test_id: str) -> bool:
+    return re.match(pattern, test_id.removeprefix("tests/")) is not None
+
+
+def _fail_if_skipped(report: Report) -> Report:
+    if NEEDS_ALL and report.skipped and isinstance(report.longrepr, tuple):  # An expected failure has no tuple.
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if not any(each in reason for each in _UNAVOIDABLE_SKIPS):
+            report.outcome, report.longrepr = "failed", f"A gate may not skip this test: {reason}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    return _fail_if_skipped((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    return _fail_if_skipped((yield))

@@ -1,0 +1,179 @@
+"""Every test is in one of the two gates, and a gate passes only for what it has run."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.plugins import gates, selection
+from tests.plugins.small_suite import ROOT, output_of
+from tests.trials import require
+from tests.waiting import DEADLINE_S, wait_until
+
+SCRIPTS = "".join(re.sub(r"(?m)^\s*#.*", "", (ROOT / ".ci" / name).read_text()) for name in ("run", "stages.sh"))
+
+SKIPPING = """
+import pytest
+def test_skipped(): pytest.skip("there is no curl here")
+@pytest.mark.skipif(True, reason="needs Java")
+def test_marked(): pass
+def test_for_another_user(): pytest.skip("root may write everywhere")
+@pytest.mark.xfail
+def test_expected_to_fail(): assert False
+"""
+
+STAGES = """
+# the first one
+stage_one() { echo one >> build/ran; }
+stage_two-b() { echo two >> build/ran; $PLANTED; echo rest of two >> build/ran; }
+stage_three() { echo three >> build/ran; }
+"""
+
+
+@pytest.mark.parametrize("markers", [[], ["thorough"], ["heavy"], ["thorough", "heavy"]])
+def test_every_test_that_is_not_long_is_in_a_part_that_collects_its_file(markers: list[str]) -> None:
+    files = [path.relative_to(ROOT).as_posix() for path in (ROOT / "tests").rglob("test_*.py")]
+    for file in [*files, "tests/a_new_folder/test_new.py"]:
+        part = gates.part_of(f"{file}::test_new", markers)
+        assert part is not None and not gates.omits(part, file), file
+
+
+def test_the_gates_run_each_part_once_and_each_second_run() -> None:
+    assert sorted(re.findall(r"\btest_part ([\w-]+)", SCRIPTS)) == sorted(gates.PARTS)
+    assert sorted(re.findall(r"--again=([\w-]+)", SCRIPTS)) == sorted(selection.AGAIN)
+
+
+def test_the_release_gate_knows_every_stage_and_describes_it() -> None:
+    listed = subprocess.check_output(["bash", ROOT / ".ci/release", "--list"], text=True).splitlines()
+    defined = subprocess.check_output(
+        ["bash", "-c", "commit=0; source .ci/stages.sh; compgen -A function stage_"], cwd=ROOT, text=True
+    )
+    assert sorted(f"stage_{line.split()[0]}" for line in listed) == sorted(defined.split())
+    assert all(len(line.split()) > 2 for line in listed)
+
+
+def test_no_part_has_heavy_tests_beside_light_ones() -> None:
+    assert all(list(part.kinds) == ["light"] for part in gates.PARTS.values() if "light" in part.kinds)
+
+
+@pytest.mark.thorough
+def test_a_part_that_has_lost_a_test_does_not_run(tmp_path: Path) -> None:
+    assert "no test of the part ensembles matches" in output_of(tmp_path, SKIPPING, "-n0", "--part", "ensembles")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("in_gate", "summary"), [("true", "1 failed, 1 skipped, 1 xfailed, 2 errors"), ("", "4 skipped")]
+)
+def test_a_skip_fails_in_a_gate_unless_no_installation_could_avoid_it(
+    tmp_path: Path, in_gate: str, summary: str
+) -> None:
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_whole.py").write_text("import pytest\npytest.importorskip('not_installed')")
+    arguments = ("-n0", "--continue-on-collection-errors")
+    assert summary in output_of(tmp_path, SKIPPING, *arguments, TESTS_NEED_ALL_PROGRAMS=in_gate)
+
+
+class Clone:
+    """A repository with the real `.ci/release`, and three stages that only note that they ran."""
+
+    def __init__(self, folder: Path) -> None:
+        require("git", "flock")
+        self.folder = folder
+        (folder / ".ci").mkdir(parents=True)
+        shutil.copy(ROOT / ".ci/release", folder / ".ci")
+        (folder / ".ci/stages.sh").write_text(STAGES)
+        (folder / ".gitignore").write_text("build/\n")
+        self.git("init", "-q")
+        self.commit()
+
+    def git(self, *arguments: str) -> str:
+        settings = ("-c", "user.name=test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false")
+        return subprocess.check_output(["git", *settings, *arguments], cwd=self.folder, text=True).strip()
+
+    def commit(self) -> None:
+        self.git("add", "--all")
+        self.git("commit", "-q", "--allow-empty", "-m", "A change")
+
+    def start(self, *stages: str, planted: str = "true") -> subprocess.Popen[str]:
+        command, environ = ["bash", ".ci/release", *stages], os.environ | {"PLANTED": planted}
+        return subprocess.Popen(command, cwd=self.folder, env=environ, stdout=subprocess.PIPE, text=True)
+
+    def end_of(self, gate: subprocess.Popen[str]) -> tuple[int, str]:
+        """Return the exit code, and the last line without the commit that it must name."""
+        commit, _, line = gate.communicate(timeout=DEADLINE_S)[0].splitlines()[-1].partition(": the release gate ")
+        assert commit == self.git("rev-parse", "HEAD")[:8]
+        return gate.returncode, line
+
+    def release(self, *stages: str, planted: str = "true") -> tuple[int, str]:
+        return self.end_of(self.start(*stages, planted=planted))
+
+    def ran(self) -> list[str]:
+        notes = self.folder / "build/ran"
+        return notes.read_text().splitlines() if notes.exists() else []
+
+
+@pytest.fixture
+def clone(tmp_path: Path) -> Clone:
+    return Clone(tmp_path / "clone")
+
+
+def test_a_stage_runs_alone_and_a_second_call_runs_the_others(clone: Clone) -> None:
+    assert clone.release("three") == (2, "is incomplete. Passed: three. Failed: none. Not run: one two-b.")
+    assert clone.release() == (0, "passed. Passed: one two-b three. Failed: none. Not run: none.")
+    assert clone.ran() == ["three", "one", "two", "rest of two"]
+
+
+@pytest.mark.parametrize("planted", ["false", "a-program-that-is-missing"])
+def test_a_failed_stage_stays_failed_until_the_commit_changes(clone: Clone, planted: str) -> None:
+    failed = (1, "failed. Passed: one three. Failed: two-b. Not run: none.")
+    assert clone.release(planted=planted) == clone.release() == clone.release("two-b") == failed
+    assert clone.ran() == ["one", "two", "three"]
+    clone.commit()
+    assert clone.release("two-b") == (2, "is incomplete. Passed: two-b. Failed: none. Not run: one three.")
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_stage_has_not_run_and_a_call_beside_it_is_refused(clone: Clone, number: signal.Signals) -> None:
+    gate = clone.start(planted="flock build/asleep sleep 1000")
+    wait_until((clone.folder / "build/asleep").exists)
+    assert clone.release("three")[1].startswith("failed, because another call is running in this clone.")
+    gate.send_signal(number)
+    assert clone.end_of(gate) == (2, "is incomplete. Passed: one. Failed: none. Not run: two-b three.")
+    assert clone.release()[0] == 0
+    assert clone.ran() == ["one", "two", "two", "rest of two", "three"]
+
+
+def test_files_that_differ_from_the_commit_fail_the_gate_even_after_it_has_passed(clone: Clone) -> None:
+    assert clone.release()[0] == 0
+    (clone.folder / "new.py").touch()
+    code, line = clone.release()
+    assert code == 1
+    assert line.startswith("failed, because these files differ from the commit")
+
+
+def test_a_stage_does_not_count_if_a_file_changes_while_it_runs(clone: Clone) -> None:
+    code, line = clone.release(planted="touch new.py")
+    assert code == 1
+    assert line.endswith("Passed: one. Failed: none. Not run: two-b three.")
+
+
+def test_a_shallow_clone_fails(clone: Clone, tmp_path: Path) -> None:
+    clone.commit()
+    clone.git("clone", "-q", "--depth=1", clone.folder.as_uri(), str(tmp_path / "shallow"))
+    clone.folder = tmp_path / "shallow"
+    code, line = clone.release()
+    assert (code, clone.ran()) == (1, [])
+    assert "git fetch --unshallow" in line
+
+
+def test_an_unknown_stage_is_refused_before_any_runs(clone: Clone) -> None:
+    gate = clone.start("one", "two")
+    assert "there is no stage 'two'" in gate.communicate()[0]
+    assert (gate.returncode, clone.ran()) == (2, [])
