@@ -102,9 +102,6 @@ RESERVE_BYTES_MAX: Final = 32 << 20
 SMALL_VALUE_BYTES_MAX: Final = 64 << 10
 """In a full tree, a value up to this size may replace one that is at least as long."""
 
-MEMORY_NOTICE_EVERY_MS: Final = 10_000
-"""The minimum interval between log messages about memory, because refusals can occur thousands of times a second."""
-
 # --- sessions -------------------------------------------------------------------------------------
 
 TICK_MS: Final = 2_000

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -79,3 +80,14 @@ def test_a_long_reply_is_sent_in_slices_and_further_input_is_dropped(word: bytes
     assert b"".join(pieces).decode() == ask(word, view)
     assert max(piece.count(b"\n") for piece in pieces) < len(view.paths) / 3
     assert asking.connection.stats.sent == 1
+
+
+def test_a_word_that_is_not_allowed_is_logged_with_its_client_and_the_setting() -> None:
+    world = World()
+    view = SimpleNamespace(member=SimpleNamespace(replica=world.replica))
+    handlers = word_handlers(Config(data_dir=Path("data")), view)
+    for _ in range(3):
+        assert b"not in the whitelist" in handlers[b"envi"](world.replica.open_connection(("10.0.0.7", 4000)), b"")
+    assert world.replica.client_log.take_lines() == [
+        "envi from 10.0.0.7:4000 without a login gets no answer: that four-letter word is not in 4lw.commands.whitelist"
+    ]

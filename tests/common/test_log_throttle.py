@@ -24,10 +24,9 @@ def test_one_of_many_lines_alike_is_written_and_the_others_are_counted() -> None
 
 def test_a_line_that_no_longer_occurs_is_forgotten() -> None:
     lines = LogThrottle()
-    for number in range(1_000):
-        lines.should_log(str(number), 0)
-    assert lines.due(LINE_EVERY_MS) == []
-    assert all(lines.should_log(str(number), LINE_EVERY_MS) for number in range(1_000))
+    for turn in range(100):
+        assert all(lines.should_log(f"{turn} {number}", turn * LINE_EVERY_MS) for number in range(10))
+        assert lines.due((turn + 1) * LINE_EVERY_MS) == []
 
 
 @given(steps=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 700)), max_size=100))

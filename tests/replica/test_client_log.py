@@ -9,6 +9,8 @@ import pytest
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore.model.acl import ALL, Acl
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import SaslPacket
 
 
 @pytest.mark.parametrize(("has_left", "state"), [(False, "was still open"), (True, r"ended \d+ ms ago")])
@@ -82,3 +84,42 @@ def test_a_refused_read_write_and_multi_name_their_cause() -> None:
     assert [line.partition(" from 127.0.0.1:")[0] for line in denied] == ["getData /closed", "setData /closed", "multi"]
     assert all("gets NoAuth" in line for line in denied)
     assert "extendedTypesEnabled" in switched_off
+
+
+def test_a_refusal_says_as_whom_the_client_is_logged_in_but_not_with_which_password() -> None:
+    world = World()
+    client = world.client(timeout_ms=6_000)
+    client.create(b"/closed", acl=(Acl(ALL, "ip", "10.9.9.9"),))
+    client.multi_read(world.ops.get_data(b"/closed"))
+    client.add_auth("digest", b"bob:secret")
+    client.set_data(b"/closed")
+    before, after = world.replica.client_log.take_lines()
+    assert re.match(r"getData /closed from .*\) without a login gets NoAuth", before)
+    assert re.match(r"setData /closed from .*\) as digest:bob gets NoAuth", after)
+
+
+def test_an_invalid_path_and_a_full_tree_name_their_cause() -> None:
+    world = World()
+    client = world.client(timeout_ms=6_000)
+    client.delete(b"/zookeeper")
+    world.replica.is_memory_tight = True
+    world.pass_time(100)
+    client.create(b"/large", bytes(500_000))
+    reserved, full = world.replica.client_log.take_lines()
+    assert re.match("delete /zookeeper from .* gets BadArguments: .* reserved", reserved)
+    assert re.match(r"create /large from .* gets SystemError: .*zkstore\.memoryBytesMax", full)
+
+
+def test_a_sasl_login_that_the_server_cannot_check_is_logged() -> None:
+    world = World()
+    world.client(timeout_ms=6_000).request(Opcode.SASL, SaslPacket(b"").encode())
+    (line,) = world.replica.client_log.take_lines()
+    assert "this server has no SASL users (java.security.auth.login.config)" in line
+
+
+def test_causes_that_clients_make_up_do_not_flood_the_log() -> None:
+    world = World()
+    log = world.replica.client_log
+    admitted = sum(log.admits(f"frames had {size} bytes", size) for size in range(1000))
+    world.pass_time(60_000)
+    assert (admitted, log.take_lines()) == (65, ["935 more lines of other kinds"])

@@ -6,7 +6,7 @@ import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from zkstore.server.audit.log import AuditLog
 
 logger = logging.getLogger("zkstore.admin.four_letter_words")  # Released configurations name it.
+
+_NOT_LISTED: Final = "no answer: that four-letter word is not in 4lw.commands.whitelist"
 
 
 @asynccontextmanager
@@ -74,7 +76,9 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
         with guarded(word):
             yield from pieces
 
-    def handle(word: bytes, _: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
+    def handle(word: bytes, connection: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
+        if {"*", word.decode()}.isdisjoint(config.four_letter_words):
+            view.member.replica.client_log.on_refused(connection, word.decode(), _NOT_LISTED)
         with guarded(word):
             from zkstore.admin.four_letter_words import FourLetterWords  # The first word imports them all.
 

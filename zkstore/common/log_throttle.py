@@ -7,6 +7,7 @@ from typing import Final
 
 LINE_EVERY_MS: Final = 1_000
 _CLIENTS_MAX: Final = 5
+_KINDS_MAX: Final = 64  # A client can make up kinds of line, because some have its numbers or names.
 
 
 @dataclass(slots=True)
@@ -33,6 +34,8 @@ class LogThrottle:
 
         A few repeats are logged if each is about another `client`. `every_ms` overrides the interval for this line.
         """
+        if what not in self._intervals and len(self._intervals) >= _KINDS_MAX:
+            what, client = "lines of other kinds", None
         if (interval := self._intervals.get(what)) is None:
             interval = self._intervals[what] = _Interval(now_ms, every_ms or self._every_ms)
         if client in interval.named or len(interval.named) >= _CLIENTS_MAX:

@@ -1,6 +1,7 @@
 """Says why a client has failed, or has got less than it asked for. No decision depends on this.
 
-Each cause gets a few lines, each for another client. The other cases are counted, and summed up in one line later.
+Every refusal on the client port passes one throttle. Each cause gets a few lines, each for another client. The other
+cases are counted, and summed up in one line later.
 
 An expiry is reported by the server that had the client last, which knows when it last answered it. The leader reports
 it too, because that server may be dead.
@@ -13,10 +14,10 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final, Protocol, TypeAlias
 
-from zkstore import errors
+from zkstore import errors, limits
 from zkstore.common.log_throttle import LogThrottle
 from zkstore.model import client_limits, origins
-from zkstore.model.acl import Identity
+from zkstore.model.acl import Identity, user_name
 from zkstore.model.escaping import shorten
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.paths import text_of
@@ -30,6 +31,12 @@ CAUSES: Final[dict[int, str]] = {
     errors.InvalidAclError.code: "InvalidACL: the ACL is empty, has an unknown scheme or a bad id, or needs a login",
     errors.QuotaExceededError.code: "QuotaExceeded: a hard quota is reached (`listquota` in the shell, enforceQuota)",
     errors.UnimplementedError.code: "Unimplemented: it is unknown or switched off (a TTL needs extendedTypesEnabled)",
+    errors.BadArgumentsError.code: "BadArguments: a path, flag, TTL or member is invalid, or the znode is reserved",
+    errors.MarshallingError.code: "MarshallingError: the request is malformed",
+    errors.SystemFailureError.code: "SystemError: a server lacks the memory (zkstore.memoryBytesMax) or the disk space"
+    " for it; see `zkstore status`",
+    errors.NewConfigNoQuorumError.code: "NewConfigNoQuorum: too few of the new voters are in sync with the leader",
+    errors.ReconfigInProgressError.code: "ReconfigInProgress: another change of members is not committed yet",
     errors.EphemeralOnLocalSessionError.code: "EphemeralOnLocalSession: that needs localSessionsUpgradingEnabled",
     errors.ReconfigDisabledError.code: "ReconfigDisabled: that needs reconfigEnabled",
     errors.NotReadOnlyError.code: "NotReadOnly: this server has no leader, and serves reads (readonlymode.enabled)",
@@ -42,6 +49,7 @@ Departure: TypeAlias = tuple[tuple[str, int], int, int, int]
 
 _EXPIRY_WINDOW_MS: Final = 10_000
 _WINDOW_MS: Final = 60_000
+_HANG_UP_MS: Final = 10_000
 _PATHS_MAX: Final = 3
 _SLACK: Final = 1_000
 _EXPIRED: Final = "sessions expired; `zkstore inspect DIR sessions --ended` lists them"
@@ -83,11 +91,27 @@ class ClientLog:
             self.expiring = {key: each for key, each in self.expiring.items() if key in sessions}
         return lines
 
+    def on_refused(self, connection: ClientConnection, what: str, cause: str) -> None:
+        """Note that a client does not get `what` it has asked for. Only that may be the client's own text."""
+        if self.admits(f"requests got {cause}", (connection.peer[0], what)):
+            logins = ", ".join(f"{each.scheme}:{user_name(each)}" for each in connection.identities[1 : _PATHS_MAX + 1])
+            who = f"{name_of(connection)} {f'as {shorten(logins)}' if logins else 'without a login'}"
+            self._lines.append(f"{what} from {who} gets {cause}")
+
     def on_failed(self, connection: ClientConnection, opcode: int, code: int, path: str | None = None) -> None:
         """Note a request that has failed for one of the `CAUSES`."""
-        if self.admits(f"requests got {CAUSES[code]}", (connection.peer[0], opcode, path)):
-            what = f"{operation_name(opcode)} {shorten(path or '')}".rstrip()
-            self._lines.append(f"{what} from {name_of(connection)} gets {CAUSES[code]}")
+        self.on_refused(connection, f"{operation_name(opcode)} {shorten(path or '')}".rstrip(), CAUSES[code])
+
+    def on_hung_up(self, connection: ClientConnection) -> None:
+        """Note a client that has left without closing its session. Java's does so if a reply is too large for it."""
+        what, size, sent_ms = connection.stats.large_reply or ("", 0, 0)
+        if not size or (self._replica.now_ms - sent_ms > _HANG_UP_MS and not connection.out):
+            return
+        if self.admits("clients hung up on a large reply", (connection.peer[0], what)):
+            self._lines.append(
+                f"{name_of(connection)} hung up on the reply to {what}, which has {size} bytes. A Java client takes"
+                f" {limits.FRAME_BYTES_MAX} at most, unless jute.maxbuffer is raised on the client too"
+            )
 
     def on_timeout_changed(self, connection: ClientConnection, asked_ms: int, granted_ms: int) -> None:
         """Note a client that gets another session timeout than it has asked for."""

@@ -77,6 +77,7 @@ class ConnectionStats:
         transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
         counted, usage: its counters when `load` last read them, and their growth in that period.
         last_request: the start of a recent request that blocks it or has much output, for the slow log.
+        large_reply: the request, size and time of the last reply that is too large for a Java client's default.
         received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
     """
 
@@ -84,6 +85,7 @@ class ConnectionStats:
         "counted",
         "established_ms",
         "events",
+        "large_reply",
         "last_latency_ms",
         "last_opcode",
         "last_request",
@@ -107,6 +109,7 @@ class ConnectionStats:
         self.counted: tuple[int, int, int, int] | None = None
         self.usage: tuple[float, ...] | None = None
         self.last_request: bytes = b""
+        self.large_reply: tuple[str, int, int] | None = None
         self.established_ms = established_ms
         self.reset()
 

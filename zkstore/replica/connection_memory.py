@@ -22,6 +22,7 @@ from typing import Final, Protocol, final
 from zkstore import limits
 from zkstore.model.watches import Watches
 from zkstore.native import compiled, use_compiled
+from zkstore.replica.client_log import ClientLog
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.mirrors import Mirrors
 
@@ -48,6 +49,7 @@ class MemoryHost(Protocol):
     frame_bytes_max: int
     watches: Watches[ClientConnection]
     mirrors: Mirrors
+    client_log: ClientLog
 
     def notice(self, text: str) -> None:
         """Queue a message for the server's log."""
@@ -67,7 +69,7 @@ class ConnectionMemory:
 
     __slots__ = (
         "_counted", "_fitting_bytes", "_fixed_bytes", "_is_sharing", "_largest_bytes", "_lasting_bytes_max",
-        "_least_bytes", "_margin_bytes", "_notice_due_ms", "_recount_due_ms", "_replica", "_restored",
+        "_least_bytes", "_margin_bytes", "_recount_due_ms", "_replica", "_restored",
         "_restored_bytes", "_share_bytes", "bytes_max", "counted_bytes", "lent_bytes", "refused_ms", "refused_watches",
     )  # fmt: skip
 
@@ -77,7 +79,7 @@ class ConnectionMemory:
         self._replica = replica
         self._counted: dict[ClientConnection, int] = {}
         self._lasting_bytes_max = self._margin_bytes = self._largest_bytes = 0
-        self._recount_due_ms = self._notice_due_ms = self.refused_watches = self.refused_ms = 0
+        self._recount_due_ms = self.refused_watches = self.refused_ms = 0
         self._least_bytes = self._share_bytes = self._fitting_bytes = self._restored_bytes = 0
         self._is_sharing = False
         self._restored: dict[ClientConnection, int] = {}
@@ -275,12 +277,12 @@ class ConnectionMemory:
 
     def _log_refusal(self, connection: ClientConnection, held: int, size: int) -> None:
         replica = self._replica
-        if replica.now_ms >= self._notice_due_ms:
-            self._notice_due_ms = replica.now_ms + limits.MEMORY_NOTICE_EVERY_MS
+        if replica.client_log.admits("watches, mirrors or long answers were refused", connection.peer):
             host, port = connection.peer
             replica.notice(
                 f"memory: a watch, mirror or long answer is refused to {host}:{port}, which holds {held} bytes and asks"
                 f" for {size} more; all connections hold {self.counted_bytes} of {self.bytes_max}"
+                " (zkstore.memoryBytesMax)"
             )
 
 

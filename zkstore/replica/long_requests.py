@@ -43,7 +43,7 @@ class LongRequests:
         if self.room_bytes is not None and COPIES * length + self.reserved_bytes > self.room_bytes:
             raise ProtocolError(
                 f"a request of {length} bytes needs {COPIES * length >> 20} MiB of memory, and {self.room_bytes >> 20}"
-                " MiB are left"
+                " MiB are left (zkstore.memoryBytesMax)"
             )
         if self.reserved_bytes and self.reserved_bytes + length > limits.LONG_REQUESTS_BYTES_MAX:
             raise ProtocolError(

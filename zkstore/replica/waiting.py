@@ -9,9 +9,12 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
-from typing import Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from zkstore.model.acl import Identity
+
+if TYPE_CHECKING:
+    from zkstore.replica.connection import ClientConnection
 
 NEVER_MS: Final = 1 << 59
 """A time that no clock reaches: the deadline of an idle part, or the `lease_ms` of a connection that needs no lease."""
@@ -96,6 +99,7 @@ class HistoryRead(Protocol):
     xid: int
     body: bytes
     identities: tuple[Identity, ...]
+    connection: ClientConnection
 
     @property
     def is_wanted(self) -> bool:

@@ -19,6 +19,7 @@ from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.raw_client import connect_request, create, get_data, request, set_data
 from tools.harness.turns import has_outstanding
 from zkstore import limits
+from zkstore.model import record
 from zkstore.net import tcp_state
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import XID_NOTIFICATION, XID_PING, Opcode
@@ -424,7 +425,7 @@ def test_one_too_many_is_refused_until_another_leaves(
     assert len(second.replies()) == 1
 
 
-def test_of_many_refusals_one_a_second_is_logged_and_the_others_are_counted(
+def test_of_many_refusals_one_is_logged_and_the_others_are_counted(
     make_world: MakeWorld, caplog: pytest.LogCaptureFixture
 ) -> None:
     world = make_world(connections_max=1)
@@ -432,12 +433,13 @@ def test_of_many_refusals_one_a_second_is_logged_and_the_others_are_counted(
     for _ in range(5):
         assert world.call().is_hung_up_on
     assert len(caplog.messages) == 1
-    world.pass_time(1_500)
-    assert caplog.messages[1:] == ["4 more connections refused: there are already 1 connections in all (maxCnxns)"]
+    world.pass_time(10_000)
+    lines = world.replica.client_log.take_lines()
+    assert "4 more connections refused: there are already 1 connections in all (maxCnxns)" in lines
     assert world.replica.stats.connections_rejected == 5
     world.pass_time(2_000)
     assert world.call().is_hung_up_on
-    assert len(caplog.messages) == 3
+    assert len(caplog.messages) == 2
 
 
 def test_repeated_handshake_failures_are_logged_once_a_second(
@@ -512,7 +514,8 @@ def test_a_client_that_sends_no_connect_request_in_time_is_disconnected(
     assert silent.is_hung_up_on
     assert not joined.is_hung_up_on
     host, port = silent.socket.getsockname()
-    assert caplog.messages == [f"connection from {host}:{port} closed: no ConnectRequest within 3000 ms of connecting"]
+    late = "no ConnectRequest within 3000 ms of connecting (nio.sessionlessCnxnTimeout)"
+    assert caplog.messages == [f"connection from {host}:{port} closed: {late}"]
 
 
 def test_a_client_that_hangs_up_leaves_its_session_and_takes_its_watches(world: World) -> None:
@@ -523,6 +526,23 @@ def test_a_client_that_hangs_up_leaves_its_session_and_takes_its_watches(world: 
     assert world.port.clients == {}
     assert world.replica.watches.watch_count == 0
     assert caller.session_id in world.replica.tree.sessions
+
+
+@pytest.mark.parametrize(("later_ms", "count"), [(0, 1), (11_000, 0)])
+def test_a_client_that_hangs_up_on_a_large_reply_is_logged_with_the_znode(
+    world: World, later_ms: int, count: int
+) -> None:
+    caller = world.join()
+    caller.say(create(1, b"/big"))
+    world.replica.tree.records[b"/big"] = record.new(bytes(1 << 20), 1, 0, None, 0)
+    caller.say(get_data(2, b"/big") + get_data(3, b"/"))
+    while later_ms and any(each.connection.out for each in world.port.clients.values()):
+        caller.socket.recv(1 << 20)
+        world.port.turn(may_wait=False)
+    world.pass_time(later_ms)
+    caller.hang_up()
+    lines = "".join(world.replica.client_log.take_lines())
+    assert lines.count("hung up on the reply to getData /big, which has 1048664 bytes. A Java client") == count
 
 
 def test_a_reset_connection_is_logged_and_forgotten(world: World, caplog: pytest.LogCaptureFixture) -> None:

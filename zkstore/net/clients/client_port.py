@@ -31,7 +31,7 @@ import trio
 
 from zkstore import limits
 from zkstore.common import failpoints, system
-from zkstore.common.log_throttle import LINE_EVERY_MS, LogThrottle
+from zkstore.common.log_throttle import LINE_EVERY_MS
 from zkstore.errors import ProtocolError
 from zkstore.model.acl import Identity
 from zkstore.native import compiled, i64, use_compiled
@@ -120,7 +120,7 @@ class ClientPort:
     __slots__ = (
         "_acceptor", "_active", "_admission", "_batching", "_by_connection", "_certificates", "_clock",
         "_epoll", "_events_max", "_had_only_reads", "_handshakes", "_is_asleep", "_is_sampling", "_loop",
-        "_next_sweep_ms", "_refusal_log", "_replica", "_settings", "_sleeps", "_sleeps_left", "_sources", "_timeouts",
+        "_next_sweep_ms", "_replica", "_settings", "_sleeps", "_sleeps_left", "_sources", "_timeouts",
         "_turns", "_wakeup", "client_certificates", "clients", "traffic",
     )  # fmt: skip
 
@@ -157,7 +157,6 @@ class ClientPort:
         self._active = ActiveClients(self.clients, EVENTS_MAX)
         self._events_max: i64 = EVENTS_MAX
         self._next_sweep_ms = 0
-        self._refusal_log = LogThrottle()
         self.traffic = Traffic(replica)
         self._timeouts = Timeouts(replica, settings.handshake_timeout_ms, self.traffic, self._drop, self._log_end)
         self._handshakes = HandshakeQueue(replica, self.traffic, self._resume_handshake, self._lose)
@@ -480,7 +479,7 @@ class ClientPort:
             host, port = address[0].partition("%")[0], address[1]
             fixed_bytes = limits.CONNECTION_BYTES if encryption is _PLAIN else limits.TLS_CONNECTION_BYTES
             if (refusal := self._refusal(host, fixed_bytes)) is not None:
-                if self._refusal_log.should_log(refusal, self._replica.now_ms):
+                if self._replica.client_log.admits(f"connections refused: {refusal}", host, _CLOSE_WINDOW_MS):
                     logger.warning("connection from %s:%d refused: %s", host, port, refusal)
                 with contextlib.suppress(OSError):
                     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -576,6 +575,7 @@ class ClientPort:
         """Drop a connection whose client is gone, and count it as lost unless it was already ending."""
         if client.connection.state not in (_CLOSING, ConnectionState.REPORTING, _ENDED):
             self._replica.stats.connections_lost += 1
+            self._replica.client_log.on_hung_up(client.connection)
         self._drop(client, reason)
 
     @compiled
@@ -625,8 +625,6 @@ class ClientPort:
         if now_ms < self._next_sweep_ms:
             return
         self._next_sweep_ms = now_ms + _SWEEP_MS
-        for reason, count in self._refusal_log.due(now_ms):
-            logger.warning("%d more connections refused: %s", count, reason)
         self._acceptor.tick(now_ms)
         self._admission.tick(now_ms)
         sweep = self._timeouts.sweep(list(self.clients.values()))

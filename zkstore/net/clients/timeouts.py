@@ -76,7 +76,8 @@ class Timeouts:
         elif connection.state is _HANDSHAKE and client.accepted_ms + self._handshake_timeout_ms <= now_ms:
             if client.postponed_input is None:  # Otherwise it is the server that is late.
                 self._traffic.silent += 1
-                self._drop(client, f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting")
+                late = f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting"
+                self._drop(client, f"{late} (nio.sessionlessCnxnTimeout)")
         elif connection.flow.is_paused and not connection.out and not client.has_tcp_timeout:
             # The gate keeps an unheard client's session alive, which must end if its machine has vanished.
             client.has_tcp_timeout = True

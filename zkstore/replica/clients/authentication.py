@@ -28,6 +28,12 @@ from zkstore.replica.waiting import ConnectionState, FailedLogin
 FAILURE_DELAY_MS: Final = 100
 """How long the reply to a failed login is delayed. kazoo's `start` reports an immediate failure as a timeout."""
 
+_JAAS: Final = "(java.security.auth.login.config)"
+_NO_USER: Final = f"the user, password or ticket is not accepted {_JAAS}"
+_NO_SCHEME: Final = (
+    "that scheme is off or takes no such credential (authProvider, DigestAuthenticationProvider.enabled)"
+)
+
 # --- credentials, from any interface -----------------------------------------------------------------
 
 
@@ -99,7 +105,7 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
         add_identities(replica, connection, proved)
     except AuthFailedError as error:
         replica.stats.auth_failures += 1
-        reason = f"authentication by scheme {quoted(packet.scheme)} {_outcome(error)}"
+        reason = f"authentication by scheme {quoted(packet.scheme)} {_outcome(error, _NO_SCHEME)}"
         _fail_later(replica, connection, xid, error.code, b"", reason)
         return
     connection.reply(xid, 0, 0, b"")
@@ -125,7 +131,7 @@ def _check_ensemble_name(replica: ReplicaState, connection: ClientConnection, xi
     else:
         replica.stats.ensemble_auth_failures += 1
         # Close without a reply, which would stop the client from trying other servers.
-        connection.end(f"the client expects an ensemble named {quoted(name)}")
+        connection.end(f"the client expects an ensemble named {quoted(name)} (ensembleAuthName)")
         return
     connection.reply(xid, 0, 0, b"")
 
@@ -140,6 +146,7 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
         if connection.sasl is not None:  # kazoo would respond to each null token with another request, forever.
             raise ProtocolError("the client continued a declined sasl login: this server has no SASL users")
         connection.sasl = DigestMd5Login({}, replica.make_nonce())
+        replica.client_log.on_refused(connection, "sasl", f"no identity: this server has no SASL users {_JAAS}")
         connection.reply(xid, 0, 0, SaslPacket(None).encode())
         return
     try:
@@ -153,12 +160,13 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
         replica.stats.auth_failures += 1
         connection.sasl = None
         is_required = "sasl" in replica.settings.required_schemes
+        outcome = _outcome(error, _NO_USER)
         if settings.admits_failed and not is_required:
+            replica.client_log.on_refused(connection, "sasl", f"no identity (allowSaslFailedClients): {outcome}")
             connection.reply(xid, 0, 0, SaslPacket(None).encode())
             return
         code = AuthRequiredError.code if is_required else error.code
-        reason = f"authentication by sasl {_outcome(error)}"
-        _fail_later(replica, connection, xid, code, SaslPacket(None).encode(), reason)
+        _fail_later(replica, connection, xid, code, SaslPacket(None).encode(), f"authentication by sasl {outcome}")
         return
     connection.reply(xid, 0, 0, SaslPacket(reply).encode())
     if login.user is not None:
@@ -200,8 +208,8 @@ def reply_to_failed_logins(replica: ReplicaState) -> None:
             connection.end(login.reason)
 
 
-def _outcome(error: AuthFailedError) -> str:
-    return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else "failed"
+def _outcome(error: AuthFailedError, cause: str) -> str:
+    return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else f"failed: {cause}"
 
 
 def is_authenticated(replica: ReplicaState, connection: ClientConnection) -> bool:

@@ -97,7 +97,8 @@ def receive_login(replica: ReplicaState, connection: ClientConnection, data: byt
         connection.stats.last_opcode = opcode
         if opcode not in LOGINS:
             connection.reply(xid, 0, AuthRequiredError.code, b"")
-            connection.end(f"the client has not logged in by {' or '.join(sorted(replica.settings.required_schemes))}")
+            schemes = " or ".join(sorted(replica.settings.required_schemes))
+            connection.end(f"the client has not logged in by {schemes} (enforce.auth.*, sessionRequireClientSASLAuth)")
             return
         body = Reader(data, connection.xid_bytes + 8, stop)
         if opcode == Opcode.AUTH:

@@ -263,7 +263,7 @@ def multi_read_now(replica: ReplicaState, connection: ClientConnection, ops: lis
             _add_result(replica, connection, results, op.opcode, requested_path(op.request.path))
     except AnswerTooLargeError:
         if len(ops) > 1:
-            connection.end("the reply to its multiRead is too large")
+            connection.end("the reply to its multiRead is too large (jute.maxbuffer)")
         raise
     return results.finish()
 
@@ -274,6 +274,8 @@ def _add_result(
 ) -> None:
     record: bytes | None = replica.tree.records.get(path)
     if record is None or not _may_read(replica, connection, path):
+        if record is not None:
+            replica.client_log.on_failed(connection, opcode, NoAuthError.code, paths.text_of(path))
         results.add(path, encode_error(NoNodeError.code if record is None else NoAuthError.code), False)
         return
     results.add(path, encode_result(opcode, b""), False)

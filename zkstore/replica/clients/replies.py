@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from zkstore import limits
 from zkstore.errors import (
     AnswerTooLargeError,
     BadArgumentsError,
@@ -41,6 +42,7 @@ from zkstore.replica.clients.reads import READS, Response, SlicedRead
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow import costs
 from zkstore.replica.flow.turns import SLICE_NS
+from zkstore.replica.load.sampling import operation_name, parts_of
 from zkstore.replica.load.slow_log import requested_path
 from zkstore.replica.long_requests import NO_MEMORY, TOO_LARGE
 from zkstore.replica.proposal import Proposal
@@ -50,6 +52,7 @@ from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
 _ENDED: Final = ConnectionState.ENDED
 _NO_NODE: Final[i64] = NoNodeError.code
+_USUAL_FRAME_BYTES_MAX: Final[i64] = 4 + limits.FRAME_BYTES_MAX
 
 THROTTLED: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
@@ -67,17 +70,22 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, op
     if read is None:
         _reply_without_handler(replica, connection, xid, opcode)
         return
+    start: i64 = body.offset
     try:
         reply = read(replica, connection, body)
     except (RequestError, TruncatedRecordError) as error:
         _reply_with_error(replica, connection, xid, opcode, replica.tree.zxid, error)
         return
-    send_response(replica, connection, xid, opcode, reply)
+    body.offset = start
+    send_response(replica, connection, xid, opcode, body, reply)
 
 
 @compiled
-def send_response(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, reply: Response) -> None:
+def send_response(
+    replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: int, request: Reader, reply: Response
+) -> None:
     """Send what a read's handler has returned, or start its job."""
+    before_bytes: i64 = connection.out_bytes
     if reply is None:
         connection.reply(xid, replica.tree.zxid, _NO_NODE, b"")
     elif isinstance(reply, bytes):
@@ -88,7 +96,11 @@ def send_response(replica: ReplicaState, connection: ClientConnection, xid: i64,
         fail = partial(_reply_with_error, replica, connection, xid, opcode, reply.zxid)
         LongReply(replica, connection, xid, reply, fail).start()
     else:
-        _continue_in_slices(replica, connection, xid, opcode, reply)
+        _continue_in_slices(replica, connection, xid, opcode, Reader(request.data, request.offset, request.end), reply)
+        return
+    if connection.out_bytes - before_bytes > _USUAL_FRAME_BYTES_MAX:
+        what = f"{operation_name(opcode)} {text_of(parts_of(opcode, request)[0].path)}".rstrip()
+        connection.stats.large_reply = what, connection.out_bytes - before_bytes - 4, replica.now_ms
 
 
 def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int) -> None:
@@ -97,7 +109,7 @@ def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, 
         connection.end(None)
     elif opcode in _REFUSALS:
         connection.reply(xid, replica.tree.zxid, _REFUSALS[opcode], b"")
-        if opcode == THROTTLED:
+        if opcode == THROTTLED:  # The others were logged with their sizes.
             replica.client_log.on_failed(connection, connection.stats.last_opcode, ThrottledOpError.code)
     else:
         connection.reply(xid, -1, UnimplementedError.code, b"")
@@ -109,11 +121,11 @@ def _reply_with_error(
 ) -> None:
     client = connection.peer, opcode
     if isinstance(error, AnswerTooLargeError) and replica.client_log.admits("replies were too large", client):
-        replica.notice(f"{connection.peer[0]}:{connection.peer[1]}, {Opcode(opcode).name}: {error}")
+        replica.notice(f"{connection.peer[0]}:{connection.peer[1]}, {Opcode(opcode).name}: {error} (jute.maxbuffer)")
     code = error.code if isinstance(error, RequestError) else MarshallingError.code
     connection.reply(xid, zxid, code, b"")
-    if code in CAUSES and isinstance(error, RequestError):
-        replica.client_log.on_failed(connection, opcode, code, error.path)
+    if code in CAUSES and not isinstance(error, AnswerTooLargeError):
+        replica.client_log.on_failed(connection, opcode, code, getattr(error, "path", None))
 
 
 @compiled
@@ -144,7 +156,7 @@ def reply_to_write(
     if latency_ms + proposal.queued_ms >= replica.load.slow.threshold_ms:
         replica.load.slow.add_write(connection, proposal, replica.now_ms)
     connection.reply(proposal.xid, zxid, code, body)
-    if proposal.failure is not None:
+    if code or proposal.failure is not None:
         _log_failure(replica, connection, proposal, code)
     # Call this only if needed: it settles the tree, which would defeat `model.deferred_writes`.
     if connection.waiting and type(connection.waiting[0]) is not Proposal:
@@ -210,7 +222,7 @@ def _defer_long_read(
 
 
 def _continue_in_slices(
-    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, job: SlicedRead
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, request: Reader, job: SlicedRead
 ) -> None:
     def serve(read: BlockingRead | None) -> Iterator[None]:
         try:
@@ -220,7 +232,7 @@ def _continue_in_slices(
             if read is not None and read.is_wanted:
                 read.unblock()
             if isinstance(end, StopIteration):
-                send_response(replica, connection, xid, opcode, end.value)
+                send_response(replica, connection, xid, opcode, request, end.value)
             else:
                 _reply_with_error(replica, connection, xid, opcode, replica.tree.zxid, end)
 

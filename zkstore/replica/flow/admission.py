@@ -84,7 +84,7 @@ def is_throttled(replica: FlowHost, connection: ClientConnection, opcode: int, w
         return False
     if settings.drop_stale_requests and settings.check_request_age and waited_ms > connection.timeout_ms:
         stats.requests_dropped += 1
-        raise ProtocolError(f"a request has waited for {waited_ms} ms, longer than its session's timeout")
+        raise ProtocolError("a request has waited for longer than its session's timeout (request_stale_latency_check)")
     is_late = 0 < settings.request_wait_ms_max < waited_ms
     stats.requests_throttled += is_late
     return is_late

@@ -69,7 +69,7 @@ class HistoryService:
         """Queue a request that is ready to run, or reject it. With history off, super can still make a backup."""
         is_enabled = self._config.history_enabled
         if not is_enabled and not has_super(lookup.identities):
-            lookup.reply(UnimplementedError.code, b"")
+            self._refuse(lookup)
             return
         try:
             request = HistoryRequest.decode(Reader(lookup.body))
@@ -79,7 +79,12 @@ class HistoryService:
         if is_enabled or request.kind in BACKUP_KINDS:
             self._sender.send_nowait((lookup, self._replica.tree.zxid))
         else:
-            lookup.reply(UnimplementedError.code, b"")
+            self._refuse(lookup)
+
+    def _refuse(self, lookup: HistoryRead) -> None:
+        cause = "Unimplemented: that needs zkstore.historyEnabled"
+        self._replica.client_log.on_refused(lookup.connection, "history", cause)
+        lookup.reply(UnimplementedError.code, b"")
 
     def invalidate(self) -> None:
         """Discard the open files before the next request, because history was erased."""
