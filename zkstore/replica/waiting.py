@@ -9,12 +9,9 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from zkstore.model.acl import Identity
-
-if TYPE_CHECKING:
-    from zkstore.replica.connection import ClientConnection
 
 NEVER_MS: Final = 1 << 59
 """A time that no clock reaches: the deadline of an idle part, or the `lease_ms` of a connection that needs no lease."""
@@ -99,7 +96,6 @@ class HistoryRead(Protocol):
     xid: int
     body: bytes
     identities: tuple[Identity, ...]
-    connection: ClientConnection
 
     @property
     def is_wanted(self) -> bool:
@@ -107,6 +103,9 @@ class HistoryRead(Protocol):
 
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply. Do nothing if the client has disconnected."""
+
+    def refuse(self, what: str, setting: str) -> None:
+        """Reply with Unimplemented, and log the setting that is switched off."""
 
 
 class SyncWaiter(Protocol):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from zkstore.errors import UnimplementedError
 from zkstore.model.acl import Identity
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
@@ -62,6 +63,11 @@ class BlockingRead:
         if self.is_wanted:
             self.unblock()
             self.connection.reply(self.xid, self.replica.tree.zxid, code, body)
+
+    def refuse(self, what: str, setting: str) -> None:
+        """Reply with Unimplemented, and log the setting that is switched off."""
+        self.replica.client_log.on_refused(self.connection, what, f"Unimplemented: that needs {setting}")
+        self.reply(UnimplementedError.code, b"")
 
 
 def enqueue(

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.errors import MarshallingError, SystemFailureError, TruncatedRecordError, UnimplementedError
+from zkstore.errors import MarshallingError, SystemFailureError, TruncatedRecordError
 from zkstore.model.acl import has_super
 from zkstore.protocol.history import BACKUP_KINDS, HistoryRequest
 from zkstore.protocol.jute import Reader
@@ -69,7 +69,7 @@ class HistoryService:
         """Queue a request that is ready to run, or reject it. With history off, super can still make a backup."""
         is_enabled = self._config.history_enabled
         if not is_enabled and not has_super(lookup.identities):
-            self._refuse(lookup)
+            lookup.refuse("history", "zkstore.historyEnabled")
             return
         try:
             request = HistoryRequest.decode(Reader(lookup.body))
@@ -79,12 +79,7 @@ class HistoryService:
         if is_enabled or request.kind in BACKUP_KINDS:
             self._sender.send_nowait((lookup, self._replica.tree.zxid))
         else:
-            self._refuse(lookup)
-
-    def _refuse(self, lookup: HistoryRead) -> None:
-        cause = "Unimplemented: that needs zkstore.historyEnabled"
-        self._replica.client_log.on_refused(lookup.connection, "history", cause)
-        lookup.reply(UnimplementedError.code, b"")
+            lookup.refuse("history", "zkstore.historyEnabled")
 
     def invalidate(self) -> None:
         """Discard the open files before the next request, because history was erased."""
