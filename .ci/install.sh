@@ -37,6 +37,7 @@ install_programs() {
     command -v curl >/dev/null || missing+=(curl)
     command -v nc >/dev/null || missing+=(netcat-openbsd)
     command -v mkfs.btrfs >/dev/null || missing+=(btrfs-progs)
+    command -v mkfs.xfs >/dev/null || missing+=(xfsprogs)
     [ -e /usr/sbin/krb5kdc ] || missing+=(krb5-kdc krb5-admin-server krb5-user)
     command -v prometheus >/dev/null || missing+=(prometheus)
     command -v chromium-headless-shell >/dev/null || missing+=(chromium-headless-shell)

@@ -68,6 +68,7 @@ def test_a_standalone_server_enforces_the_table(target: Target, who: str) -> Non
     assert all_surprises(target, "our leader", callers=(who,)) == []
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("at_follower", "at_observer"),
     [

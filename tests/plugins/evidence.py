@@ -30,7 +30,7 @@ _SAMPLES_KEPT: Final = 2
 _SAMPLES_UNTIL_SHOWN: Final = 40
 """A test without a deadline may never end. After this many samples, one is printed without waiting for it."""
 _PY_SPY_S_MAX: Final = 20
-_LOG_NAME: Final = re.compile(r".*\.(log|err|out|shown)|stderr|output\.txt")
+_LOG_NAME: Final = re.compile(r".*\.(log|err|out|shown)|log|stderr|output\.txt")
 _LOGS_SHOWN_MAX: Final = 12
 _TAIL_BYTES: Final = 4000
 _BEGAN_S: Final = pytest.StashKey[float]()
