@@ -42,6 +42,22 @@ async def test_names_and_numbers_arrive_as_they_are(tmp_path: Path) -> None:
         assert (znode["data"], znode["size"], znode["stat"]["czxid"][:2]) == ("/wA=", 2, "0x")
 
 
+async def test_the_files_of_history_are_closed_once_nobody_reads_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkstore.web.app._CLOSE_WHEN_IDLE_S", 0.001)
+    async with live_web_ui(tmp_path / "data") as live, trio.open_nursery() as nursery:
+        await live.client.create("/a", b"old")
+        at, app = hex((await live.client.get("/a"))[1].mzxid), live.web_ui.app
+        await live.client.set("/a", b"new")
+        nursery.start_soon(app.close_idle_files)
+        for _ in range(2):
+            assert (await live.browser().ask("znode", path="/a", at=at))["size"] == 3
+            assert await app.read(lambda: app.trees.at(at).get(b"/a") and app.trees._files._views.copy(), is_past=True)
+            await until(lambda: not app.trees._files._views and app.trees._files._source is None)
+        nursery.cancel_scope.cancel()
+
+
 async def test_the_beginning_of_a_long_text_is_text() -> None:
     data = "日本".encode()
     begun = [base64.b64decode(values.data_value(data, most)["data"]).decode() for most in range(7)]

@@ -116,7 +116,11 @@ class _LazyPort:
                 nursery.start_soon(_cancel_after, self._wait_until_serving, nursery.cancel_scope)
                 for listener in self._listeners:
                     nursery.start_soon(_cancel_after, partial(_wait_for_caller, listener), nursery.cancel_scope)
-            http_routes = await late_imports.load(_ROUTES_MODULE)
+            try:
+                http_routes = await late_imports.load(_ROUTES_MODULE)
+            except ImportError as error:
+                logger.error("the HTTP port is closed, because %s. %s", error, late_imports.RESTART_ADVICE)
+                return
             async with http_routes.opened(self._config, self._listeners) as attach:
                 await self._attached.wait()
                 attach(self._service)

@@ -132,7 +132,10 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 async def _add_web_ui(server: HttpServer, service: Service, nursery: trio.Nursery, request: Request) -> None:
     """Add the web UI if this is its first request. It brings history and the client, which probes do not need."""
     if request.path == "/" or request.path.startswith("/api/"):
-        factory = await late_imports.load("zkstore.web.factory")
+        try:
+            factory = await late_imports.load("zkstore.web.factory")
+        except ImportError as error:
+            raise HttpError(500, f"the web UI's code cannot be loaded. {late_imports.RESTART_ADVICE}") from error
         if server.before_routing is not None:  # Another request may have been faster.
             web_ui = factory.for_server(service)
             server.routes.add(web_ui.routes)

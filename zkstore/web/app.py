@@ -48,6 +48,7 @@ from zkstore.web.writing import ConflictError, UserSessions
 T = TypeVar("T")
 
 _READERS_MAX: Final = 4
+_CLOSE_WHEN_IDLE_S: Final = 30.0
 _BODY_BYTES_MAX: Final = 2 << 20
 _HISTORY_PATHS: Final = frozenset(f"/api/{name}" for name in ("reach", "versions", "txns", "changes", "gone", "plan"))
 _STATUS: Final[tuple[tuple[type[ZkStoreError], int], ...]] = (
@@ -108,6 +109,8 @@ class WebApp:
         self.warnings: Callable[[], list[str]] = list  # what is damaged or uncertain in the files that are shown
         self.streams: dict[str, ChangeStream] = {}
         self._readers = trio.CapacityLimiter(_READERS_MAX)
+        self._has_read = trio.Event()
+        self._scans = 0
 
     @property
     def frame_bytes_max(self) -> int:
@@ -193,7 +196,21 @@ class WebApp:
 
     async def read(self, work: Callable[[], T], *, is_past: bool) -> T:
         """Run `work` in a thread. Only one thread at a time reads files."""
-        return await trio.to_thread.run_sync(self._locked, work, is_past or self.live is None, limiter=self._readers)
+        try:
+            reads_files = is_past or self.live is None
+            return await trio.to_thread.run_sync(self._locked, work, reads_files, limiter=self._readers)
+        finally:
+            if is_past:
+                self._has_read.set()
+
+    async def close_idle_files(self) -> None:
+        """Close the history's files whenever nobody reads them, so that deleted snapshots free their space."""
+        while True:
+            await self._has_read.wait()
+            while self._has_read.is_set() or self._scans or self.trees.file_lock.locked():
+                self._has_read = trio.Event()
+                await trio.sleep(_CLOSE_WHEN_IDLE_S)
+            await trio.to_thread.run_sync(self._locked, self.trees.close, True)
 
     async def read_slice(self, work: Callable[[], T], *, is_past: bool) -> T:
         """Like `read`, for one short step of a scan. Scans of the live tree take turns in one thread."""
@@ -216,13 +233,17 @@ class WebApp:
     async def iterate_in_thread(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
         """Yield an iterator's items, computing each in a thread and then pausing equally long (up to 50 ms)."""
         end = object()
-        while True:
-            begin_s = trio.current_time()
-            piece: Any = await self.read_slice(lambda: next(made, end), is_past=is_past)
-            if piece is end:
-                return
-            yield piece
-            await trio.sleep(min(0.05, trio.current_time() - begin_s))
+        self._scans += 1  # Its files must stay open, however slowly the caller takes the items.
+        try:
+            while True:
+                begin_s = trio.current_time()
+                piece: Any = await self.read_slice(lambda: next(made, end), is_past=is_past)
+                if piece is end:
+                    return
+                yield piece
+                await trio.sleep(min(0.05, trio.current_time() - begin_s))
+        finally:
+            self._scans -= 1
 
 
 def json_handler(work: Callable[[Request], Awaitable[Any]]) -> Handler:

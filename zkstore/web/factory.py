@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+import trio
+
 from zkstore.history.trees import TreeHistory
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
@@ -34,9 +36,11 @@ class WebUi(NamedTuple):
     sessions: UserSessions | None
 
     async def run(self) -> None:
-        """Maintain the users' sessions until cancelled."""
+        """Maintain the users' sessions, and close idle files, until cancelled."""
         if self.sessions is not None:
-            await self.sessions.run()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.app.close_idle_files)
+                await self.sessions.run()
 
 
 def for_server(server: Service) -> WebUi:

@@ -10,14 +10,15 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
 import trio
 
 import zkstore
-from tests.waiting import DEADLINE_S
-from zkstore.client import connect
+from tests.waiting import DEADLINE_S, wait_until
+from zkstore.client import connect, connect_blocking
 from zkstore.server.access import owner_token
 from zkstore.testing import environment
 from zkstore.testing.process import ChildServer
@@ -97,6 +98,31 @@ def test_a_server_that_is_full_of_clients_still_loads_its_own_web_ui(upgraded: C
             assert part in content and NEXT_RELEASE not in content, path
     upgraded.stop()
     assert upgraded.exit_code == 0, upgraded.log_tail()
+
+
+@pytest.mark.parametrize(
+    ("library", "path", "failure"),
+    [("h11", "", "AttributeError"), ("anyio", "/", "ImportError"), ("prometheus_client", "/metrics", "ImportError")],
+)
+def test_a_server_outlives_a_library_that_is_gone_or_replaced(
+    tmp_path: Path, library: str, path: str, failure: str
+) -> None:
+    (tmp_path / f"{library}.py").write_text(f"raise {failure}")
+    flags = ["--host=127.0.0.1", "--client-port=0", "--admin-enabled=true", "--admin-host=127.0.0.1", "--admin-port=0"]
+    flags += [f"--data-dir={tmp_path / 'data'}", "--log-level=info"]
+    environ = environment.for_servers() | {"PYTHONPATH": str(tmp_path)}
+    with ChildServer(["serve", "--until-stdin-ends", *flags], tmp_path / "log", environ=environ) as server:
+        port = server.wait_for_port()
+        if path:
+            [address] = re.findall(r"answering over HTTP at ([\d.:]+)", server.log().decode())
+            with pytest.raises(HTTPError, match="500") as refused:
+                urlopen(f"http://{address}{path}", timeout=DEADLINE_S)
+            with refused.value as response:
+                assert b"restart" in response.read()
+        else:
+            wait_until(lambda: b"restart the server" in server.log(), server.log_tail)
+        with connect_blocking(f"127.0.0.1:{port}") as client:
+            client.create("/served")
 
 
 def test_metrics_and_repairs_are_imported_without_a_free_descriptor() -> None:

@@ -213,6 +213,8 @@ class HttpServer:
         except Exception as error:
             if self._should_log(text := f"{request.method} {route.path} failed: {error!r}"):
                 logger.exception("%s", text)
+            if isinstance(error, ImportError):
+                raise HttpError(500, "a library cannot be loaded; if the installation has changed, restart") from error
             raise HttpError(500, "internal server error; see the server's log") from error
 
     def _should_log(self, text: str) -> bool:

@@ -197,7 +197,7 @@ class Certificates:
         former = self.trust
         try:
             self.context, self.dialling_context, self.trust = self._load()
-        except ConfigError as error:
+        except (ConfigError, ImportError) as error:  # Another kind of file may need a library that is gone by now.
             logger.error("the changed TLS files cannot be used, so the server keeps the previous ones. %s", error)
         else:
             logger.info(

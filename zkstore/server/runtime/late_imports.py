@@ -22,6 +22,7 @@ import trio
 
 import zkstore
 
+RESTART_ADVICE: Final = "If the installation has changed since this server started, restart the server"
 _UNUSED_FOLDERS: Final = {"__pycache__", "cli", "control", "files", "manual", "native", "provisioning", "testing"}
 _PYC_HEADER: Final = struct.Struct("<4s4xII")  # The magic number, no flags, the source's time and its size (PEP 552).
 
@@ -47,9 +48,15 @@ def pin_release() -> None:
 
 
 async def load(name: str) -> ModuleType:
-    """Import a module with many imports of its own. A thread does that, so that clients need not wait."""
+    """Import a module with many imports of its own. A thread does that, so that clients need not wait.
+
+    Raises ImportError, also if a library fails in another way because it no longer fits those that are loaded.
+    """
     if name not in _loaded:  # `sys.modules` also lists a module that another thread is still importing.
-        _loaded[name] = await trio.to_thread.run_sync(import_module, name, abandon_on_cancel=True)
+        try:
+            _loaded[name] = await trio.to_thread.run_sync(import_module, name, abandon_on_cancel=True)
+        except Exception as error:
+            raise ImportError(f"{name} cannot be loaded: {error!r}") from error
     return _loaded[name]
 
 
