@@ -129,6 +129,8 @@ def test_only_super_backs_up_a_server_without_history_and_that_is_remembered(
             client.create("/b")
         assert program.main([server.address, str(file)]) == 1
         assert "it is enough to log in as super" in capsys.readouterr().err
+        assert program.main(["--auth", "digest:super:new", server.address, str(file)]) == 1
+        assert "password is wrong" in capsys.readouterr().err
         assert program.main([*login, "--at", "0x2", server.address, str(tmp_path / "old.zkb")]) == 0
         assert program.main(["--at", "0x2", str(server.data_dir), str(tmp_path / "older.zkb")]) == 0
         assert program.main([*login, server.address, str(tmp_path / "missing" / "a.zkb")]) == 1

@@ -27,6 +27,10 @@ from zkstore.net import local_sockets
 DEFAULT_PORT: Final = 8080
 
 _RESPONSE_BYTES_MAX: Final = 16 << 20
+_DENIED: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+WRONG_PASSWORD: Final = (
+    "not allowed: super's password is wrong, or this server has no superDigest. A new password counts from its restart"
+)
 
 
 class AdminError(ZkStoreError):
@@ -143,7 +147,10 @@ class AdminClient:
         """Run a command, which may have a query, and return its fields. Post `body` if given. Raises AdminError."""
         if isinstance(port, str):
             raise AdminError(port)
-        return _fields(*self.fetch(port, f"/commands/{command}", None if body is None else json.dumps(body)))
+        status, content = self.fetch(port, f"/commands/{command}", None if body is None else json.dumps(body))
+        if status in _DENIED and not port.token and (self.login or b"").startswith(b"digest super:"):
+            raise AdminError(WRONG_PASSWORD)
+        return _fields(status, content)
 
     def ask(self, port: AdminPort | str, command: str, body: dict[str, object] | None = None) -> dict[str, Any] | str:
         """Like `run`, but return the message of a failure."""
@@ -193,7 +200,7 @@ def _parse_url(name: str) -> AdminPort:
 
 
 def _fields(status: int, content: bytes) -> dict[str, Any]:
-    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+    if status in _DENIED:
         raise AdminError("not allowed; log in as super with --auth-file, or run this on its machine")
     try:
         fields = json.loads(content)

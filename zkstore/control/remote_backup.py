@@ -18,6 +18,7 @@ from zkstore import errors
 from zkstore.client import Client
 from zkstore.client.history import HISTORY_DISABLED, HistoryFacts, Slice
 from zkstore.control import committed
+from zkstore.control.admin_ports import WRONG_PASSWORD
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.offline.backup import backup_writer
@@ -211,6 +212,8 @@ async def _facts(client: Client, servers: str) -> HistoryFacts:
         return await client.history.facts()
     except errors.HistoryError as error:
         if str(error) == HISTORY_DISABLED:
+            if ("digest", "super") in await client.who_am_i():  # The digest scheme accepts any password.
+                raise errors.StorageError(WRONG_PASSWORD, where=str(client.server or servers)) from error
             advice = "For a backup, it is enough to log in as super with --auth-file"
         else:
             advice = _RESCUE_ADVICE

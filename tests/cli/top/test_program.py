@@ -137,6 +137,8 @@ def test_a_stranger_gets_nothing_once_the_root_is_closed(server: Server, capsys:
         client.set_acl("/", ALICE)
     assert main([url(server)]) == 1
     assert "not allowed; log in" in capsys.readouterr().out
+    assert main([url(server), "--auth", "digest:super:new"]) == 1
+    assert "password is wrong" in capsys.readouterr().out
 
 
 def test_slow_requests_are_logged_throttled_and_cut(server: Server, caplog: pytest.LogCaptureFixture) -> None:

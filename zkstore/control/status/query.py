@@ -12,7 +12,7 @@ import trio
 from zkstore.client.connect_string import Address
 from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.control import connect_errors, local_servers
-from zkstore.control.admin_ports import AdminClient, AdminError, AdminPort, is_local
+from zkstore.control.admin_ports import WRONG_PASSWORD, AdminClient, AdminError, AdminPort, is_local
 from zkstore.control.status.findings import Finding, Kind
 from zkstore.control.status.member_status import WORDS, Fields, MemberStatus, from_report, from_words, parse_word
 from zkstore.server.health.facts import PROBE, PROBE_S_MAX, PUBLIC, WORD
@@ -132,7 +132,11 @@ class Query:
         """Take what the server tells the user at its HTTP port, unless another server answers there."""
         (port,) = login.find([str(self.address)]).values()
         with suppress(*_FAILURES):
-            detailed = _checked(login.run(port, "health")["servers"])
+            if (fields := login.ask(port, "health")) == WRONG_PASSWORD:
+                self.server.warnings = [*(self.server.warnings or ()), {"kind": "login", "message": fields}]
+            if isinstance(fields, str):
+                return
+            detailed = _checked(fields["servers"])
             if len({each["facts"].get("run_id") for each in (*self.reports, *detailed) if each["is_own"]}) == 1:
                 if self.access.probes:  # Only the first reports know who has missed the probe.
                     first = {each["server_id"]: each for each in self.reports}
