@@ -94,6 +94,7 @@ class Machine:
     def __init__(self, pid: str) -> None:
         self.pid = pid
         self.is_on = True
+        self.home = Path(f"/proc/{pid}/root/home/{USER}")
 
     def command(self, script: str, user: str = USER) -> list[str]:
         """Return the command that runs a script there, in the operator's home directory."""

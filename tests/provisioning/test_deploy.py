@@ -14,11 +14,13 @@ from tests.waiting import DEADLINE_S
 from zkstore.cli.init import main
 from zkstore.provisioning.inventory import PROGRAM
 
+RUNS = "invocation:zkstore.service"
 STAND_INS = {
-    "ssh": """shift $(($# - 2)); cd "$HOSTS/$1" || exit 255; exec sh -c "$(printf %s "$2" | sed s,/etc/,,g)" """,
+    "ssh": """shift $(($# - 2)); cd "$HOSTS/$1" || exit 255
+        exec sh -c "$(printf %s "$2" | sed 's,/etc/,,g; s,/run/systemd/units/,,')" """,
     "scp": 'shift $(($# - 2)); cp -r "$1" "$HOSTS/${2%:*}/${2#*:}"',
     "sudo": """touch zkstore; tail -n 1 "${2%/*}/key-changes" > zkstore-change; shift 2; echo "installed ${PWD##*/} $*"
-        [ ! -e next-exit-code ] || exit $(cat next-exit-code; rm next-exit-code)""",
+        [ ! -s next-exit-code ] || exit $(head -n 1 next-exit-code; sed -i 1d next-exit-code)""",
 }
 
 
@@ -104,6 +106,47 @@ def test_hosts_wait_only_briefly_if_no_server_can_be_spared() -> None:
 def test_a_postponed_host_is_visited_again_once_the_others_have_their_folders(code: str) -> None:
     Path("zk1/next-exit-code").write_text(code)
     assert deploy() == (0, "zk1 zk2 zk3 zk1 zk2 zk3")
+
+
+def test_no_key_is_dropped_and_the_exit_code_is_1_until_the_members_are_committed() -> None:
+    deploy()
+    change("--remove zk2 zk3")
+    assert "zkstore.removedServers=2,3\n" in Path("ensemble/server-zk1/zoo.cfg").read_text()
+    for first in "3", "6":
+        Path("zk1/next-exit-code").write_text(f"{first}\n6")
+        assert deploy(says="No server was revoked: stop none") == (1, "zk1 zk1")
+        assert Path("ensemble/server-zk1/.former-crl.pem").exists()
+    Path("zk1/next-exit-code").write_text("3")
+    assert deploy(says="zk1 --members\ninstalled zk1 --second --committed\n")[0] == 0
+
+
+def test_a_server_without_a_leader_does_not_go_on_while_a_removed_one_runs() -> None:
+    deploy()
+    change("--remove zk2 zk3")
+    Path("zk3", RUNS).symlink_to("its id")
+    Path("zk1/next-exit-code").write_text("7")
+    assert deploy("ensemble", "--force", says="the writes that only zk3 may have") == (1, "zk1")
+    Path("zk3", RUNS).unlink()
+    Path("zk1/next-exit-code").write_text("7")
+    assert deploy(says="zk1 --first --removed-stopped") == (0, "zk1 zk1")
+
+
+def test_a_folder_that_keeps_no_old_server_changes_no_host_while_one_runs() -> None:
+    deploy()
+    change("--add zk4")
+    change("--remove zk1 zk2 zk3")
+    Path("zk2", RUNS).symlink_to("its id")
+    assert deploy(says="the data is on zk2, which this folder drops") == (1, "")
+
+
+def test_the_former_password_is_kept_and_named_until_all_servers_have_the_new_one() -> None:
+    login, former = Path("ensemble/private/super.auth").read_text(), Path("ensemble/private/former-super.auth")
+    for _ in range(2):
+        change("--rotate password")
+        Path("zk1/next-exit-code").write_text("5\n5")
+        assert deploy(says=f"--auth-file {former.absolute()}")[0] == 1
+        assert former.read_text() == login
+    assert deploy()[0] == 0 and not former.exists()
 
 
 def test_a_new_host_gets_the_running_servers_keys_until_a_majority_has_the_new_ones() -> None:

@@ -234,7 +234,7 @@ def test_an_ensemble_lives_by_the_manual_and_loses_no_write_and_no_session(
         check_that_the_old_secret_and_password_are_void(operator, zk1)
 
     zk1.run("systemctl stop zkstore-backup.timer zkstore-backup", "root")  # The newest backup must lack the damage.
-    operator.run("zkstore shell set /shop ruined; rm before.zkb")
+    operator.run("zkstore shell set /shop ruined")
     operator.follow("Restore a service from a backup", "recovery", hosts="zk1 zk2 zk4")
     assert operator.run("zkstore shell get /shop") == "hello\n"
 

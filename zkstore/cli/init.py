@@ -16,7 +16,7 @@ from zkstore.errors import ConfigError, StorageError
 from zkstore.provisioning import wheels
 from zkstore.provisioning.folder import BROWSER, PROMETHEUS, Folder, client_folder, opened
 from zkstore.provisioning.inventory import PODS, PROGRAM, SUPER, Inventory, parse_host
-from zkstore.provisioning.keys import LOGIN
+from zkstore.provisioning.keys import FORMER_LOGIN, LOGIN
 from zkstore.provisioning.server_files import DEPLOYER
 from zkstore.provisioning.server_folders import KUBERNETES, KUBERNETES_BOTH_SECRETS, KUBERNETES_SECRET, server_folder
 from zkstore.provisioning.wheels import FORMER_WHEELS, WHEELS
@@ -165,6 +165,8 @@ def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
         yield f"If you use {' or '.join(stale)}, load it again."
     if "password" in options.rotate:
         yield f"Each server takes super's new password at its restart. It is in {folder.path / LOGIN}."
+        if not inventory.namespace:
+            yield f"Until then, log in with --auth-file {quote(str(folder.path / FORMER_LOGIN))}."
     if options.valid_for > _APPLES_LIFETIME_MAX:
         yield f"Apple's systems refuse a server's certificate that is valid for more than {_APPLES_LIFETIME_MAX.days}d."
     yield from (f"warning: {text}." for text in dict.fromkeys(folder.warnings))
@@ -185,7 +187,7 @@ def _host_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
     for old, new in ((parse_host(old), parse_host(new)) for old, new in options.replace):
         if old != new:
             check = f"sudo zkstore status --ok-to-stop {former.servers.get(old, old)}"
-            yield f"If {old} still runs, stop it first: ssh -t {old} '{check} && {_STOP}'"
+            yield f"If {old} still runs, deploy.sh stops it. To do that yourself: ssh -t {old} '{check} && {_STOP}'"
     path = folder.path.absolute() if str(folder.path).startswith("-") else folder.path
     yield _commands("Run", f"sh {quote(str(path / DEPLOYER))}")
     if gone := [host for host in former.servers if host not in inventory.servers and options.remove]:

@@ -190,6 +190,8 @@ class Folder:
 
     def rotate_password(self) -> None:
         """Make a new password for super."""
+        if not self.inventory.namespace:
+            self._files.put_if_missing(keys.FORMER_LOGIN, self._files.read(keys.LOGIN) or b"")
         self._files.put(keys.LOGIN, keys.new_login())
 
     def set_program(self, new: wheels.Wheels | None) -> None:

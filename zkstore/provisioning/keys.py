@@ -5,6 +5,7 @@ former-authority.pem   after a recovery, the certificate of the lost authority, 
 issued.json            the serial numbers of all certificates so far, by folder; a renewed one stays valid
 crl.pem                the list of revoked certificates
 secret, super.auth     the ensemble's secret and super's login
+former-super.auth      the login that servers have until they restart; deploy.sh deletes it
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from zkstore.server.config import value_parsers
 AUTHORITY: Final = "private/authority.pem"
 FORMER_AUTHORITY: Final = "private/former-authority.pem"
 LOGIN: Final = "private/super.auth"
+FORMER_LOGIN: Final = "private/former-super.auth"
 SECRET: Final = "private/secret"
 _ISSUED: Final = "private/issued.json"
 _LIST: Final = "private/crl.pem"

@@ -33,7 +33,7 @@ _UNITS: Final = ("zkstore-backup", "zkstore.service", "zkstore-backup.service", 
 _SERVER_LINE: Final = r"(?mi)^(?P<key>[ \t]*server\.(?P<id>\d+)[ \t=:]+[\"']?)(?P<host>\[.*?\]|[^:\s]+)"
 
 _ZOO_CFG: Final = """\
-# Add your own settings. `zkstore init` changes only the server lines, the founders and super's digest.
+# Add your own settings. `zkstore init` changes only the server lines, founders, removedServers and super's digest.
 dataDir={data}
 tickTime=2000
 

@@ -24,6 +24,7 @@ _FORMER_SECRETS: Final = ".former-secrets"
 _FORMER_LIST: Final = ".former-crl.pem"
 """The keys that running servers may still have, for hosts that must join them. deploy.sh deletes both files."""
 _FOUNDERS: Final = "zkstore.founders"
+_REMOVED: Final = "zkstore.removedServers"
 _DIGEST: Final = "DigestAuthenticationProvider.superDigest"
 
 
@@ -153,15 +154,16 @@ class ServerFolders:
         text = self._with_lists(folder, self._with_digest(name, text))
         text = server_files.with_server_lines(text, str(self._files.path / name), inventory)
         joins = any(host in self.joining or host not in self._former.servers for host in hosts)
-        files.put(name, self._with_founders(text) if joins else text)
+        if joins:  # New servers must not begin an ensemble. Pods share their settings, and the first one is never new.
+            text = _replaced(text, _FOUNDERS, "1" if inventory.namespace else "none")
+        if not inventory.namespace and {*self._former.servers.values()} - {*inventory.servers.values()}:
+            # The hosts may lack earlier runs too. So it is needed if half of the ids up to any removed one are gone.
+            removed = sorted({*range(1, inventory.last_id + 1)} - {*inventory.servers.values()})
+            if any(2 * count >= number for count, number in enumerate(removed, 1)):
+                text = _replaced(text, _REMOVED, ",".join(map(str, removed)))
+        files.put(name, text)
         names = inventory.certificate_names(hosts)
         self._keys.certify(f"{folder}/server.pem", names[0], names)
-
-    def _with_founders(self, text: str) -> str:
-        """Keep new servers from beginning an ensemble. Pods share their settings, and the first one is never new."""
-        line = f"{_FOUNDERS}={1 if self._inventory.namespace else 'none'}"
-        text, count = re.subn(rf"(?mi)^[ \t]*{re.escape(_FOUNDERS)}\b.*", line, text)
-        return text if count else f"{text.rstrip()}\n{line}\n"
 
     def _put_secret(self, folder: str) -> None:
         name, secret = f"{folder}/secret", self._keys.secrets_in(keys.SECRET)[0]
@@ -219,6 +221,11 @@ class ServerFolders:
                     f"{where} has its own {key}. Add {name} to that file, or that server ignores revocations"
                 )
         return text
+
+
+def _replaced(zoo_cfg: str, key: str, value: str) -> str:
+    text, count = re.subn(rf"(?mi)^[ \t]*{re.escape(key)}\b.*", f"{key}={value}", zoo_cfg)
+    return text if count else _with(text, key, value)
 
 
 def _with(zoo_cfg: str, key: str, value: str) -> str:

@@ -4,7 +4,8 @@
 #   deploy.sh [--force] [--accept-older] [HOST...]
 #
 # It skips a host that it cannot reach, postpones a restart that would cost the quorum, and stops at a host that fails. After
-# Ctrl-C, it finishes a restart that has begun, and stops. In all these cases it exits with 1, and you can run it again. The
+# Ctrl-C, it finishes a restart that has begun, and stops. In all these cases it exits with 1, and you can run it again. It
+# revokes no server, and does not exit with 0, before the ensemble has committed this folder's members. The
 # options go to install.sh. Set users, keys and ports in ~/.ssh/config.
 set -u
 cd "$(dirname "$0")" || exit 1
@@ -12,9 +13,13 @@ all='@HOSTS@'
 late='@LATE@'
 patience='-o ConnectTimeout=10 -o ServerAliveInterval=10'
 copy=.zkstore-deploy
+former_login=private/former-super.auth
+disable='systemctl disable --now zkstore zkstore-backup.timer'
 
 fail() {
     echo "deploy.sh: $*${left:+. Delete ~/$copy on$left}" >&2
+    [ ! -e $former_login ] || echo "deploy.sh: a server that has not restarted still has super's former password. To use it," \
+        "add --auth-file $PWD/$former_login to a command" >&2
     exit 1
 }
 
@@ -39,6 +44,20 @@ record_edits() {
     echo "Your edits are change $number. Update your copy of this folder."
 }
 
+# Prints the removed or replaced hosts that still run a server of this ensemble; with a host, only those that it replaces.
+still_running() {
+    for folder in server-*/; do
+        old=${folder#server-} && old=${old%/}
+        ! is_in "$old" "$all" && { [ $# = 0 ] || cmp -s "$folder/myid" "server-$1/myid"; } || continue
+        # Without D-Bus, only root could ask systemctl.
+        said=$(ssh -n $patience "$old" \
+            "sh -c 'test -L /run/systemd/units/invocation:zkstore.service && echo has-zkstore \`cat /etc/zkstore-change\`'" 2> /dev/null)
+        case $said in *has-zkstore*) ! grep -qF -e "$(change_in "$said")" server-*/key-changes || printf ' %s' "$old" ;; esac
+    done
+}
+
+change_in() { printf '%s\n' "$1" | sed -n 's/.*has-zkstore \([0-9][0-9]* [0-9A-Za-z :.+-]*\)$/\1/p'; }
+
 # Asks all hosts for their last change before any gets its folder: a new host, or one that was down, would take an older one.
 # Such hosts go first, because the others may not be able to restart without them.
 survey() {
@@ -46,17 +65,44 @@ survey() {
     for each in $all; do
         said=$(ssh -n $patience "$each" "sh -c 'test -e /etc/zkstore && echo has-zkstore \`cat /etc/zkstore-change 2> /dev/null\`'")
         [ $? != 255 ] || { down="$down $each" said=; }
-        last=$(printf '%s\n' "$said" | sed -n 's/.*has-zkstore \([0-9][0-9]* [0-9A-Za-z :.+-]*\)$/\1/p')
+        last=$(change_in "$said")
         [ -z "$last" ] || is_in --accept-older "$options" || grep -qF -e "$last" "server-$each/key-changes" ||
             fail "$each has change ${last%% *} (${last#* * }), which this folder lacks, so no host was changed. Repeat your" \
                 "change in the newest copy of that ensemble's folder. If that copy is lost, see \`zkstore manual service\`"
         case $said in
-        *has-zkstore*) rank=${last%% *} ;;
-        *) empty="$empty $each" && is_in "$each" "$late" && rank=999999999 || rank=-1 ;;
+        *has-zkstore*) rank=${last%% *} && ranks="$ranks ${rank:-0},$(count $ranks),$each" ;;
+        *) empty="$empty $each" ;;
         esac
-        ranks="$ranks ${rank:-0},$(count $ranks),$each"
     done
-    hosts=${hosts:-$(printf '%s\n' $ranks | LC_ALL=C sort -t, -k1,1n -k2,2n | cut -d, -f3)}
+    installed=$(printf '%s\n' $ranks | LC_ALL=C sort -t, -k1,1n -k2,2n | cut -d, -f3)
+    if [ -z "$installed" ] && running=$(still_running) && [ -n "$running" ]; then
+        fail "the data is on$running, which this folder drops, and none of the hosts that could pass it on was" \
+            "reached${down:+ (unreachable:$down)}. No host was changed. At least one old server must stay until the new ones" \
+            "have joined. If this folder keeps none, go back to your copy of it, or rebuild it (\`zkstore manual recovery\`)"
+    fi
+    early= successors= last=
+    for each in $empty; do
+        is_in "$each" "$down" || [ -z "$installed" ] || [ -z "$(still_running "$each")" ] || successors="$successors $each"
+    done
+    [ -z "$successors" ] || late= # They are needed, because the old servers stop one by one.
+    for each in $empty; do
+        if is_in "$each" "$late"; then last="$last $each"; else is_in "$each" "$successors" || early="$early $each"; fi
+    done
+    hosts=${hosts:-$early $successors $installed $last}
+}
+
+# Two servers with one id could each complete a quorum. The leader must be one whose address the old and the new lines share.
+stop_replaced() {
+    set -- $installed
+    lead="zkstore lead $(cat "server-$1/myid")"
+    check="{ $lead; zkstore status --ok-to-stop $(cat "server-$host/myid") --wait 1m; }"
+    [ "$(count $all)" -gt 2 ] || check="$lead && echo writes pause until $host has joined"
+    for old in $(still_running "$host"); do
+        ssh $terminal $patience "$old" "sudo sh -c '$check && $disable'" ||
+            fail "$old still runs, and the others could not go on without it, so $host does not replace it yet. Run this" \
+                "again when the other servers are in sync, or after \`zkstore init --replace OLD NEW\` if a host is gone for good"
+        echo "$old: stopped, because $host replaces it"
+    done
 }
 
 # The copy has the server's key and the ensemble's secret.
@@ -73,6 +119,7 @@ install_on() {
     ! is_in "$host" "$down" || return 255
     # While an old server is missing, new ones must not become a majority: up to 0.6.0, they begin with an empty tree.
     if [ -n "$missed$postponed$has_new_authority" ] && is_in "$host" "$late" && is_in "$host" "$empty"; then return 255; fi
+    ! is_in "$host" "$successors" || is_in "$host" "$reached" || stop_replaced
     # scp 9 cannot create its target on RHEL 8, and a minimal RHEL has no tar.
     ssh -n $patience "$host" "rm -rf $copy && mkdir -m 700 $copy $copy/server-$host" || return
     if ! scp -qrp $patience "./server-$host" "$target:$copy"; then
@@ -92,9 +139,20 @@ install_on() {
 
 round() {
     for host in $hosts; do
-        install_on "$1" $options $short_wait
-        case $? in
-        0) reached="$reached $host" overtaken=$postponed ;;
+        install_on "$1" $options $short_wait $committed
+        code=$?
+        if [ $code = 7 ]; then
+            running=$(still_running)
+            [ -z "$running" ] || fail "$host has no leader, so it would lose the writes that only$running may have. It was not" \
+                "changed. Start the servers that are down, and run this again when \`zkstore status\` shows a leader. Only if" \
+                "you give up those writes, run \`sudo $disable\` on$running, and then this again"
+            options="$options --removed-stopped"
+            install_on "$1" $options $short_wait
+            code=$?
+        fi
+        case $code in
+        0) reached="$reached $host" overtaken=$postponed committed=--committed ;;
+        6) reached="$reached $host" overtaken=$postponed ;;
         3) reached="$reached $host" unfinished="$unfinished $host" overtaken=$postponed ;;
         4) has_new_authority=yes ;;
         5) postponed="$postponed $host" short_wait=--short-wait ;;
@@ -105,6 +163,21 @@ round() {
     done
 }
 
+await_members() {
+    short_wait=
+    for host in $reached; do
+        [ -z "$committed" ] || break
+        install_on --members $options $short_wait
+        case $? in
+        0) committed=--committed ;;
+        130) stop ;;
+        *) short_wait=--short-wait ;;
+        esac
+    done
+    [ -n "$committed" ] || fail "the ensemble has no leader, or has not committed this folder's members${missed:+ (skipped:$missed)}." \
+        "No server was revoked: stop none. Correct what \`zkstore status\` reports, and run this again for all hosts"
+}
+
 first_round() {
     reached= missed= unfinished= postponed= overtaken= has_new_authority= short_wait=
     # If the hosts that are up have no server to spare, waiting is unlikely to help.
@@ -112,7 +185,7 @@ first_round() {
     round --first
 }
 
-options= hosts= down= empty= left= host= terminal=
+options= hosts= down= empty= left= host= terminal= committed=
 [ ! -t 0 ] || terminal=-t # sudo may ask for a password.
 for word; do
     case "$word, $all " in
@@ -133,10 +206,13 @@ first_round
     "other servers are in sync, or after \`zkstore init --replace OLD NEW\` if a host is gone for good. To accept a pause" \
     "of the service during each restart, add --force"
 if [ "$(count $hosts)" = "$(count $all)" ] && [ $((2 * $(count $reached))) -gt "$(count $all)" ]; then
+    await_members
     rm -f server-*/.former-secrets server-*/.former-crl.pem # A majority has the new keys.
+    [ -n "$missed" ] || rm -f $former_login
     hosts=$unfinished
     round --second
 elif [ -n "$unfinished" ]; then
     fail "the former keys are still valid, because only$reached got the new ones; run this again for all hosts"
 fi
 [ -z "$missed" ] || fail "skipped:$missed. Run this again when all can be reached, or use \`zkstore init --replace OLD NEW\`"
+await_members

@@ -4,10 +4,15 @@
 # files come back. A file that was edited in place is never overwritten. `zkstore init` replaces this script.
 #
 # A running server must not shut out the others before they have their new folders. So it keeps accepting the former
-# secret and revoked servers until a second round.
+# secret and revoked servers until a second round, which waits until the ensemble has committed this folder's members.
 #
-#   --first          deploy.sh's first round: exit with 3 if a second round is needed. If a restart must wait, install only
-#                    the TLS files, and exit with 4 (until all hosts trust a new authority) or 5 (until the quorum allows it)
+#   --first          deploy.sh's first round: exit with 3 if a second round is needed, or else with 6 if the members are not
+#                    known to be committed. If a restart must wait, install only the TLS files, and exit with 4 (until all
+#                    hosts trust a new authority) or 5 (until the quorum allows it). If the server would go on without
+#                    the consent of removed servers, install nothing, and exit with 7
+#   --removed-stopped  do not exit with 7, because no removed server runs
+#   --members        install nothing, wait until the members are committed, and exit with 6 if they are not
+#   --committed      another host has shown that the members are committed
 #   --second         the second round, once every host has had its folder
 #   --short-wait     wait five seconds for the other servers, instead of a minute
 #   --force          continue even if the settings fail their check, or the ensemble would pause
@@ -73,9 +78,45 @@ add_user() {
     fi
 }
 
-server_lines() { tr -d ' \t\r' < "$1" | grep '^server\.[0-9]' || true; }
+server_lines() { cat "$1" | tr -d ' \t\r' | grep '^server\.[0-9]' || true; }
 
 ids() { sed 's/^server\.\([0-9]*\).*/\1/'; }
+
+# Spells server lines alike, whether they come from a zoo.cfg or from the ensemble. A wildcard stands for any address.
+as_members() {
+    own=$(server_lines zoo.cfg | grep -E "^server\.$id[^0-9].?(0\.0\.0\.0|\[::\])" | ids)
+    server_lines - | tr -d "\"'" | tr A-Z a-z | sed "s/[;#].*//; s/:participant//; s/^server\.\([0-9]*\)[=:]*/server.\1=/" |
+        sed "s/^server\.$own=.*/server.$own=/" | sort
+}
+
+# Sets $members to those that the ensemble has committed. Fails unless this server has a leader.
+read_members() {
+    port=$(tr -d ' \t\r' < $conf/zoo.cfg | sed -n 's/^secureClientPort=\([0-9]*\).*/\1/p' | tail -n 1)
+    is_serving && members=$(env -i $program shell --server "localhost:$port" --ca $conf/ca.pem --cert $conf/server.pem \
+        --timeout 5s config 2> /dev/null || env -i $program shell --timeout 5s config 2> /dev/null) || return 1
+    members=$(echo "$members" | as_members)
+}
+
+# A standalone server stores no members.
+are_committed() {
+    members=
+    read_members && [ "${members:-$wanted}" = "$wanted" ]
+}
+
+# Only a leader with the new lines proposes them.
+take_lead() { env -i $program lead "$id" > /dev/null 2>&1 || true; }
+
+await_members() {
+    deadline=$(($(date +%s) + patience))
+    until [ -e $conf/zoo.cfg ] && are_committed; do
+        if [ "$(date +%s)" -ge $deadline ]; then
+            env -i $program status >&2 || true
+            return 1
+        fi
+        [ -z "$members" ] || take_lead
+        sleep 1
+    done
+}
 
 secrets_in() { awk '{ gsub(/[,\r]/, " "); for (n = 1; n <= NF; n++) if (!seen[$n]++) print $n }' "$@"; }
 
@@ -153,7 +194,9 @@ stage_files() {
     for file in $files; do
         [ "$file" = .program ] || put 640 root:zkstore "$new/$file" < "./$file"
     done
-    [ "$round" != --second ] && [ -e $conf/zoo.cfg ] && [ "$(server_lines $conf/zoo.cfg | wc -l)" -gt 1 ] || return 0
+    [ "$round" != --second ] && [ -e $conf/zoo.cfg ] || return 0
+    # A single server has nobody to shut out, unless the removal of the others has yet to commit.
+    [ "$(server_lines $conf/zoo.cfg | wc -l)" -gt 1 ] || { is_new quorum-crl.pem && ! are_committed; } || return 0
     if [ -e $conf/secret ] && is_new secret && [ "$(secrets_in secret $conf/secret)" != "$(secrets_in secret)" ]; then
         secrets_in secret $conf/secret > $new/secret
         [ "$(wc -l < $new/secret)" -le 4 ] || refuse "three changes of the secret are unfinished; add --second"
@@ -243,6 +286,24 @@ has_no_leader() {
     was_serving=
 }
 
+# Without half of its voters, an ensemble commits a change only if they take part and zoo.cfg names them. If they are
+# silent, the others go on without them, and lose the writes that only they have.
+check_removal() {
+    [ -e $conf/zoo.cfg ] && [ -n "$(server_lines $conf/zoo.cfg | ids | grep -vxF "$(echo "$wanted" | ids)")" ] || return 0
+    is_removing=yes has_leader=yes
+    read_members || has_leader= members=$(as_members < $conf/zoo.cfg)
+    voters=$(echo "$members" | grep -v :observer | ids)
+    [ $((2 * $(echo "$voters" | grep -cxF "$(echo "$wanted" | ids)"))) -le "$(echo "$voters" | wc -l)" ] || return 0
+    if [ -z "$has_leader" ]; then
+        [ "$round" != --first ] || [ -n "$removed_are_stopped" ] || exit 7
+        say "this server has no leader, so it goes on without the removed servers. Writes that only they have are lost"
+    elif ! env -i "$new_program" serve --help-all | grep -q -e --removed-servers; then
+        refuse "this release cannot remove half of the voters while they run. Run \`zkstore init --upgrade\`, and deploy again"
+    elif ! grep -qi '^ *zkstore\.removedServers' zoo.cfg; then
+        refuse "this folder removes half of the voters. List their ids under zkstore.removedServers in each zoo.cfg"
+    fi
+}
+
 check_majority() {
     [ "$action" = restart ] && [ -n "$was_serving" ] || return 0
     if [ "$round" = --first ] && is_new ca.pem; then
@@ -251,19 +312,24 @@ check_majority() {
     fi
     runs $program && ask=$program || ask=$new_program
     lines=$(server_lines zoo.cfg)
+    moved=$(server_lines $conf/zoo.cfg | grep -vxF "$lines" | ids | grep -xF "$(echo "$lines" | ids)" || true)
+    # Each of two servers with one id could complete a quorum.
+    if [ -n "$moved" ] && env -i "$ask" status 2>&1 | grep 'two servers have the id' >&2; then
+        refuse "a replaced server still runs. Stop it once \`zkstore status --ok-to-stop\` allows that, and run this again"
+    fi
     # Fewer than three servers cannot restart without a pause.
     if [ -n "$force" ] || [ "$(server_lines $conf/zoo.cfg | wc -l)" -lt 3 ] || [ "$(echo "$lines" | wc -l)" -lt 3 ]; then
-        has_no_leader || true
+        has_no_leader || say "writes may pause during this restart"
         return 0
     fi
     staying=$(server_lines $conf/zoo.cfg | grep -xF "$lines" | ids)
     leaving=$(server_lines $conf/zoo.cfg | ids | grep -vxF "$(echo "$lines" | ids)" | paste -sd, -)
-    moved=$(server_lines $conf/zoo.cfg | grep -vxF "$lines" | ids | grep -xF "$(echo "$lines" | ids)" || true)
     # Servers with the old lines cannot dial a host that has replaced another, so they could not follow it in an election.
-    if [ -n "$moved" ] && ! env -i "$ask" status --ok-to-stop "$id" > /dev/null 2>&1; then
-        env -i "$ask" lead "$(echo "$staying" | grep -vx "$id" | head -n 1)" || true
+    if [ -n "$moved" ] && ! said=$(env -i "$ask" status --ok-to-stop "$id" 2>&1); then
+        case $said in *"no server is known to lead"*) patience=5 ;; esac # It may need the new lines to find a quorum.
+        for each in $(echo "$staying" | grep -vx "$id" | head -n 1); do env -i "$ask" lead "$each" || true; done
     fi
-    if said=$(env -i "$ask" status --ok-to-stop "$id" --wait $patience); then
+    if said=$(env -i "$ask" status --ok-to-stop "$id" --wait ${patience}s); then
         printf '%s\n' "${said##*"$nl"}" # The lines before the verdict describe the half-done rollout as faults.
         return 0
     fi
@@ -362,11 +428,14 @@ tidy_programs() {
     done
 }
 
-round= force= accepts_older= was_active= was_serving= is_unfinished= action= changed= remark= postponed= patience=1m
+round= force= accepts_older= was_active= was_serving= is_unfinished= action= changed= remark= postponed= patience=60
+is_committed= is_removing= removed_are_stopped= members=
 for option; do
     case $option in
-    --first | --second) round=$option ;;
-    --short-wait) patience=5s ;;
+    --first | --second | --members) round=$option ;;
+    --short-wait) patience=5 ;;
+    --committed) is_committed=yes ;;
+    --removed-stopped) removed_are_stopped=yes ;;
     --force) force=yes ;;
     --accept-older) accepts_older=yes ;;
     *) refuse "there is no option $option; the first lines of this script list them" ;;
@@ -382,6 +451,15 @@ id=$(cat myid 2> /dev/null || true)
 files=$(find -L . \( -name '.?*' -o -name '*~' -o -path ./wheels -o -path ./install.sh -o -path ./myid \) -prune \
     -o -type f -print | cut -c 3-)
 check_host
+wanted=$(as_members < zoo.cfg)
+trap 'say "interrupted. No file was installed"; exit 130' INT
+if [ "$round" = --members ]; then
+    await_members || exit 6
+    exit 0
+fi
+[ "$round" != --second ] || [ -n "$is_committed" ] || await_members ||
+    refuse "the ensemble has not committed this folder's members, so nothing may be revoked or stopped yet. Run install.sh" \
+        "without --second on all hosts, and then this again"
 id zkstore > /dev/null 2>&1 || add_user
 make_directory 750 root:zkstore $conf
 if [ -e $former/list ]; then # An earlier run was cut off, so the server may run with either set of files.
@@ -391,7 +469,6 @@ fi
 rm -rf $new $former
 trap 'rm -rf $new' EXIT
 trap 'exit 1' HUP TERM
-trap 'say "interrupted. No file was installed"; exit 130' INT
 mkdir -p $originals $new
 if systemctl is-active -q zkstore; then was_active=yes; fi
 if is_serving; then was_serving=yes; fi
@@ -401,6 +478,7 @@ stage_former_keys
 check_files
 [ -n "$was_active" ] || action=start
 check_settings
+check_removal
 check_majority
 
 # From here on, only a server that runs is a good end. So the work ignores Ctrl-C, and this shell notes it.
@@ -420,6 +498,7 @@ trap 'is_interrupted=yes' INT
     systemctl enable -q zkstore.service zkstore-backup.timer
     systemctl start zkstore-backup.timer
     rm -rf $new
+    [ -z "$is_removing" ] || [ -n "$postponed" ] || [ -z "$was_serving" ] || are_committed || take_lead
 )
 trap - EXIT
 
@@ -427,6 +506,7 @@ outcome=${action:+${action}ed} code=${postponed:-0}
 case $is_unfinished$round in
 yes--first) remark="$remark; a second round follows" code=3 ;;
 yes) remark="$remark; it accepts the former secret and revoked servers until you run install.sh --second on all hosts" ;;
+--first) [ -n "$postponed$is_committed$is_interrupted" ] || are_committed || code=6 ;;
 esac
 echo "server $id: ${outcome:-unchanged}$remark"
 [ -z "$is_interrupted" ] || code=130
