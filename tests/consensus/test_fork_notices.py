@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import permutations
 
 import pytest
@@ -10,7 +11,8 @@ from hypothesis import strategies as st
 
 from tests.consensus.harness import Disk, Node, World, members
 from zkstore.consensus.log_reader import LogPosition
-from zkstore.model.txns import DELETE, RECONFIG, DeleteTxn, ReconfigTxn, Txn
+from zkstore.consensus.membership import Membership
+from zkstore.model.txns import DELETE, ERROR, RECONFIG, DeleteTxn, ErrorTxn, ReconfigTxn, Txn
 from zkstore.model.zxid import make
 from zkstore.protocol import segment
 from zkstore.protocol.messages import ENROLLED, LOOKING
@@ -29,8 +31,9 @@ def a_segment(point: LogPosition, zxid: int, txn: Txn) -> segment.Segment:
 class Meeting(World):
     """Server 1 has data, and is down. The others have founded an ensemble. This world also plays their owners."""
 
-    def __init__(self, past: str, count: int = 3) -> None:
-        super().__init__(members(*range(1, count + 1)))
+    def __init__(self, past: str, count: int = 3, lines: Membership | None = None, txn: Txn = WRITE) -> None:
+        super().__init__(lines or members(*range(1, count + 1)))
+        self._txn = txn
         self.new = [node for node in self.nodes.values() if node.server_id != OLD]
         self.given_way: list[int] = []
         self.written: list[LogPosition] = []
@@ -42,7 +45,7 @@ class Meeting(World):
         self.go(1_500)
 
     def _store_members(self, leader: Node) -> None:
-        text = members(*self.nodes, version=make(1, 0)).format().encode()
+        text = replace(self.config, version=make(1, 0)).format().encode()
         self._propose(leader, a_segment(leader.disk.end, make(1, 1), ReconfigTxn(RECONFIG, 0, 0, 1, text)))
 
     def _propose(self, leader: Node, made: segment.Segment) -> None:
@@ -52,7 +55,7 @@ class Meeting(World):
     def _give_data(self, node: Node, past: str) -> None:
         disk, epoch = node.disk, int(past != "standalone")
         for counter in (1, 2, 3):
-            disk.segments.append(a_segment(disk.end, make(epoch, counter), WRITE))
+            disk.segments.append(a_segment(disk.end, make(epoch, counter), self._txn))
         self.data = disk.end
         disk.promised = disk.adopted = epoch
         if past == "restored":
@@ -60,7 +63,7 @@ class Meeting(World):
             self.data = disk.start
         elif past != "standalone":
             disk.ensemble_id, disk.enrolment = b"o" * 16, ENROLLED
-            node.config = members(*((OLD,) if past == "alone" else self.nodes), version=make(1, 0))
+            node.config = replace(members(OLD) if past == "alone" else self.config, version=make(1, 0))
             node.settings = node.settings._replace(local_members=self.config if past == "alone" else None)
 
     def check_committed(self, node: Node, zxid: int) -> None:
@@ -98,7 +101,7 @@ class Meeting(World):
             node.peer.set_foreign_peers(foreign)
             for each in foreign:
                 node.call("on_foreign_lineage", each, self[each].peer.state.lineage_for_foreign(node.server_id))
-            stored = self[OLD].config if holds(node, self.data) else members(*self.nodes, version=make(1, 0))
+            stored = self[OLD].config if holds(node, self.data) else replace(self.config, version=make(1, 0))
             if node.applied and stored.version > node.peer.state.config.version:
                 node.call("config_committed", stored)
 
@@ -131,6 +134,24 @@ def test_an_ensemble_without_a_write_takes_over_the_data_and_its_leader_goes_fir
     world.go(10_000)
     assert world.all_serve_the_data()
     assert world.given_way[0] == leader_id and {*world.given_way} == {*range(2, count + 1)}
+
+
+@pytest.mark.parametrize("past", ["standalone", "restored", "survivor"])
+@pytest.mark.parametrize("lines", [members(2, 3, 4, observers=[1]), members(1, 2, 3, more="group.1=1:2:3\nweight.1=0")])
+def test_nobody_gives_way_to_a_server_that_cannot_lead(past: str, lines: Membership) -> None:
+    world = Meeting(past, lines=lines)
+    world.start(OLD)
+    world.go(LONG_MS)
+    assert world.serving() == world.new and not world.given_way and holds(world[OLD], world.data)
+    assert world[OLD].peer.state.forked.by_id and OLD in world.leader().peer.state.forked.by_id
+
+
+@pytest.mark.parametrize("past", ["standalone", "alone", "survivor"])
+def test_if_neither_side_has_a_write_the_one_without_a_quorum_gives_way(past: str) -> None:
+    world = Meeting(past, txn=ErrorTxn(ERROR, 7, 1, 1, -1))
+    world.start(OLD)
+    world.go(10_000)
+    assert world.given_way == [OLD] and len(world.serving()) == 3
 
 
 @pytest.mark.parametrize("past", PASTS)

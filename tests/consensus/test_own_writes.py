@@ -11,6 +11,7 @@ from zkstore.model import txns as t
 from zkstore.model.acl import READ_ACL
 from zkstore.model.paths import LAST_BACKUP
 from zkstore.model.zxid import make
+from zkstore.protocol import segment
 from zkstore.protocol.messages import Lineage, Writes
 
 
@@ -35,6 +36,16 @@ from zkstore.protocol.messages import Lineage, Writes
 )
 def test_what_servers_do_by_themselves_is_no_write(txn: t.Txn, counts: bool) -> None:
     assert own_writes.is_write(txn) is counts
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_closing_the_root_is_a_write_once_a_session_has_begun(is_first: bool) -> None:
+    txns = [t.SetAclTxn(t.SET_ACL, 7, 0, 0, b"/", READ_ACL, 1), t.CreateSessionTxn(t.CREATE_SESSION, 7, 0, 0, 9, b"")]
+    disk, end = Disk(), make(1, 2)
+    chain = {"prev_zxid": 0, "first_zxid": make(1, 1), "digest_zxid": 0, "digest": 0, "prev_crc": 0}
+    disk.segments = [segment.encode(txns if is_first else txns[::-1], **chain)]
+    own = Lineage(lineage.recover((), disk), end, end, 1, 1, 0)
+    assert WriteCounter(0).advance(disk, own, end).found == (0 if is_first else 1)
 
 
 @pytest.fixture

@@ -1,7 +1,8 @@
 """Keeps forked servers informed of this one's lineage, so that both sides come to the same result (`forks`).
 
-It also decides when a server gives way: its whole log has no write, and a member has data of another history. That
-loses nothing. A committed write is on the disks of a quorum, and those servers stay and go on.
+It also decides when a server gives way: its whole log has no write, and a member that can lead has data of another
+history, or a quorum serves another history. That loses nothing. A committed write is on the disks of a quorum, and
+those servers stay and go on.
 """
 
 from __future__ import annotations
@@ -46,10 +47,22 @@ class ForkNotices:
         for server_id, peer in forked.by_id.items():
             if peer.lineage and peer.fork.kind is not ForkKind.FOREIGN and self._tell(server_id) and state.leader:
                 state.leader.outlive(server_id, peer.lineage)
-        holder = next((server_id for server_id, peer in forked.by_id.items() if peer.has_other_data), None)
+        holder = self._holder() if forked.by_id else None
         if holder is not None and forked.all_writes == NO_WRITES and self._may_give_way(possible_peers):
             forked.gives_way_to = holder
             state.leave(Reason.GIVES_WAY, holder)
+
+    def _holder(self) -> int | None:
+        """Return a server whose history this one should take over if it has no write, or None.
+
+        An observer's data is of no use to voters, because it can never lead them. If neither side has a write, the one
+        that is left without a quorum gives way.
+        """
+        forked, lines = self._state.forked, self._state.local_members or self._state.config
+        peers = {server_id: peer for server_id, peer in forked.by_id.items() if lines.weight(server_id) > 0}
+        serving = {server_id for server_id, peer in peers.items() if peer.serves_other_history}
+        holders = {server_id for server_id, peer in peers.items() if peer.has_other_data}
+        return min(holders or (serving if not forked.has_leader and lines.has_quorum(serving) else ()), default=None)
 
     def _may_give_way(self, possible_peers: Set[int]) -> bool:
         """Return whether the others of this side can do the same. One that could not would be left without a quorum.

@@ -117,6 +117,11 @@ class ForkedPeer(NamedTuple):
         return self.lineage.is_outsider if self.shared_zxid else self.theirs != NO_WRITES
 
     @property
+    def serves_other_history(self) -> bool:
+        """Whether it has a leader, in a history that shares no txn with this one."""
+        return self.lineage is not None and bool(self.lineage.has_leader) and not self.shared_zxid
+
+    @property
     def empty_epoch(self) -> int:
         """The last epoch of its ensemble, if that is unrelated to this one and has shown no write; else 0."""
         is_empty = not self.shared_zxid and self.theirs in (None, NO_WRITES)

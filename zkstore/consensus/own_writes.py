@@ -33,6 +33,7 @@ class WriteCounter:
     def __init__(self, after_zxid: int) -> None:
         self._after_zxid = self._zxid = after_zxid
         self._txns = self._writes = self._since_ms = 0
+        self._has_session = False
 
     def advance(self, log: SegmentChain, own: Lineage, end_zxid: int) -> Writes | None:
         """Read on, and return the result so far, or None while it is open whether there is any write.
@@ -46,6 +47,11 @@ class WriteCounter:
             return None
         return Writes(self._writes, max(0, lineage.txns_after(own, self._after_zxid) - self._txns), self._since_ms)
 
+    def _counts(self, txn: Txn) -> bool:
+        """Once a session has begun, a txn that looks like that of closeRoot may be a client's."""
+        self._has_session = self._has_session or txn.kind == CREATE_SESSION
+        return is_write(txn) or (self._has_session and isinstance(txn, SetAclTxn))
+
     def _read(self, log: SegmentChain, stored_zxid: int) -> None:
         after_zxid, self._zxid = self._zxid, stored_zxid  # A damaged part stays unread.
         with suppress(DamageError, FormatTooNewError):
@@ -53,7 +59,7 @@ class WriteCounter:
                 if segment.last_zxid > stored_zxid:
                     break
                 txns = segments.txns(segment)[max(0, after_zxid + 1 - segment.first_zxid) :]
-                times_ms = [txn.time_ms for txn in txns if is_write(txn)]
+                times_ms = [txn.time_ms for txn in txns if self._counts(txn)]
                 if times_ms and not self._writes:
                     self._since_ms = times_ms[0]
                 self._txns += len(txns)
