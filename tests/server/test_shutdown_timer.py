@@ -20,6 +20,6 @@ def test_it_waits_longer_only_while_the_end_of_a_session_advances(
         tree.zxid = min(tree.zxid + 1, 2)
 
     monkeypatch.setattr(process, "time", SimpleNamespace(sleep=sleep))
-    service = SimpleNamespace(replica=SimpleNamespace(tree=tree), is_closing_sessions=is_closing)
+    service = SimpleNamespace(replica=SimpleNamespace(tree=tree), host=SimpleNamespace(is_closing_sessions=is_closing))
     process._exit_after_timeout(service, lambda: left.append(len(slept)))
     assert left == [periods]

@@ -5,6 +5,7 @@
     python -m tools simulate --recipes --seeds 300
     python -m tools simulate --disks --seeds 300
     python -m tools simulate --slips --seeds 300
+    python -m tools simulate --starts --seeds 300
     python -m tools simulate --lasting --seeds 300
     python -m tools simulate --seed 4711 --trace
     python -m tools simulate --replay failure.json --trace
@@ -32,6 +33,7 @@ from random import Random
 from typing import Any, Final, TextIO
 
 from tools.harness.plans import plan as planning
+from tools.harness.plans import starts
 from tools.harness.plans.case import Case
 from tools.harness.plans.lasting import lasting_fault
 from tools.harness.plans.slips import erring_operator
@@ -57,6 +59,7 @@ class SeedRun:
     has_disk_faults: bool = False
     has_slips: bool = False
     has_lasting_faults: bool = False
+    has_starts: bool = False
 
     def case(self, seed: int) -> Case:
         """Return the case for a seed."""
@@ -65,7 +68,11 @@ class SeedRun:
         if self.has_slips:
             return erring_operator(planning.make(seed), Random(f"slip of case {seed}"))
         case = programs.make(seed) if self.has_recipes else planning.make(seed, self.servers, is_bare=self.is_bare)
-        return planning.with_disk_faults(case) if self.has_disk_faults else case
+        if self.has_disk_faults:
+            return planning.with_disk_faults(case)
+        draw = starts.random_steps if self.has_starts else starts.sometimes
+        is_ordinary = not (self.has_recipes or self.is_bare or self.servers)
+        return draw(case, Random(f"steps of case {seed}")) if is_ordinary else case
 
     def __call__(self, seed: int) -> Outcome:
         """Build the seed's case and run it."""
@@ -94,8 +101,11 @@ def main(arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     if options.recipes and (options.bare or options.servers not in (None, 3)):
         parser.error("--recipes runs three whole servers; leave out --bare and --servers")
-    if (options.slips or options.lasting) and (options.bare or options.recipes or options.disks or options.servers):
-        parser.error("--slips and --lasting have their own plans; leave out --bare, --recipes, --disks and --servers")
+    has_plan = options.slips or options.lasting or options.starts
+    if has_plan and (options.bare or options.recipes or options.disks or options.servers):
+        parser.error(
+            "--starts, --slips and --lasting have their own plans; leave out --bare, --recipes, --disks and --servers"
+        )
     if options.replay is not None or options.seed is not None:
         return _replay(options)
     results = _run_seeds(options)
@@ -134,7 +144,8 @@ def _run_seeds(options: argparse.Namespace) -> Results:
 
 
 def _seed_run(options: argparse.Namespace) -> SeedRun:
-    return SeedRun(options.servers, options.bare, options.recipes, options.disks, options.slips, options.lasting)
+    plans = options.recipes, options.disks, options.slips, options.lasting, options.starts
+    return SeedRun(options.servers, options.bare, *plans)
 
 
 def _cpu_s() -> float:
@@ -190,6 +201,7 @@ def _parser() -> argparse.ArgumentParser:
     plans = parser.add_mutually_exclusive_group()
     plans.add_argument("--lasting", action="store_true", help="let one server half fail, and check while that lasts")
     plans.add_argument("--slips", action="store_true", help="let an operator make a mistake with one server")
+    plans.add_argument("--starts", action="store_true", help="only plans that wipe disks and edit lines at random")
     parser.add_argument("--trace", action="store_true", help="print the whole trace")
     parser.add_argument("--json", action="store_true", help="report as JSON")
     parser.add_argument("--failures", type=int, default=1, metavar="N", help="stop after N failures (default 1)")

@@ -11,10 +11,12 @@ from tools.harness.plans.case import Case
 from tools.harness.plans.lasting import LASTING
 from tools.harness.plans.shrink import shrunk
 from tools.harness.plans.slips import SLIPS, SPLIT
+from tools.harness.plans.starts import STARTS
 from tools.sim.recipes.world import ProgramWorld
 from tools.sim.world.lasting import LastingServingWorld, LastingWorld
 from tools.sim.world.slips import SlipWorld
 from tools.sim.world.split import SplitWorld
+from tools.sim.world.starts import StartWorld
 from tools.sim.world.with_clients import ServingWorld
 from tools.sim.world.world import World
 
@@ -46,7 +48,7 @@ def run(case: Case, *, with_trace: bool = False) -> Outcome:
     """Run a case from start to end."""
     kind = ProgramWorld if case.recipe else ServingWorld if case.clients else World
     kind = SlipWorld if case.plan == SLIPS else LastingWorld if case.plan == LASTING else kind
-    kind = SplitWorld if case.plan == SPLIT else kind
+    kind = SplitWorld if case.plan == SPLIT else StartWorld if case.plan == STARTS else kind
     kind = LastingServingWorld if kind is LastingWorld and case.clients else kind
     world = kind(case, with_trace=with_trace)
     server_log = logging.getLogger("zkstore.server")

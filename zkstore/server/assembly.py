@@ -14,7 +14,7 @@ import secrets
 import sys
 import time
 from collections.abc import AsyncIterator
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
@@ -59,7 +59,8 @@ async def open_service(config: Config) -> AsyncIterator[Service]:
     auth = authentication.load(config)
     await boot.look_up_hosts(config)
     # Recover in a thread, so that health probes get responses meanwhile. Ctrl-C does not wait for the thread.
-    store, recovered = await trio.to_thread.run_sync(boot.open_store, config, boot.await_quorum, abandon_on_cancel=True)
+    opening = partial(boot.open_store, config, boot.listening_voters)
+    store, recovered = await trio.to_thread.run_sync(opening, abandon_on_cancel=True)
     service: Service | None = None
     at_start = [recovered]  # A leader's snapshot may replace this tree, so this frame must not keep a reference to it.
     del recovered

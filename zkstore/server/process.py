@@ -166,7 +166,7 @@ def _exit_after_timeout(service: Service, leave: Callable[[], None]) -> None:
     """
     zxid = service.replica.tree.zxid
     time.sleep(_SHUTDOWN_TIMEOUT_S)
-    while service.is_closing_sessions and service.replica.tree.zxid > zxid:
+    while service.host.is_closing_sessions and service.replica.tree.zxid > zxid:
         zxid = service.replica.tree.zxid
         time.sleep(_SHUTDOWN_TIMEOUT_S)
     logger.warning("the shutdown did not finish within %g s; the next start replays the log", _SHUTDOWN_TIMEOUT_S)

@@ -40,7 +40,6 @@ from zkstore.server.config.config import Config
 from zkstore.server.health import access_rules
 from zkstore.server.host import boot, crash_dump
 from zkstore.server.host.checkpoints import Checkpoints
-from zkstore.server.host.closing_sessions import finish_closing_sessions
 from zkstore.server.host.forgetting import ForgetWorker
 from zkstore.server.host.host import Host
 from zkstore.server.host.limit_worker import LimitWorker
@@ -87,7 +86,6 @@ class Service:
         self.token = owner_token.new()
         self._store, self._auth = store, auth
         self._nursery: trio.Nursery | None = None
-        self.is_closing_sessions = False  # True while a stop waits for the sessions that have begun to close.
         self._stopping, self.has_given_way = trio.Event(), trio.Event()
         self._tick_ms = max(1, round(longest_sleep_s(config) * 1000))
         self._next_limit_check_ms = self._next_trim_ms = 0
@@ -238,15 +236,12 @@ class Service:
                     nursery.start_soon(files.watch)
                 task_status.started()
                 await self._stopping.wait()
-                self.checkpoints.begin_shutdown()
-                self.port.stop_accepting()
-                self.is_closing_sessions = True
-                await finish_closing_sessions(self.replica, self._dispatch)
-                self.is_closing_sessions = False
-                await self.peers.resign()
+                await self.host.resign(self.port, self._dispatch)
                 nursery.cancel_scope.cancel()
             self._nursery = None
-            await self._finish()
+            if await self.host.finish(self.port, self._await_disk):
+                failpoints.hit("service.before_note")
+                self.shutdown_marker = ShutdownMarker(self.replica.tree.zxid, self.replica.tree.digest, wall_ms())
         except* crash_dump.BUG_EXCEPTIONS as bugs:
             raise crash_dump.as_invariant_errors(bugs, self.replica.tree.zxid) from None
         finally:
@@ -266,24 +261,9 @@ class Service:
         self.peers.close()
         self.host.close()
 
-    async def _finish(self) -> None:
-        """Finish all outstanding work, then prepare the clean-shutdown marker."""
-        self.port.stop_accepting()
-        if self.member.peer.state.logged_zxid < self.replica.tree.zxid:
-            self.port.close()  # The disk is late, and may take long. The clients are better off at another server.
-        while True:
-            self.port.settle()
-            self.host.batching.seal()
-            if self.host.disk.is_busy:
-                await trio.lowlevel.wait_readable(self.host.disk.descriptor)
-                self._read_clocks()
-                self.host.acknowledge()
-            elif not self.replica.ready:
-                break
-        self.port.close()
-        if await self.host.finish():
-            failpoints.hit("service.before_note")
-            self.shutdown_marker = ShutdownMarker(self.replica.tree.zxid, self.replica.tree.digest, wall_ms())
+    async def _await_disk(self) -> None:
+        await trio.lowlevel.wait_readable(self.host.disk.descriptor)
+        self._read_clocks()
 
     def _dispatch(self, event: Callable[[], None]) -> None:
         """Run a member event that happened outside the client port's loop."""
@@ -309,21 +289,19 @@ class Service:
     def _tick(self) -> None:
         """Run the periodic work of the member, its peers and the client port, which have no timers of their own."""
         self._load_monitor.tick()
-        self.member.tick()
+        self.host.tick(self._tick_clients)
+        self.port.settle()
         if self.member.peer.state.forked.gives_way_to is not None:
             self.has_given_way.set()
+
+    def _tick_clients(self) -> None:
         self._limit_worker.enforcer.tick()
-        self.peers.tick()
-        self.host.tick()
-        self._check_memory()
         for notice in self.replica.notices:
             logger.warning("%s", notice)
         self.replica.notices.clear()
         for line in self.replica.client_log.take_lines():
             logger.info("%s", line)
         self.port.tick()
-        self.host.batching.seal()
-        self.port.settle()
 
     def _next_due_ms(self) -> int:
         has_work = self._stopping.is_set() or self._scrubber.is_wanted or self.view.warnings.backups.is_busy

@@ -76,15 +76,20 @@ def finish(quarantined: QuarantinePaths, log: Log) -> None:
             accepted = metadata.epochs.accepted
         if isinstance(metadata.ensemble_id, bytes) and len(metadata.ensemble_id) == 16:
             ensemble_id = metadata.ensemble_id
-    log.set_epochs(Epochs(accepted, 0))
-    if ensemble_id is not None:
-        log.set_ensemble_id(ensemble_id)
-    log.set_enrolment(LOST)
+    record_loss(log, accepted, ensemble_id)
     try:
         (quarantined.path / _UNFINISHED).unlink()
         sync_directory(quarantined.path)
     except OSError as error:
         raise to_storage_error(error, quarantined.path) from error
+
+
+def record_loss(log: Log, accepted_epoch: int, ensemble_id: bytes | None) -> None:
+    """Give a new log what was readable of the old one's promise and ensemble, but no vote. Raises StorageError."""
+    log.set_epochs(Epochs(accepted_epoch, 0))
+    if ensemble_id is not None:
+        log.set_ensemble_id(ensemble_id)
+    log.set_enrolment(LOST)
 
 
 def _damaged_part(directory: DataDirectory, damage: DamageError) -> str:

@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
+from typing import NamedTuple, TypeAlias
 
 from zkstore.common import failpoints
 from zkstore.errors import DamageError, MisplacedError, StorageError
@@ -33,8 +34,10 @@ from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.log import Log
 from zkstore.storage.replay import replay
 from zkstore.storage.segment_chain import ADVICE, MEMBER_ADVICE, SegmentEnd
-from zkstore.storage.snapshots import Snapshots
+from zkstore.storage.snapshots import Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark
+
+Loaded: TypeAlias = tuple[Tree, ImageMark]
 
 
 @dataclass(slots=True)
@@ -68,6 +71,17 @@ class Recovered:
     report: RecoveryReport
 
 
+class Images(NamedTuple):
+    """The trees from which a replay can begin. `snapshots` has the oldest first. The loaders raise DamageError."""
+
+    directory: DataDirectory
+    load_incoming: Callable[[], Loaded | None]
+    load_checkpoint: Callable[[], Loaded | None]
+    snapshots: list[Snapshot]
+    load_snapshot: Callable[[Snapshot], Loaded]
+    new_tree: Callable[[], Tree] = Tree.new
+
+
 def recover(
     log: Log,
     checkpoint: Checkpoint,
@@ -75,35 +89,46 @@ def recover(
     *,
     is_suspect: bool = False,
     up_to_zxid: int | None = None,
-    loaded: tuple[Tree, ImageMark] | None = None,
+    loaded: Loaded | None = None,
 ) -> Recovered:
     """Recover the tree up to the end of the log, or up to the last segment that ends at or before `up_to_zxid`.
 
     `is_suspect` means that the previous start did not complete. `loaded` is the checkpoint's content, if it is already
     in memory; its tree is modified in place. Raises DamageError and FormatTooNewError.
     """
-    stored = Snapshots(directory.snapshots)
-    _check_log_covers_snapshots(log, stored)
+
+    def load_checkpoint() -> Loaded | None:
+        if is_suspect and undo_record.read(checkpoint.path) is None:  # LMDB would read the batch that is to be undone.
+            lmdb_probe.check_in_subprocess(checkpoint.path)
+        return loaded or checkpoint.load()
+
+    stored = Snapshots(directory.snapshots).all()
+    images = Images(directory, Checkpoint(directory.incoming).load, load_checkpoint, stored, snapshots.load)
+    return recover_from(images, log, up_to_zxid)
+
+
+def recover_from(images: Images, log: Log, up_to_zxid: int | None) -> Recovered:
+    """Choose the image that the log continues, and replay the log on it. The simulator runs this on its own disk."""
+    directory = images.directory
+    _check_log_covers_snapshots(log, images.snapshots)
     if log.start == log.end:  # A crash may have interrupted the installation of a tree, after the log was restarted.
         with suppress(DamageError):
-            arrived = Checkpoint(directory.incoming).load()
+            arrived = images.load_incoming()
             if arrived is not None and is_installed(arrived[1], log.start, log.end):
                 return Recovered(arrived[0], None, RecoveryReport("checkpoint", log.end.zxid, image=directory.incoming))
             del arrived  # Free this tree before the next one is loaded.
     try:
-        if is_suspect and undo_record.read(checkpoint.path) is None:  # LMDB would read the batch that is to be undone.
-            lmdb_probe.check_in_subprocess(checkpoint.path)
-        loaded = loaded or checkpoint.load()
+        loaded = images.load_checkpoint()
         if loaded is not None and (problem := why_not_continued(loaded[1], log.start, log.end, log.crc_at)):
-            raise DamageError(problem, where=checkpoint.path)
-        if loaded is None and (log.start.zxid or stored.newest()):
-            raise DamageError("there is no checkpoint", where=checkpoint.path)
+            raise DamageError(problem, where=directory.tree)
+        if loaded is None and (log.start.zxid or images.snapshots):
+            raise DamageError("there is no checkpoint", where=directory.tree)
     except DamageError as error:
         loaded = None  # Free this tree before the next one is loaded.
-        return _recover_without_checkpoint(error, log, stored, up_to_zxid)
+        return _recover_without_checkpoint(error, log, images, up_to_zxid)
     if loaded is None:
         report = RecoveryReport("log" if log.end.zxid else "nothing")
-        return _replayed(Tree.new(), SegmentEnd(0, 0), log, report, up_to_zxid)
+        return _replayed(images.new_tree(), SegmentEnd(0, 0), log, report, up_to_zxid)
     tree, mark = loaded
     return _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, RecoveryReport("checkpoint", mark.zxid), up_to_zxid)
 
@@ -142,10 +167,9 @@ def install_checkpoint(report: RecoveryReport, checkpoint: Checkpoint, directory
     shutil.rmtree(directory.incoming, ignore_errors=True)  # No server acknowledges a tree before it is installed.
 
 
-def _check_log_covers_snapshots(log: Log, stored: Snapshots) -> None:
+def _check_log_covers_snapshots(log: Log, stored: list[Snapshot]) -> None:
     """Raise DamageError if a snapshot is ahead of the log. Its txns were once in the log, so the log has lost them."""
-    newest = stored.newest()
-    if newest is not None and newest.zxid > log.end.zxid:
+    if stored and (newest := stored[-1]).zxid > log.end.zxid:
         raise _damage(
             f"the log ends at {log.end.zxid:#x}, and there is a snapshot of {newest.zxid:#x}: the log has lost its end,"
             " or an older one was put in its place",
@@ -161,14 +185,14 @@ def _replayed(tree: Tree, start: SegmentEnd, log: Log, report: RecoveryReport, u
     return Recovered(tree, log.last(), report)
 
 
-def _recover_without_checkpoint(reason: DamageError, log: Log, stored: Snapshots, up_to_zxid: int | None) -> Recovered:
+def _recover_without_checkpoint(reason: DamageError, log: Log, images: Images, up_to_zxid: int | None) -> Recovered:
     """Recover from the newest intact snapshot that the log continues, or else from the log alone."""
     warnings = [f"The checkpoint cannot be used ({reason})"]
-    for snapshot in reversed(stored.all()):
+    for snapshot in reversed(images.snapshots):
         if log.start.zxid > snapshot.zxid:
             break
         try:
-            tree, mark = snapshots.load(snapshot)
+            tree, mark = images.load_snapshot(snapshot)
             report = RecoveryReport("snapshot", mark.zxid, image=snapshot.path, is_checkpoint_unusable=True)
             recovered = _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, report, up_to_zxid)
         except DamageError as error:
@@ -180,7 +204,7 @@ def _recover_without_checkpoint(reason: DamageError, log: Log, stored: Snapshots
     if log.start.zxid == 0 and log.end.zxid > 0:
         warnings.append("Recovered from the log alone, which reaches back to the beginning; nothing is lost")
         report = RecoveryReport("log", warnings=warnings, is_checkpoint_unusable=True)
-        return _replayed(Tree.new(), SegmentEnd(0, 0), log, report, up_to_zxid)
+        return _replayed(images.new_tree(), SegmentEnd(0, 0), log, report, up_to_zxid)
     message = ". ".join([*warnings, "No intact snapshot has an unbroken log after it"])
     failure = DamageError(message, advice=ADVICE)
     failure.zxid = reason.zxid

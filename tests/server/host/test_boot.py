@@ -94,7 +94,7 @@ def test_data_is_set_aside_once_others_can_do_without(config: Config, monkeypatc
             listeners.append(socket.create_server(("127.0.0.1", port)))
 
     monkeypatch.setattr(boot.time, "sleep", come_up)
-    store, _ = boot.open_store(config, boot.await_quorum)
+    store, _ = boot.open_store(config, boot.listening_voters)
     store.close()
     assert len(pauses) == 3
     assert len(aside(config)) == 1

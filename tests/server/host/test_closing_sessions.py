@@ -35,7 +35,7 @@ def test_a_server_waits_for_as_long_as_a_close_advances(
     async def stop() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(commit_slowly)
-            await finish_closing_sessions(node.replica, lambda event: event())
+            await finish_closing_sessions(node.replica, lambda event: event(), trio.sleep)
             nursery.cancel_scope.cancel()
 
     trio.run(stop, clock=MockClock(autojump_threshold=0))

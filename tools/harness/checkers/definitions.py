@@ -66,6 +66,9 @@ INVARIANTS: Final = {
     " transactions, and reports the fork",
     "F4": "following the advice of `zkstore status` to reset a server loses no acknowledged write. After a forced"
     " change of members, if only one side has new writes, that side serves",
+    "F5": "a change of lines loses no acknowledged write, unless all omitted voters are out of reach. A wiped or"
+    " outdated log loses only the writes that no other voter with weight has",
+    "F6": "a server that gives way to another's data sets no acknowledged write aside, and does not give way again",
     "R2": "a server has its promise on disk before it sends NewEpoch or EpochAck, except with a slow disk as in I11",
     "R3": "a candidate's adopted epoch is at least the epoch of the last transaction in its log",
     "R6": "a server that votes for itself reports no later epoch or zxid than its disk has, or had before it was wiped",

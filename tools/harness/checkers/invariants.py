@@ -40,8 +40,8 @@ VERSIONS: Final = {
 }
 """The invariants of ensembles that mix releases. `mixed_versions` checks them."""
 
-FORKS: Final = {name: definitions.INVARIANTS[name] for name in ("F1", "F2", "F3", "F4")}
-"""The invariants about forks. `sim.world.slips` makes forks, and checks the last two."""
+FORKS: Final = {name: definitions.INVARIANTS[name] for name in ("F1", "F2", "F3", "F4", "F5", "F6")}
+"""The invariants about forks. `sim.world.slips` and `sim.world.starts` make forks, and check all but the first."""
 
 PROGRESS: Final = {name: definitions.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}
 """The invariants that hold while a fault lasts. `sim.world.lasting` checks them."""

@@ -307,6 +307,14 @@ class Slip(NamedTuple):
     kind: str
 
 
+class Step(NamedTuple):
+    """An operator acts on these servers. `kind` is one of `starts.KINDS`."""
+
+    at_ms: int
+    kind: str
+    servers: tuple[int, ...]
+
+
 class Lasting(NamedTuple):
     """A server half fails until all faults end. `kind` is one of `lasting.KINDS`."""
 
@@ -342,6 +350,7 @@ Fault: TypeAlias = (
     | Roll
     | Move
     | Slip
+    | Step
     | Lasting
     | Resign
     | Offer

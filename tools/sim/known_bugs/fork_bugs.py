@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from functools import partial
 
-from tools.harness.plans import slips
+from tools.harness.plans import slips, starts
 from tools.sim.known_bugs.mutant import Patches, mutant
 from zkstore.consensus import forks, own_writes
 from zkstore.consensus.core import Core
+from zkstore.consensus.fork_notices import ForkNotices
 from zkstore.consensus.leading.discovery import Discovery
 from zkstore.consensus.leading.leader import Leader
+from zkstore.consensus.peer import Peer
 
 
 def _trust_epochs(patches: Patches) -> None:
@@ -107,6 +109,42 @@ def spelling_is_a_fork(patches: Patches) -> None:
     patches.set(forks, "find", lambda own, other: find(own._replace(members_crc=1), other._replace(members_crc=1)))
 
 
+@mutant(
+    "empty voters give way to an observer",
+    origin="zkstore 0.7.0",
+    violates={"F6", "I21"},
+    seeds_max=60,
+    is_bare=False,
+    bias=starts.random_steps,
+)
+def voters_yield_to_observer(patches: Patches) -> None:
+    """All voters were emptied, and an observer had the old data. Their leader gave way, but the observer could not
+    lead. So the server rejoined the others, whose new leader gave way in turn, until nobody served.
+    """
+
+    def holder(self: ForkNotices) -> int | None:
+        holders = (server_id for server_id, peer in self._state.forked.by_id.items() if peer.has_other_data)
+        return next(holders, original(self))
+
+    original = patches.set(ForkNotices, "_holder", holder)
+
+
+@mutant(
+    "a server forces its lines on voters that it refuses",
+    origin="zkstore 0.7.0",
+    violates={"F5"},
+    seeds_max=100,
+    is_bare=False,
+    bias=starts.random_steps,
+)
+def refused_voters_seem_dead(patches: Patches) -> None:
+    """Two of three servers were removed, and their certificates revoked before that change had committed. The last
+    server took them for dead, and went on without the writes that they still acknowledged.
+    """
+    set_peers = Peer.set_peers
+    patches.set(Peer, "set_peers", lambda self, heard=(), **known: set_peers(self, **known))
+
+
 FORK_MUTANTS = (
     lone_member_wins,
     copy_replaces_original,
@@ -114,4 +152,6 @@ FORK_MUTANTS = (
     lost_servers_go_on,
     stale_pair_wins,
     spelling_is_a_fork,
+    voters_yield_to_observer,
+    refused_voters_seem_dead,
 )

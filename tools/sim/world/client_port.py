@@ -39,6 +39,7 @@ class SimulatedClientPort:
         self._unread_eofs: dict[ClientConnection, None] = {}
         self.held_bytes_max = 0
         self.has_sent = False
+        self._accepts = True
 
     def __len__(self) -> int:
         return len(self._by_socket_id)
@@ -52,6 +53,9 @@ class SimulatedClientPort:
 
     def on_accepted(self, socket_id: int) -> None:
         """Open a connection for a new client."""
+        if not self._accepts:
+            self._client_network.hang_up(socket_id)
+            return
         connection = self._replica.open_connection(("10.0.0.1", _FIRST_PORT + socket_id % _PORTS))
         connection.left_ms = None if self._client_network.is_open(socket_id) else self._replica.now_ms
         self._by_socket_id[socket_id] = connection
@@ -107,6 +111,15 @@ class SimulatedClientPort:
     def settle(self) -> None:
         """See `TurnLoop.settle`."""
         self._loop.settle()
+
+    def stop_accepting(self) -> None:
+        """Refuse new clients."""
+        self._accepts = False
+
+    def close(self) -> None:
+        """Close all sockets without notice."""
+        for connection in list(self._socket_id_of):
+            self._drop(connection)
 
     def _send(self, connections: list[ClientConnection]) -> None:
         self.has_sent = True

@@ -5,7 +5,7 @@ It gives exactly the guarantees of the real storage (`storage.store`), and no mo
 - Each call is atomic, except that an append may store only its first segments. `machine` makes the calls take time.
 - An incoming snapshot and an unfinished checkpoint are kept beside the old state, and a crash discards them.
 - A full disk rejects a write and is unchanged. A failing disk may have carried out a write that it reports as failed.
-- The file `committed` lags behind. After a power cut, it may lag by much.
+- The file `committed` lags behind. After a power cut, it may lag by much. The file `log-end` never does.
 - Bits can rot. Segments are real bytes, and the production code has to notice a flipped bit in them. Any other file is
   just intact or rotten, and a check tells which; `test-scrub` tests those checks on real files.
 """
@@ -15,6 +15,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from random import Random
 from typing import Any, Final, Protocol, cast
 
@@ -28,19 +29,22 @@ from zkstore.protocol.messages import ENROLLED, FRESH
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST
 from zkstore.server.host.interfaces import Row, Sessions
-from zkstore.storage import damage
+from zkstore.storage import damage, end_marker, quarantine, recovery
 from zkstore.storage.catch_up_log import CatchUpLog, Uncommitted
+from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, KnownDamage, Part, Place
-from zkstore.storage.directory import VersionState
+from zkstore.storage.directory import DataDirectory, VersionState
+from zkstore.storage.end_marker import LogEnd
 from zkstore.storage.log_metadata import Epochs
-from zkstore.storage.recovery import Recovered, RecoveryReport
-from zkstore.storage.replay import Replay
+from zkstore.storage.recovery import Images, Recovered, RecoveryReport
 from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
+from zkstore.storage.snapshots import Snapshot
 from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 SNAPSHOT: Final = Place(Part.SNAPSHOT)
 """There is one snapshot at most."""
 
+_DIRECTORY: Final = DataDirectory(Path("/data"), Path("/data"))
 _SMALL_WRITE_FITS: Final = 0.3
 _MARKER_WRITE_US: Final = 5_000
 _MARKER_SYNC_US: Final = 1_000_000
@@ -101,9 +105,9 @@ class SimulatedLog:
 
     end: SegmentEnd
     rewritten: RewrittenRange | None = None
-    takeover_state, generation = None, 0
+    takeover_state, generation, store_id, path = None, 0, b"", _DIRECTORY.log
 
-    def __init__(self, write: Callable[[Callable[[], object]], None] = lambda change: None) -> None:
+    def __init__(self, write: Callable[[Callable[[], object]], object] = lambda change: None) -> None:
         self.write = write
         self.epochs = Epochs(0, 0)
         self.ensemble_id: bytes | None = None
@@ -119,6 +123,9 @@ class SimulatedLog:
 
     def set_epochs(self, epochs: Epochs, *, enrols: bool = False) -> None:
         self._set(epochs=epochs, enrolment=ENROLLED if enrols else self.enrolment)
+
+    def set_enrolment(self, enrolment: int) -> None:
+        self._set(enrolment=enrolment)
 
     def set_ensemble_id(self, ensemble_id: bytes) -> None:
         self._set(ensemble_id=ensemble_id)
@@ -171,6 +178,8 @@ class SimulatedLog:
                 break
             found.append(self._checked(segment))
         return found
+
+    read = read_some
 
     def append(self, segment: Segment) -> None:
         if (segment.prev_zxid, segment.prev_crc) != self.end:
@@ -254,12 +263,13 @@ class _CatchUpLog(CatchUpLog):
 
 @dataclass(slots=True)
 class Files:
-    """What a data directory holds beside its log. `clean_zxid` and `committed_zxid` are the two markers, or 0."""
+    """What a data directory holds beside its log. The last three are the markers."""
 
     checkpoint: Image | None = None
     snapshot: Image | None = None
-    clean_zxid: int = 0
+    clean: ShutdownMarker | None = None
     committed_zxid: int = 0
+    log_end: LogEnd | None = None
 
 
 class DiskOwner(Protocol):
@@ -275,6 +285,7 @@ class SimulatedDisk:
     Attributes:
         log, files: its contents.
         rotten: the files with a flipped bit. `LOG` stands for the log's metadata; its segments tell by themselves.
+        has_older_log: whether somebody has put back an older log alone, and no start has accepted it.
         condition: its speed and faults.
         trusted: False from an I/O error until the server restarts.
         segments_kept: how many segments a purge leaves before the snapshot. This stands for the history's budget.
@@ -301,7 +312,9 @@ class SimulatedDisk:
     def wipe(self) -> None:
         """Erase the disk. Its server must be down."""
         self.log, self.files, self.version_state = SimulatedLog(self.write_metadata), Files(), VersionState()
+        self.log.store_id = self._random.randbytes(16)
         self.rotten: set[Place] = set()
+        self.has_older_log = False
 
     def heal(self) -> None:
         """End all faults."""
@@ -327,31 +340,52 @@ class SimulatedDisk:
 
     @property
     def may_refuse_start(self) -> bool:
-        """Whether something is rotten of which the disk has no second copy."""
+        """Whether something is rotten or outdated of which the disk has no second copy."""
         snapshot = self.files.snapshot
         is_only_copy = CHECKPOINT in self.rotten and (snapshot is None or snapshot.mark.zxid < self.log.start.zxid)
-        return bool(self.log.rotten or self.rotten - {CHECKPOINT, SNAPSHOT} or is_only_copy)
+        return bool(self.log.rotten or self.rotten - {CHECKPOINT, SNAPSHOT} or is_only_copy or self.has_older_log)
 
     def recover(self, *, committed_only: bool) -> Recovered:
         log, files = self.log, self.files
         self.trusted, self.damage, self.needed_zxid, self._draft = True, KnownDamage(), None, None
-        image = files.checkpoint
-        if CHECKPOINT in self.rotten:
-            image = None if SNAPSHOT in self.rotten else files.snapshot
-        mark = (image or self._first).mark
-        if self.rotten - {CHECKPOINT, SNAPSHOT} or mark.zxid < log.start.zxid:
+        up_to_zxid = commit_point(log, files.clean.zxid if files.clean else 0, files.committed_zxid)
+        if self.rotten - {CHECKPOINT, SNAPSHOT}:
             raise DamageError(f"damaged: {', '.join(sorted(place.part for place in self.rotten))}")
-        up_to_zxid = commit_point(log, files.clean_zxid, files.committed_zxid) if committed_only else _EVERYTHING
-        tree = (image or self._first).load()
-        replay = Replay(tree, SegmentEnd(mark.zxid, mark.crc))
-        for segment in log.read_some(mark.zxid):
-            if segment.last_zxid <= up_to_zxid:
-                replay.apply(segment)
-        if tree.zxid < files.clean_zxid:
-            raise DamageError(f"the server shut down cleanly at {files.clean_zxid:#x}, after the end of its data")
+        snapshots = [Snapshot(files.snapshot.mark.zxid, _DIRECTORY.snapshots)] if files.snapshot else []
+        images = Images(
+            _DIRECTORY,
+            lambda: None,
+            lambda: self._load(files.checkpoint, CHECKPOINT) if files.checkpoint else None,
+            snapshots,
+            lambda snapshot: self._load(cast("Image", files.snapshot), SNAPSHOT),
+            self._first.load,
+        )
+        recovered = recovery.recover_from(images, cast("Any", log), up_to_zxid if committed_only else None)
+        if files.clean is not None:
+            recovery.check_shutdown_marker(files.clean, recovered.tree, _DIRECTORY)
+        if error := end_marker.check(files.log_end, log, log.crc_at):
+            raise error
+        self.tail(recovered)
+        if recovered.report.is_checkpoint_unusable:
+            files.checkpoint = files.snapshot if recovered.report.image else None
         self.rotten.discard(CHECKPOINT)
-        files.checkpoint, files.clean_zxid, self.checkpoint_mark = image, 0, image.mark if image else None
-        return Recovered(tree, log.last(), RecoveryReport("checkpoint", mark.zxid, replay.segments))
+        files.clean, self.has_older_log = None, False
+        self.checkpoint_mark = files.checkpoint.mark if files.checkpoint else None
+        return recovered
+
+    def _load(self, image: Image, place: Place) -> tuple[Tree, ImageMark]:
+        if place in self.rotten:
+            raise DamageError("a bit has flipped", where=place.part)
+        return image.load(), image.mark
+
+    def set_aside(self) -> None:
+        """Begin again without the damaged data, in one step. Rotten metadata cannot be carried over."""
+        old, is_readable = self.log, LOG not in self.rotten
+        self.wipe()
+        self.log.write = lambda change: change()
+        kept = (old.epochs.accepted, old.ensemble_id) if is_readable else (0, None)
+        quarantine.record_loss(cast("Any", self.log), *kept)
+        self.log.write = self.write_metadata
 
     def catch_up_log(self, uncommitted: Uncommitted = tuple) -> CatchUpLog:
         return _CatchUpLog(self, uncommitted)
@@ -408,7 +442,9 @@ class SimulatedDisk:
         self.write()
 
     def _report(self, appended: Sequence[Segment]) -> None:
-        removed, self.log.removed = self.log.removed, []
+        log = self.log
+        removed, log.removed = log.removed, []
+        self.files.log_end = LogEnd(log.store_id, *(log.epochs if log.ensemble_id else (0, 0)), *log.end)
         self._owner.disk_changed(appended, removed)
 
     def set_version(self, version: int, overflowed_zxid: int = 0, *, is_ending: bool = False) -> None:

@@ -74,6 +74,7 @@ def inject(world: NodeWorld, fault: Fault) -> bool:
         return _move_servers(world, fault)
     if isinstance(fault, fx.Roll):
         return world.roll(fault)
+    assert not isinstance(fault, fx.Step), "only its own world takes a step"
     node = world.find(fx.LEADER if isinstance(fault, fx.Resign) else fault.server)
     if node is None:
         return False
@@ -104,7 +105,7 @@ def _inject_process_fault(
     world: NodeWorld, node: Node, fault: fx.Crash | CrashAt | fx.Pause | fx.ClockJump | fx.WipeDisk
 ) -> bool:
     if isinstance(fault, fx.WipeDisk):
-        if not _can_spare(world, node):
+        if not can_spare(world, node):
             return False
         node.wipe()
         world.later(fault.down_ms, node.boot)
@@ -127,7 +128,7 @@ def _inject_process_fault(
     return True
 
 
-def _can_spare(world: NodeWorld, node: Node) -> bool:
+def can_spare(world: NodeWorld, node: Node) -> bool:
     """Return whether this server's disk can be wiped safely, because the other enrolled servers form a quorum."""
     enrolled = [other for other in world.nodes.values() if other.disk.log.enrolment == ENROLLED]
     others = {other.server_id for other in enrolled if other is not node and not other.is_lost}

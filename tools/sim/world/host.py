@@ -35,9 +35,10 @@ from zkstore.replica.waiting import NEVER_MS
 from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.ensemble import EnsembleHost
-from zkstore.server.host.host import Host
+from zkstore.server.host.host import Host, HostPort
 from zkstore.server.host.interfaces import Links
 from zkstore.server.host.peers import NoPeers
+from zkstore.storage.checked_json import ShutdownMarker
 
 OUTSTANDING_MAX: Final = 300
 """Low enough that a run reaches the limit."""
@@ -127,10 +128,17 @@ class ObservedMember(Member):
         super()._look(effect)
 
 
+class _NoClientPort:
+    def stop_accepting(self) -> None: ...
+    def settle(self) -> None: ...
+    def close(self) -> None: ...
+
+
 class SimulatedHost:
     """One server process, put together as in `Service`. The constructor raises StorageError if it cannot start."""
 
     member_type = ObservedMember
+    port: HostPort = _NoClientPort()
 
     def __init__(self, node: HostOwner, configured: startup.Configured, settings: ReplicaSettings) -> None:
         self._node, self._settings, disk = node, configured.settings, node.disk
@@ -211,16 +219,11 @@ class SimulatedHost:
     def tick(self) -> None:
         """Run the timers, if they are due."""
         if not self.is_asleep_at(self.replica.now_ms):
-            self._tick()
+            self.host.tick(self._tick_clients)
             self._schedule.after_tick()
 
-    def _tick(self) -> None:
-        self.member.tick()
-        if self.ensemble is not None:
-            self.ensemble.tick()
-        self.host.tick()
+    def _tick_clients(self) -> None:
         self.replica.notices.clear()
-        self.host.batching.seal()
 
     def settle(self) -> None:
         """Execute the effects of an event."""
@@ -234,21 +237,25 @@ class SimulatedHost:
         else:
             self.host.run_effects()
 
+    async def resign(self) -> None:
+        """Begin a graceful shutdown."""
+        await self.host.resign(self.port, lambda event: event())
+
     def finish(self) -> bool:
         """Finish a graceful shutdown, in no time. Return whether it is recorded as clean."""
-        self.machine.cancel_tasks()
-        self.host.batching.seal()
-        while self.host.disk.is_busy:
+
+        async def await_disk() -> None:
             self.machine.write_now()
-            self.host.acknowledge()
-        finishing, is_clean = self.host.finish(), None
+
+        self.machine.cancel_tasks()
+        finishing, is_clean = self.host.finish(self.port, await_disk), None
         while is_clean is None:
             try:
                 finishing.send(None)
             except StopIteration as end:
                 is_clean = bool(end.value) and not self._node.disk.condition.is_full
         self.host.close()
-        self._node.disk.files.clean_zxid = self.applied[0] if is_clean else 0
+        self._node.disk.files.clean = ShutdownMarker(self.applied[0], self.digest, 0) if is_clean else None
         return is_clean
 
     # --- requests without a client --------------------------------------------------------------------

@@ -128,6 +128,7 @@ class MemberHost(SimulatedHost):
         super().__init__(node, configured, settings)
         self._batching = self.host.batching
         self.client_port = SimulatedClientPort(context.client_network, self.replica, self._batching.gather)
+        self.port = self.client_port
         self._enforcer = LimitEnforcer(self.replica)
         self._history_reads = HistoryReadQueue(self.replica, context.history_store)
 
@@ -152,9 +153,9 @@ class MemberHost(SimulatedHost):
     def _next_due_ms(self) -> int:
         return self._enforcer.next_due_ms
 
-    def _tick(self) -> None:
+    def _tick_clients(self) -> None:
         self._history_reads.tick()
-        super()._tick()
+        super()._tick_clients()
         self._measure()
 
     # --- requests without a client --------------------------------------------------------------------

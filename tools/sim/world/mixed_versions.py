@@ -152,10 +152,7 @@ class MixedNode(ServingNode):
         caller = wire.endpoints[0]
         if not isinstance(caller, MixedNode) or self.admits(caller):
             return super().on_link_accepted(life, wire)
-        link = self._next_link
-        self._next_link += 1
-        self.world.scheduler.call_in(0, self.world.network.hang_up, self.server_id, life, link)
-        return link
+        return self.refuse_link(life)
 
     def on_link_dialled(self, life: int, link: int, server_id: int) -> None:
         other = self.world.nodes[server_id]

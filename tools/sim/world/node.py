@@ -51,8 +51,10 @@ from zkstore.protocol.messages import (
     Vote,
 )
 from zkstore.protocol.segment import Segment
+from zkstore.server.host import startup
 from zkstore.server.host.disk_tasks import Task
 from zkstore.server.host.interfaces import Links
+from zkstore.server.host.startup import Start
 
 CODE_ERRORS: Final = (AssertionError, LookupError, ValueError, TypeError, AttributeError, ArithmeticError, RuntimeError)
 """The exceptions that indicate a bug in the server's code."""
@@ -66,6 +68,7 @@ _QUEUE_SLACK_BYTES: Final = 8 << 20
 
 _QUEUE_POLL_S: Final = 0.005
 _RESTART_US: Final = 300_000  # the time until a supervisor restarts a server that has exited
+_QUORUM_POLL_MS: Final = 500
 _WRONG_ADDRESS_US: Final = 10_000  # the time until a dial to a wrong address fails
 
 decode: Final = lru_cache(maxsize=32)(message_codec.decode)
@@ -87,6 +90,9 @@ class NodeWorld(Protocol):
     ghosts: int
 
     def make_host(self, node: Node) -> SimulatedHost: ...
+    def config_of(self, node: Node) -> Membership: ...
+    def can_spare(self, node: Node) -> bool: ...
+    def on_giving_way(self, node: Node) -> None: ...
     def find(self, server: int) -> Node | None: ...
     def later(self, delay_ms: int, action: Callable[[], None]) -> None: ...
     def record_fault(self, fault: Fault) -> None: ...
@@ -109,6 +115,7 @@ class Node:
         is_lost: it will never start again.
         site: the machine's location, as named by a `Move`.
         lines: its `server.N` lines, or None if nobody has edited them.
+        is_founder: whether its settings let it begin an ensemble. One that `has_given_way` in this life begins none.
         traps: crashes that wait for a disk effect, each with the number of effects still to wait for.
     """
 
@@ -123,7 +130,8 @@ class Node:
         self.has_power = True
         self.is_paused = False
         self.is_lost = False
-        self.is_damaged = False
+        self.is_damaged = self.has_given_way = self._is_giving_way = False
+        self.is_founder = True
         self.site = ""
         self.lines: Membership | None = None
         self.traps: list[tuple[CrashAt, int]] = []
@@ -157,15 +165,38 @@ class Node:
         try:
             self.host = host = self.world.make_host(self)
         except DamageError as error:
-            self.is_damaged = True
-            self.trace(LIFE, f"refuses to start: {error}")
-            if not self.disk.may_refuse_start:
-                self.observer.violate("code", self.server_id, 0, f"refuses an intact disk: {error}")
+            self._on_damage(error)
         except (StorageError, InvariantError, *CODE_ERRORS) as error:
             self._on_error(error)
         else:
             self._step(host.start, ())
             self._tick(self.life)
+
+    def _on_damage(self, damage: DamageError) -> None:
+        """Carry out what the production code decides about a damaged directory."""
+        world, life, condition = self.world, self.life, self.disk.condition
+        self.is_damaged = True
+        if not self.disk.may_refuse_start:
+            self.observer.violate("code", self.server_id, 0, f"refuses an intact disk: {damage}")
+        others = [node for node in world.nodes.values() if node is not self]
+        up = {node.server_id for node in others if node.is_up and world.network.answers_dial(self, node)}
+        start = startup.decide(damage, self.server_id, world.config_of(self), up)
+        self.trace(LIFE, f"decides to {start.name}: {damage}")
+        if start is Start.SET_ASIDE and world.can_spare(self) and not (condition.is_full or condition.is_failing):
+            world.counts["set aside"] += 1
+            self.disk.set_aside()
+            self.is_damaged = False
+            self.observer.wiped(self.server_id)
+            self.boot()
+        elif start is not Start.REFUSE:
+            world.later(_QUORUM_POLL_MS, lambda: self.boot() if self.life == life else None)
+
+    def _give_way(self, is_clean: bool) -> None:
+        self.trace(LIFE, "gives way")
+        self.world.on_giving_way(self)
+        self.wipe()
+        self.has_given_way = True
+        self.boot()
 
     def crash(self, part_permille: int, *, is_power: bool = False) -> None:
         """Kill the process. `part_permille` of the disk write in progress survives."""
@@ -175,7 +206,7 @@ class Node:
         self.trace(LIFE, "loses its power" if is_power else "crashes")
         self.host = None
         self.has_power = not is_power
-        self.is_paused = False
+        self.is_paused = self.has_given_way = self._is_giving_way = False
         self._inbox.clear()
         self.world.network.end_life(self.server_id, self.life, is_power=is_power)
         self.world.on_crash(self)
@@ -189,8 +220,7 @@ class Node:
         assert host is not None, "only a running process can stop"
 
         async def resign() -> None:
-            if host.ensemble is not None:
-                await host.ensemble.resign()
+            await host.resign()
             self.world.scheduler.call_in(0, end)
 
         def end() -> None:
@@ -271,6 +301,9 @@ class Node:
             return
         for other, forked in host.peer.state.forked.by_id.items():
             self.observer.found_fork(self.server_id, other, forked.fork.kind.name)
+        if host.peer.state.forked.gives_way_to is not None and self.host is host and not self._is_giving_way:
+            self._is_giving_way = True
+            self.stop(self._give_way)
 
     def _on_error(self, error: Exception) -> None:
         """End the process. Only a bad disk excuses that, and then the server is started again."""
@@ -310,6 +343,13 @@ class Node:
         if self.host is not None:
             # The network must know the link's number first, or a refusal would be lost.
             self.world.scheduler.call_in(0, self.post, life, self.host.member.on_accepted, link)
+        return link
+
+    def refuse_link(self, life: int) -> int:
+        """Like `on_link_accepted`, but close the link before the process learns of it."""
+        link = self._next_link
+        self._next_link += 1
+        self.world.scheduler.call_in(0, self.world.network.hang_up, self.server_id, life, link)
         return link
 
     def on_link_dialled(self, life: int, link: int, server_id: int) -> None:

@@ -69,7 +69,7 @@ class World:
         self.case = case
         self.scheduler = Scheduler()
         self.trace = Trace(is_on=with_trace)
-        self.config = _membership(case, case.observers)
+        self.config = membership_of(case, case.observers)
         self.observer = InvariantChecker(self.config)
         self._first = Image.of(self.make_first_tree(), 0)
         dials = case.plan == LASTING or any(isinstance(fault, Middlebox) for fault in case.faults)
@@ -138,6 +138,7 @@ class World:
             ability=self.abilities[node.server_id],
             reconfig_enabled=case.has_operator or any(isinstance(fault, Reconfigure) for fault in case.faults),
             is_standalone=len(case.servers) == 1,
+            is_founder=node.is_founder and not node.has_given_way,
         )
 
     def config_of(self, node: Node) -> Membership:
@@ -145,7 +146,7 @@ class World:
         if node.lines is not None:
             return node.lines
         if node.server_id in self.case.spares:
-            return _membership(self.case, (*self.case.observers, node.server_id))
+            return membership_of(self.case, (*self.case.observers, node.server_id))
         return self.config
 
     # --- one run ----------------------------------------------------------------------------------
@@ -275,6 +276,14 @@ class World:
     def on_crash(self, node: Node) -> None:
         """Handle a server's crash. Subclasses override this."""
 
+    def can_spare(self, node: Node) -> bool:
+        """Return whether a damaged server may start. The checker's one history cannot outlive a second loss."""
+        return fault_injection.can_spare(self, node)
+
+    def on_giving_way(self, node: Node) -> None:
+        """Count a server that has stopped, to take over another's data."""
+        self.counts["given way"] += 1
+
     def inject_client_fault(self, node: Node, fault: ClientsCut | ClientsBlocked) -> bool:
         """Inject a fault into a server's clients. This world has none."""
         return False
@@ -294,7 +303,8 @@ class World:
         return not isinstance(message, Ping | Pong | Commit)
 
 
-def _membership(case: Case, observers: tuple[int, ...]) -> Membership:
+def membership_of(case: Case, observers: tuple[int, ...]) -> Membership:
+    """Return the lines of the case's voters, and of these observers."""
     lines = [f"server.{server_id}={spec(server_id, is_voter=True)}" for server_id in case.voters]
     lines += [f"server.{server_id}={spec(server_id, is_voter=False)}" for server_id in observers]
     if case.is_grouped:

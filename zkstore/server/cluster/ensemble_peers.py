@@ -178,7 +178,6 @@ class EnsemblePeers:
 
     def tick(self) -> None:
         self._addresses.refresh()
-        self._peer.set_foreign_peers(self.links.foreign_ids.keys())
         if self._peer.state.forked.by_id:
             source = fork_advice.diff_source(self._peer.state, self._server_config(), self._directory)
             self._peer.set_diff_source(source)

@@ -18,6 +18,17 @@ from zkstore.server.runtime import network_interfaces
 logger = logging.getLogger(__name__)
 
 
+def tell_peer(peer: Peer, links: PeerLinks) -> None:
+    """Tell the peer what the handshakes have shown, and the handshakes which ensemble the peer belongs to."""
+    state, admission = peer.state, links.admission
+    # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
+    if state.ensemble_id is not None and (state.adopted_epoch > 0 or state.has_lost_data):
+        admission.ensemble_id = state.ensemble_id
+    possible = state.config.voters - links.missing - admission.foreign_ids.keys()
+    peer.set_peers(possible=possible, established=links.elders, heard=links.heard)
+    peer.set_foreign_peers(links.foreign_ids.keys())
+
+
 class PeerAddresses:
     """Keeps a server's links in line with its peer's configuration. Call `refresh` periodically.
 
@@ -60,11 +71,7 @@ class PeerAddresses:
 
     def _apply_members(self) -> None:
         state, admission = self._peer.state, self._links.admission
-        # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
-        if state.ensemble_id is not None and (state.adopted_epoch > 0 or state.has_lost_data):
-            admission.ensemble_id = state.ensemble_id
-        possible = state.config.voters - self._links.missing - admission.foreign_ids.keys()
-        self._peer.set_peers(possible=possible, established=self._links.elders, heard=self._links.heard)
+        tell_peer(self._peer, self._links)
         memberships = (state.config, state.pending_config, state.local_members)
         if memberships == self._memberships or state.is_catching_up:
             return

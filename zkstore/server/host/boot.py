@@ -28,6 +28,7 @@ from zkstore.replica.member import Member
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
 from zkstore.server.host import lone_start, startup
+from zkstore.server.host.startup import Start
 from zkstore.server.runtime import network_interfaces, start_memory
 from zkstore.settings.declaration import values_for
 from zkstore.storage import directory as directory_
@@ -107,18 +108,15 @@ def _warn_if_lines_differ(configured: Membership, member: Member) -> None:
 
 
 def open_store(
-    config: Config, await_others: Callable[[EnsembleConfig, DamageError], None] | None = None
+    config: Config, find_voters: Callable[[EnsembleConfig], set[int] | None] = lambda _: None
 ) -> tuple[Store, Recovered]:
     """Lock the data directory and recover the tree. A standalone server applies its whole log.
 
-    An ensemble member with damaged data quarantines it, because the other members have a full copy. It then has no vote
-    until it has synced. Before that step it reads the data a second time, since a read error may be transient, and
-    waits for `await_others` to return (see `await_quorum`).
-
-    Raises StorageError, and ConfigError from `lone_start`, after releasing everything.
+    Damage is handled as `startup.decide` says. For `find_voters`, see `listening_voters`. Raises StorageError, and
+    ConfigError from `lone_start`, after releasing everything.
     """
     ensemble = config.ensemble
-    if ensemble is None or not ensemble.membership.voters - {ensemble.server_id}:
+    if ensemble is None or not startup.has_other_voters(ensemble.server_id, ensemble.membership):
         return _open_and_recover(config)
     from zkstore.storage import history_archive, quarantine  # Only a server with peers sets its data aside.
 
@@ -129,11 +127,9 @@ def open_store(
     if set_aside is None:
         try:
             return _open_twice(config)
-        except MisplacedError:
-            raise
         except DamageError as damage:
-            if await_others is not None:
-                await_others(ensemble, damage)
+            if _await_decision(ensemble, damage, find_voters) is Start.REFUSE:
+                raise
             set_aside = quarantine.begin(directory, damage)
             logger.error(
                 "the data of this server is damaged. %s. It was set aside, nothing is deleted: %s. This server syncs "
@@ -151,7 +147,7 @@ def open_store(
 
 
 def _open_twice(config: Config) -> tuple[Store, Recovered]:
-    """Open and recover the store. Raise DamageError only if both attempts find damage."""
+    """Open and recover the store. A read error may be transient, so both attempts must find the damage."""
     try:
         return _open_and_recover(config)
     except MisplacedError:
@@ -246,31 +242,28 @@ def open_peer_port(ensemble: EnsembleConfig, me: ServerLine, old: Sequence[Liste
     return listeners
 
 
-def await_quorum(ensemble: EnsembleConfig, damage: DamageError) -> None:
-    """Block until the other servers that are up form a quorum without this one, before its data is quarantined.
-
-    If a majority finds damage at the same time, the cause is far more often a wrong setting, a broken installation or a
-    shared disk than real data loss. If they all quarantined their data, no server would be left to sync from. A server
-    opens its peer port only after recovery, so one that listens there has intact data.
-    """
-    if ensemble.is_apaches:
-        return  # An Apache ensemble does not depend on this server, and only its leader listens.
-    next_log_s = time.monotonic()
-    while not ensemble.membership.has_quorum(up := _listening(ensemble)):
+def _await_decision(
+    ensemble: EnsembleConfig, damage: DamageError, find_voters: Callable[[EnsembleConfig], set[int] | None]
+) -> Start:
+    decide, next_log_s = partial(startup.decide, damage, ensemble.server_id, ensemble.membership), time.monotonic()
+    while (start := decide(up := find_voters(ensemble))) is Start.WAIT:
         if time.monotonic() >= next_log_s:
             next_log_s += _LOG_INTERVAL_S
             logger.error(
                 "this server's data seems damaged, and stays in place until the other servers form a quorum: %d of %d"
                 " are up. If the others report damage too, look for a common cause. %s",
-                len(up),
+                len(up or ()),
                 len(ensemble.membership.voters),
                 damage,
             )
         time.sleep(_QUORUM_POLL_S)
+    return start
 
 
-def _listening(ensemble: EnsembleConfig) -> set[int]:
+def listening_voters(ensemble: EnsembleConfig) -> set[int] | None:
     """Return the other voters whose peer ports accept connections."""
+    if ensemble.is_apaches:
+        return None  # An Apache ensemble does not depend on this server, and only its leader listens.
     return {member.server_id for member in ensemble.others if member.is_voter and any(map(_is_open, member.addresses))}
 
 

@@ -6,10 +6,8 @@ A release before 0.4.0 knows no tombstones. On data with one, it would resume a 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
-
-import trio
 
 from zkstore.model.sessions import tombstones_in
 from zkstore.replica.leading.leader import LeaderRole
@@ -21,7 +19,9 @@ _POLL_S: Final = 0.02
 _IDLE_POLLS_MAX: Final = 250  # Polls are counted, not seconds, so that a long step of this server is no standstill.
 
 
-async def finish_closing_sessions(replica: Replica, dispatch: Callable[[Callable[[], None]], None]) -> None:
+async def finish_closing_sessions(
+    replica: Replica, dispatch: Callable[[Callable[[], None]], None], sleep: Callable[[float], Awaitable[None]]
+) -> None:
     """Wait for as long as these closes advance. A follower waits too, because the leader may need it for its quorum."""
     tombstones = tombstones_in(replica.tree.sessions)
     session_ids = {*tombstones, *tombstones.values()}
@@ -38,7 +38,7 @@ async def finish_closing_sessions(replica: Replica, dispatch: Callable[[Callable
     if left:
         logger.info("before it stops, this server waits for the sessions that have begun to close")
     while left and idle_polls < _IDLE_POLLS_MAX and replica.role.is_serving:
-        await trio.sleep(_POLL_S)
+        await sleep(_POLL_S)
         before, left = left, count_left()
         idle_polls = idle_polls + 1 if left == before else 0
     if left and tombstones_in(replica.tree.sessions):

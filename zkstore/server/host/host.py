@@ -10,7 +10,7 @@ A standalone server is an ensemble of one: it is the leader, and its own quorum.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol, cast, final
@@ -39,6 +39,7 @@ from zkstore.replica.member import Member
 from zkstore.replica.state import ReplicaState
 from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.closing_sessions import finish_closing_sessions
 from zkstore.server.host.disk import Disk, Thread
 from zkstore.server.host.disk_tasks import Metadata, Probe, Task, TaskReport
 from zkstore.server.host.interfaces import Machine
@@ -72,6 +73,20 @@ class HostPeers(Protocol):
     def send(self, disk_tasks: Sequence[Task]) -> None:
         """Send all queued messages. The host calls this before it submits `disk_tasks` to its own disk."""
 
+    def tick(self) -> None:
+        """Run periodic work. The member's clocks are already up to date."""
+
+    async def resign(self) -> None:
+        """Before shutdown, hand over the leadership if possible, and close the links. Takes at most 3 s."""
+
+
+class HostPort(Protocol):
+    """What a stop needs of the client port."""
+
+    def stop_accepting(self) -> None: ...
+    def settle(self) -> None: ...
+    def close(self) -> None: ...
+
 
 class Marker(Protocol):
     """Keeps the commit point on disk, some time after each call. See `RealMachine.open_marker`."""
@@ -89,12 +104,13 @@ class Host:
         disk: the log writer. The server's view reads its stats.
         batching: decides when to propose.
         headroom_bytes: the memory left for the tree, or None without a limit. `check_memory` sets it.
+        is_closing_sessions: whether a stop waits for the sessions that have begun to close.
     """
 
     __slots__ = (
         "_check_memory", "_checkpoints", "_disk_tasks", "_handlers", "_incoming_bytes", "_is_failing", "_machine",
         "_marked_zxid", "_marker", "_member", "_next_error_log_ms", "_peers", "_probe_at_ms", "_replica", "_store",
-        "_unchecked_bytes", "batching", "disk", "headroom_bytes",
+        "_unchecked_bytes", "batching", "disk", "headroom_bytes", "is_closing_sessions",
     )  # fmt: skip
 
     def __init__(
@@ -123,7 +139,7 @@ class Host:
         self.batching = Batching(member, self.run_effects, machine.precise_ns)
         self._disk_tasks: list[Task] = []
         self._probe_at_ms: int | None = None
-        self._is_failing = False
+        self._is_failing = self.is_closing_sessions = False
         self._next_error_log_ms = 0
         on_disk = (Append, Promise, Adopt, SetEnsembleId, TruncateLog, InstallAll, SetEnsembleVersion)
         self._handlers: dict[type[Any], Callable[[Any], None]] = {
@@ -141,8 +157,28 @@ class Host:
         self._peers = peers
         self._handlers.update(peers.handlers)
 
-    async def finish(self) -> bool:
-        """Write a last checkpoint once the disk is idle. Return whether the shutdown may be recorded as clean."""
+    async def resign(self, port: HostPort, dispatch: Callable[[Callable[[], None]], None]) -> None:
+        """Begin a graceful stop, while all else still runs. The owner then ends its tasks, and calls `finish`."""
+        self._checkpoints.begin_shutdown()
+        port.stop_accepting()
+        self.is_closing_sessions = True
+        await finish_closing_sessions(self._member.replica, dispatch, self._machine.sleep)
+        self.is_closing_sessions = False
+        await self._peers.resign()
+
+    async def finish(self, port: HostPort, await_disk: Callable[[], Awaitable[None]]) -> bool:
+        """Finish the writes, close the port, and write a last checkpoint. Return whether the stop counts as clean."""
+        if self._member.peer.state.logged_zxid < self._replica.tree.zxid:
+            port.close()  # The disk is late, and may take long. The clients are better off at another server.
+        while True:
+            port.settle()
+            self.batching.seal()
+            if self.disk.is_busy:
+                await await_disk()
+                self.acknowledge()
+            elif not self._replica.ready:
+                break
+        port.close()
         if self.disk.deferred or self._store.log.end.zxid < self._replica.tree.zxid:
             return False  # The disk is too full for the last segments. The leader resends them after the restart.
         await self._checkpoints.write_final()
@@ -156,12 +192,17 @@ class Host:
         if self._marker is not None:
             self._marker.close()
 
-    def tick(self) -> None:
-        """Run periodic work. The member's clocks are already up to date."""
+    def tick(self, tick_clients: Callable[[], None]) -> None:
+        """Run all timers, and propose what they ask for. The member's clocks are already up to date."""
+        self._member.tick()
+        self._peers.tick()
         self._store.needed_zxid = self._member.peer.state.needed_zxid
         if self._probe_at_ms is not None and self._replica.now_ms >= self._probe_at_ms:
             self._probe_at_ms = None
             self.disk.submit([Probe()])
+        self._check_memory()
+        tick_clients()
+        self.batching.seal()
 
     def record(self, store: Callable[[], None]) -> None:
         """Have the disk's thread make a call that stores metadata, without waiting for it."""

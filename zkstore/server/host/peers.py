@@ -44,12 +44,6 @@ class Peers(HostPeers, Protocol):
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Stay connected to the peers until cancelled."""
 
-    def tick(self) -> None:
-        """Run periodic work. The member's clocks are already up to date."""
-
-    async def resign(self) -> None:
-        """Before shutdown, hand over the leadership if possible, and close the links. Takes at most 3 s."""
-
     def close(self) -> None:
         """Close the sockets that outlive `run`."""
 

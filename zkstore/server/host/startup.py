@@ -1,15 +1,16 @@
-"""Creates a member from what its store holds, standalone or in an ensemble."""
+"""Decides what a start does with its directory, and creates a member from what the store holds."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from contextlib import suppress
+from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
 from zkstore.consensus import lineage, local_config
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.settings import DurableState, PeerSettings
-from zkstore.errors import DiskFullError, StorageError
+from zkstore.errors import DamageError, DiskFullError, MisplacedError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.model.zxid import epoch_of
 from zkstore.replica import standalone
@@ -31,6 +32,35 @@ class Configured(NamedTuple):
     lines: Membership
     is_apaches: bool = False
     epoch_to_skip: Callable[[], int] = lambda: 0
+
+
+class Start(Enum):
+    """What a server does with its directory. After SET_ASIDE it syncs all data, and has no vote until then."""
+
+    SERVE = auto()
+    REFUSE = auto()
+    SET_ASIDE = auto()
+    WAIT = auto()
+
+
+def decide(damage: DamageError | None, server_id: int, lines: Membership, up: Set[int] | None) -> Start:
+    """Decide about a directory in which recovery has found `damage`, or none.
+
+    `up` has the voters that listen, or is None if the ensemble does not depend on this server. They must form a quorum.
+    If a majority finds damage at the same time, the cause is far more often a wrong setting, a broken installation or a
+    shared disk than real data loss. If they all set their data aside, no server would be left to sync from. A server
+    listens only after recovery, so one that does has intact data.
+    """
+    if damage is None:
+        return Start.SERVE
+    if not has_other_voters(server_id, lines) or isinstance(damage, MisplacedError):
+        return Start.REFUSE
+    return Start.SET_ASIDE if up is None or lines.has_quorum({*up} - {server_id}) else Start.WAIT
+
+
+def has_other_voters(server_id: int, lines: Membership) -> bool:
+    """Return whether another server has a full copy of the data."""
+    return bool(lines.voters - {server_id})
 
 
 def standalone_member(

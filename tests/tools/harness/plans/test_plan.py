@@ -25,7 +25,7 @@ def test_plans_cover_every_kind_of_fault_in_time_order() -> None:
     cases = [planning.make(seed) for seed in range(200)]
     cases += map(planning.with_disk_faults, cases[:10])
     planned = {type(fault) for case in cases for fault in case.faults}
-    assert planned == set(get_args(fx.Fault)) - {fx.Slip, fx.Lasting}  # These two have plans and tests of their own.
+    assert planned == set(get_args(fx.Fault)) - {fx.Slip, fx.Step, fx.Lasting}  # These have plans of their own.
     for case in cases:
         times = [fault.at_ms for fault in case.faults]
         assert times == sorted(times)

@@ -201,8 +201,9 @@ def test_a_start_applies_the_log_as_far_as_the_marker_had_reached(
 @pytest.mark.parametrize("crashes", [False, True])
 def test_a_checkpoint_purges_all_but_the_last_segment_unless_a_crash_comes_first(bench: Bench, crashes: bool) -> None:
     bench.run(20_000, *map(Append, chain(4)))
-    bench.disk.files.clean_zxid, bench.disk.segments_kept = 4, 0
+    bench.disk.files.committed_zxid, bench.disk.segments_kept = 4, 0
     assert bench.boot() == 4
+    bench.disk.files.committed_zxid = 0
     bench.disk.condition.stalled_until_us = 30_000
     bench.checkpoint()
     bench.run(5_000)

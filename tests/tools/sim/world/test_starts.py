@@ -1,0 +1,40 @@
+"""An operator's random steps reach each thing that a start can do, and ordinary seeds draw them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from tools.harness.plans import plan as planning
+from tools.harness.plans import starts
+from tools.harness.plans.faults import Step
+from tools.sim import simulation
+from tools.sim.simulate import SeedRun
+
+
+def test_ordinary_seeds_draw_every_step_with_observers_and_weights() -> None:
+    cases = [case for case in map(SeedRun(None, is_bare=False).case, range(150)) if case.plan == starts.STARTS]
+    assert {step.kind for case in cases for step in case.faults} == {*starts.KINDS}
+    assert any(case.observers for case in cases) and any(case.weights for case in cases)
+
+
+@pytest.mark.parametrize(
+    ("steps", "happens", "needs_help"),
+    [
+        ([(starts.OLD_LOG, (1,))], "set aside", False),
+        ([(starts.OLD_LOG, (1, 2))], "step: put an older log back", True),
+        ([(starts.STOP, (1, 4)), (starts.WIPE, (2, 3))], "given way", False),
+        ([(starts.STOP, (1, 4)), (starts.WIPE, (2, 3)), (starts.WRITE, (2,))], "operator's writes", True),
+        ([(starts.STOP, (2, 3)), (starts.KEEP, (1,))], "forced lines", False),
+    ],
+)
+def test_servers_need_an_operator_only_where_the_manual_says_so(steps, happens: str, needs_help: bool) -> None:
+    taken = [Step(0, starts.WRITE, (1, 2, 3)), Step(4_000, starts.WRITE, ())]
+    taken += [Step(4_200 + 300 * number, *step) for number, step in enumerate(steps)]
+    case = replace(starts.random_steps(planning.make(0), Random(0)), faults=tuple(taken), calm_ms=7_000)
+    case = replace(case, voters=(1, 2, 3), observers=(4,), drifts_ppm=(0,) * 4, is_grouped=False, checkpoint_ms=0)
+    outcome = simulation.run(case)
+    assert outcome.violations == ()
+    assert outcome.faults[happens] and outcome.faults["sides chosen"] == needs_help
