@@ -122,7 +122,7 @@ def test_the_marker_is_blank_whenever_the_log_is_about_to_go_back(
         store.log.table_file, "write", lambda change: seen.append(end_marker.read(root)) or write(change)
     )
     if how == "truncate":
-        store.truncate_after(history.segments[1].last_zxid)
+        store.log.truncate_after(history.segments[1].last_zxid)
     elif how == "install":
         send(leader, incoming := store.begin_incoming())
         store.install(incoming)

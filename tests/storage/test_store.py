@@ -220,10 +220,9 @@ def test_a_truncation_rolls_the_tree_back(tmp_path: Path, history: History) -> N
     there = dict(history.tree.records)
     at = history.tree.zxid
     store.append(history.fill(2))
-    found = store.truncate_after(at)
+    store.log.truncate_after(at)
+    found = store.recover()
     assert (found.tree.records, found.tree.zxid) == (there, at)
-    with pytest.raises(StorageError, match="the checkpoint is at"):
-        store.truncate_after(EPOCH + 2)
     store.close()
 
 

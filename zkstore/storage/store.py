@@ -260,19 +260,6 @@ class Store:
         """Append segments to the log. They are durable when this returns. See `Log.append`."""
         self.log.append(segments)
 
-    def truncate_after(self, zxid: int) -> Recovered:
-        """Remove the uncommitted segments after `zxid`, the end of a segment, and recover the tree without them.
-
-        Raises StorageError if no segment ends there, or if the checkpoint is already past it.
-        """
-        if zxid < self._checkpoint_zxid:
-            raise StorageError(
-                f"the log cannot be truncated at {zxid:#x}: the checkpoint is at {self._checkpoint_zxid:#x}",
-                where=self.directory.root,
-            )
-        self.log.truncate_after(zxid)
-        return self.recover()
-
     def close(self, marker: ShutdownMarker | None = None) -> None:
         """Close the store and unlock the directory. Pass `marker` on a clean shutdown."""
         try:

@@ -116,7 +116,7 @@ def open_store(
     ConfigError from `lone_start`, after releasing everything.
     """
     ensemble = config.ensemble
-    if ensemble is None or not startup.has_other_voters(ensemble.server_id, ensemble.membership):
+    if ensemble is None or not ensemble.membership.voters - {ensemble.server_id}:
         return _open_and_recover(config)
     from zkstore.storage import history_archive, quarantine  # Only a server with peers sets its data aside.
 

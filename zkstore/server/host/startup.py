@@ -53,14 +53,9 @@ def decide(damage: DamageError | None, server_id: int, lines: Membership, up: Se
     """
     if damage is None:
         return Start.SERVE
-    if not has_other_voters(server_id, lines) or isinstance(damage, MisplacedError):
+    if not lines.voters - {server_id} or isinstance(damage, MisplacedError):
         return Start.REFUSE
     return Start.SET_ASIDE if up is None or lines.has_quorum({*up} - {server_id}) else Start.WAIT
-
-
-def has_other_voters(server_id: int, lines: Membership) -> bool:
-    """Return whether another server has a full copy of the data."""
-    return bool(lines.voters - {server_id})
 
 
 def standalone_member(
