@@ -51,13 +51,44 @@ def test_one_servers_suspicion_changes_nothing(is_third_down: bool) -> None:
     assert [sum(isinstance(each, Look) for each in world[n].story) for n in (1, 3)] == [1, 1]
 
 
-def test_leaders_that_fall_silent_at_once_get_more_and_more_time() -> None:
+def test_once_a_replaced_leader_has_come_back_the_next_ones_get_the_sync_limit_for_a_while() -> None:
     world, waits = started(1, 2, 3), []
-    for reign_ms in (300, 300, 300, 20_000, 0):
-        waits.append(ms_to_replace_leader(world) // TICK_MS)
+    for reign_ms in (3_000, 100_000, 100_000, 160_000, 0):
+        waits.append(round(ms_to_replace_leader(world) / TICK_MS))
         world.heal()
-        world.run(reign_ms)
-    assert waits == [1, 1, 2, 4, 1]
+        world.run(reign_ms, step_ms=250)
+    assert waits == [1, 5, 5, 5, 1]
+
+
+@pytest.mark.parametrize(("timeout_ms_max", "ticks"), [(40_000, 1), (200_000, 5)])
+def test_patience_outlasts_the_longest_session_timeout(timeout_ms_max: int, ticks: int) -> None:
+    world = started(1, 2, 3)
+    for node in world.nodes.values():
+        node.peer.set_session_timeout_max(timeout_ms_max)
+    ms_to_replace_leader(world)
+    world.heal()
+    world.run(210_000, step_ms=250)
+    assert round(ms_to_replace_leader(world) / TICK_MS) == ticks
+
+
+def test_a_silent_leader_that_is_killed_and_started_again_makes_nobody_patient() -> None:
+    world = started(1, 2, 3)
+    for _ in range(3):
+        old = world.leader().server_id
+        assert ms_to_replace_leader(world) // TICK_MS == 1
+        world.crash(old)
+        world.heal()
+        world.start(old)
+        world.run(TICK_MS)
+
+
+def test_a_leader_that_comes_back_only_when_zookeeper_would_have_replaced_it_too_makes_nobody_patient() -> None:
+    world = started(1, 2, 3)
+    ms_to_replace_leader(world)
+    world.run(6 * TICK_MS)
+    world.heal()
+    world.run(2 * TICK_MS)
+    assert ms_to_replace_leader(world) // TICK_MS == 1
 
 
 @pytest.mark.parametrize(("init_limit", "sync_limit", "write_ms"), [(10, 5, 7_800), (5, 2, 3_600), (5, 2, 7_000)])

@@ -19,61 +19,61 @@ def tracker() -> SessionTracker:
 
 
 def test_a_silent_session_dies_at_the_first_tick_after_its_timeout(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=1000, running_ms=50)  # silent since 50, so over at 1050; the tick after that is 1100
+    tracker.add(1, timeout_ms=1000, now_ms=50)  # silent since 50, so over at 1050; the tick after that is 1100
     assert tracker.expired(1099, PLENTY) == []
     assert tracker.expired(1100, PLENTY) == [1]
 
 
 def test_a_session_never_dies_exactly_at_its_timeout(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=1000, running_ms=0)
+    tracker.add(1, timeout_ms=1000, now_ms=0)
     assert tracker.expired(1000, PLENTY) == []
     assert tracker.expired(1100, PLENTY) == [1]
 
 
 def test_a_touch_gives_a_whole_timeout_again(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=300, running_ms=0)
-    assert tracker.touch(1, running_ms=399)
+    tracker.add(1, timeout_ms=300, now_ms=0)
+    assert tracker.touch(1, now_ms=399)
     assert tracker.expired(400, PLENTY) == []
     assert tracker.expired(699, PLENTY) == []
     assert tracker.expired(700, PLENTY) == [1]
 
 
 def test_an_expired_session_is_out(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=300, running_ms=0)
+    tracker.add(1, timeout_ms=300, now_ms=0)
     assert 1 in tracker
     assert tracker.expired(400, PLENTY) == [1]
     assert 1 not in tracker
-    assert not tracker.touch(1, running_ms=401)
+    assert not tracker.touch(1, now_ms=401)
     assert tracker.expired(10_000, PLENTY) == []
 
 
 def test_a_removed_session_does_not_expire(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=300, running_ms=0)
+    tracker.add(1, timeout_ms=300, now_ms=0)
     tracker.remove(1)
     tracker.remove(2)
     assert len(tracker) == 0
     assert tracker.expired(10_000, PLENTY) == []
-    assert not tracker.touch(1, running_ms=10_000)
+    assert not tracker.touch(1, now_ms=10_000)
 
 
 def test_a_shorter_timeout_holds_at_once(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=10_000, running_ms=0)
-    tracker.touch(1, running_ms=50, timeout_ms=300)
+    tracker.add(1, timeout_ms=10_000, now_ms=0)
+    tracker.touch(1, now_ms=50, timeout_ms=300)
     assert tracker.timeout_ms(1) == 300
     assert tracker.expired(400, PLENTY) == [1]
     assert tracker.timeout_ms(1) is None
 
 
 def test_a_longer_timeout_holds_at_once(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=300, running_ms=0)
-    tracker.touch(1, running_ms=50, timeout_ms=10_000)
+    tracker.add(1, timeout_ms=300, now_ms=0)
+    tracker.touch(1, now_ms=50, timeout_ms=10_000)
     assert tracker.expired(10_050, PLENTY) == []
     assert tracker.expired(10_100, PLENTY) == [1]
 
 
 def test_adding_again_starts_anew(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=300, running_ms=0)
-    tracker.add(1, timeout_ms=500, running_ms=200)
+    tracker.add(1, timeout_ms=300, now_ms=0)
+    tracker.add(1, timeout_ms=500, now_ms=200)
     assert len(tracker) == 1
     assert tracker.expired(700, PLENTY) == []
     assert tracker.expired(800, PLENTY) == [1]
@@ -81,7 +81,7 @@ def test_adding_again_starts_anew(tracker: SessionTracker) -> None:
 
 def test_many_expirations_are_spread_over_turns(tracker: SessionTracker) -> None:
     for session_id in range(10):
-        tracker.add(session_id, timeout_ms=300, running_ms=0)
+        tracker.add(session_id, timeout_ms=300, now_ms=0)
     seen: list[int] = []
     for _ in range(4):
         turn = tracker.expired(400, at_most=3)
@@ -94,8 +94,8 @@ def test_many_expirations_are_spread_over_turns(tracker: SessionTracker) -> None
 def test_one_turn_looks_at_a_bounded_number_of_touched_sessions(tracker: SessionTracker) -> None:
     sessions = CHECKS_PER_EXPIRY * 3
     for session_id in range(sessions):
-        tracker.add(session_id, timeout_ms=300, running_ms=0)
-        tracker.touch(session_id, running_ms=350)
+        tracker.add(session_id, timeout_ms=300, now_ms=0)
+        tracker.touch(session_id, now_ms=350)
     turns = 0
     while tracker.next_due_ms is not None and tracker.next_due_ms <= 400:
         assert tracker.expired(400, at_most=1) == []
@@ -105,11 +105,11 @@ def test_one_turn_looks_at_a_bounded_number_of_touched_sessions(tracker: Session
 
 
 def test_buckets_show_true_deadlines_the_earliest_first(tracker: SessionTracker) -> None:
-    tracker.add(1, timeout_ms=900, running_ms=0)
-    tracker.add(2, timeout_ms=300, running_ms=0)
-    tracker.add(3, timeout_ms=300, running_ms=10)
-    tracker.add(4, timeout_ms=300, running_ms=0)
-    tracker.touch(4, running_ms=600)
+    tracker.add(1, timeout_ms=900, now_ms=0)
+    tracker.add(2, timeout_ms=300, now_ms=0)
+    tracker.add(3, timeout_ms=300, now_ms=10)
+    tracker.add(4, timeout_ms=300, now_ms=0)
+    tracker.touch(4, now_ms=600)
     assert list(tracker.buckets().items()) == [(400, [2, 3]), (1000, [1, 4])]
 
 

@@ -192,7 +192,9 @@ class Replicas:
         _call(self.connections[number], "on_socket_closed")
 
     def _do_extend_sessions(self, by_ms: int) -> None:
-        if hasattr(self.servers[0], "paused_ms"):
+        if hasattr(self.servers[0], "on_paused"):
+            self.servers[0].on_paused(by_ms, is_long=True)
+        elif hasattr(self.servers[0], "paused_ms"):
             self.servers[0].paused_ms += by_ms
         else:
             _call(self.servers[0], "extend_sessions", by_ms)

@@ -98,6 +98,7 @@ anything = st.one_of(
     st.builds(m.Forwards, st.just(m.FORWARDS), st.lists(forwards, max_size=3).map(tuple)),
     st.builds(m.Revalidate, st.just(m.REVALIDATE), counts, longs, ints, blobs, identities, ports),
     st.builds(m.Revalidated, st.just(m.REVALIDATED), counts, ints),
+    st.builds(m.Touched, st.just(m.TOUCHED), counts, epochs, st.none() | counts),
     st.builds(m.SyncRequest, st.just(m.SYNC_REQUEST), counts),
     st.builds(m.Synced, st.just(m.SYNCED), counts, zxids),
     st.builds(m.Query, st.just(m.QUERY), counts, blobs),
@@ -117,6 +118,14 @@ def test_a_cut_or_lengthened_message_is_refused(message: Message, data: st.DataO
     for wrong in (encoded[: data.draw(st.integers(0, len(encoded) - 1))], encoded + b"\x00"):
         with pytest.raises(PeerMessageError):
             codec.decode(wrong)
+
+
+@pytest.mark.parametrize(
+    ("sample", "config_version"), [("93200703", None), ("94200703cf0000000100000002", 0x1_0000_0002)], ids=["8", "9"]
+)
+def test_a_touched_of_each_protocol_version_keeps_its_bytes(sample: str, config_version: int | None) -> None:
+    touched = m.Touched(m.TOUCHED, 7, 3, config_version)
+    assert codec.encode(touched).hex() == sample and codec.decode(bytes.fromhex(sample)) == touched
 
 
 @given(data=st.binary(max_size=60))

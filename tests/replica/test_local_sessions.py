@@ -396,8 +396,8 @@ def test_closing_a_local_session_does_not_involve_the_leader(ensemble: Ensemble)
 def test_a_stall_of_the_server_expires_no_session(ensemble: Ensemble) -> None:
     host = at(ensemble, "leader")
     client = host.client(timeout_ms=TIMEOUT_MS)
-    host.replica.paused_ms += 5 * TIMEOUT_MS
     host.replica.now_ms += 5 * TIMEOUT_MS
+    host.replica.on_paused(5 * TIMEOUT_MS, is_long=False)
     host.replica.tick()
     assert not client.is_ended
 

@@ -23,24 +23,32 @@ class Evidence:
         link_heard_ms: When a leader has last heard each of its open links.
         looking_ms: When each voter has last said that it hears no leader.
         failed_leader: The last leader that stalled or fell silent, perhaps this server. Others are preferred to it.
+        silent_leaders: When each leader was last heard that this server has left for its silence, until it is back.
+        patient_until_ms: Until when a leader may be silent for `sync_ms`; see `suspicion`.
         led_ms: The last time at which this server had a leader, or as the leader, a quorum.
         paused_ms: How long this process has stood still since then.
     """
 
     __slots__ = (
         "_lost", "_resumed_ms", "_settings", "_stuck_ms", "failed_leader", "leader_heard_ms", "led_ms", "link_heard_ms",
-        "looking_ms", "paused_ms",
+        "looking_ms", "patient_until_ms", "paused_ms", "silent_leaders",
     )  # fmt: skip
 
     def __init__(self, settings: PeerSettings, running_ms: int) -> None:
-        self.leader_heard_ms = self.led_ms = self._resumed_ms = running_ms
+        self.leader_heard_ms = self.led_ms = self.patient_until_ms = self._resumed_ms = running_ms
         self.link_heard_ms: dict[int, int] = {}
         self.looking_ms: dict[int, int] = {}
         self.failed_leader: int | None = None
+        self.silent_leaders: dict[int, int] = {}
         self.paused_ms = 0
         self._settings = settings
         self._lost: dict[int, tuple[int, int]] = {}  # when each follower's link has ended, and after what silence
         self._stuck_ms: dict[int, int] = {}
+
+    @property
+    def is_patient(self) -> bool:
+        """Whether this server takes its leader's silence for slowness."""
+        return self.leader_heard_ms < self.patient_until_ms
 
     def on_led(self, heard_ms: int) -> None:
         """Record that this server was in touch with a quorum at that time."""
@@ -52,6 +60,8 @@ class Evidence:
         """Record a pause that has just ended."""
         self.paused_ms += paused_ms
         self._resumed_ms = running_ms
+        for leader in self.silent_leaders:
+            self.silent_leaders[leader] -= paused_ms  # Their clients wait by real time.
 
     def on_link_lost(self, link: int, follower: int | None, running_ms: int) -> None:
         """Record the end of a learner's link. Pass the server's id if it has a vote."""

@@ -135,6 +135,10 @@ class Peer:
         """
         self._possible_peers, self.state.established_peers, self.state.heard_peers = possible, established, heard
 
+    def set_session_timeout_max(self, timeout_ms: int) -> None:
+        """Record the longest timeout that a session can have."""
+        self._suspicion.session_timeout_ms_max = timeout_ms
+
     def set_diff_source(self, source: tuple[str, ...]) -> None:
         """Record how an operator reads this server's data. Forked servers quote it in their advice."""
         self.state.forked.source = source
@@ -202,7 +206,7 @@ class Peer:
     def on_paused(self, paused_ms: int) -> None:
         """Report that the clock has just stopped for this long. The other servers' clocks have not."""
         if (role := self.state.leader or self.state.learner) is not None:
-            self._suspicion.note_contact(role)
+            self._suspicion.note_contact(role, paused_ms)
         if self.state.leader is not None:
             self.state.leader.heartbeats.due_ms = self.state.running_ms
         self.state.evidence.on_paused(paused_ms, self.state.running_ms)
@@ -638,6 +642,7 @@ class Peer:
             state.leader.end(reason)
         elif state.learner is not None:
             self._next_link = state.learner.next_link
+            self._suspicion.on_left(state.learner)
             state.learner.end()
             if Verdict.FAILED in state.verdict:
                 state.evidence.failed_leader = state.learner.leader

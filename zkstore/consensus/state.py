@@ -216,6 +216,11 @@ class PeerState(Core):
         return (heard & self.voters) - (self.local_members or self.config).by_id.keys()
 
     @property
+    def newest_config_version(self) -> int:
+        """The zxid of the last change of members in the log, committed or not."""
+        return self.pending[0] if self.pending else self.config.version
+
+    @property
     def required_version(self) -> int:
         """The version that a joining server must speak: the ensemble's, or the one that it is switching to."""
         return max(config.ensemble_version for config in (self.config, self.pending_config) if config is not None)

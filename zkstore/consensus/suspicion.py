@@ -3,29 +3,37 @@
 A learner that hears nothing keeps its link, and only tells the other voters so, with a vote for nobody. It leaves once
 a quorum of voters has no leader, or once a newer leader exists. So one bad link unseats nobody.
 
-If the next leader falls silent as soon as it has begun, the load may be the cause. So each further one gets twice the
-time, which prevents a chain of elections.
+That is a bet that the leader is dead. If it is soon back, the servers are merely slow, and more elections would only
+restart the sessions' timeouts again and again. So the learners become *patient*: like ZooKeeper's, they wait `sync_ms`
+for any leader. They stay patient until no leader has been silent for a while.
 """
 
 from __future__ import annotations
+
+from typing import Final
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.election import FastLeaderElection
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.learning.learner import DIALLING, Learner
 from zkstore.consensus.reasons import Reason
-from zkstore.protocol.messages import LOOKING, Vote
+from zkstore.protocol.messages import LEADING, LOOKING, Vote
+
+_PATIENT_SYNC_LIMITS: Final = 15
 
 
 class Suspicion:
-    """One server's view of whether its leader still works."""
+    """One server's view of whether its leader still works.
+
+    Attributes:
+        session_timeout_ms_max: Patience outlasts this, so that dead sessions can end between two bets.
+    """
 
     def __init__(self, core: Core, election: FastLeaderElection) -> None:
+        self.session_timeout_ms_max = 0
         self._announce_ms = core.running_ms
         self._core = core
         self._election = election
-        self._patience_ms = core.settings.suspicion_ms
-        self._chain_until_ms = core.running_ms  # A leader that falls silent before this continues a chain.
 
     def on_vote(self, vote: Vote) -> None:
         """Record whether the sender has a leader."""
@@ -33,6 +41,23 @@ class Suspicion:
             self._core.evidence.looking_ms[vote.sender] = self._core.running_ms
         else:
             self._core.evidence.looking_ms.pop(vote.sender, None)
+        if vote.state != LEADING:
+            self._on_back(vote.sender, was_dead=vote.round == 1)  # A new process begins with the first round.
+
+    def on_left(self, learner: Learner) -> None:
+        """Remember a silent leader that this server leaves sooner than ZooKeeper's would."""
+        core, heard_ms = self._core, self._core.evidence.leader_heard_ms
+        if self._listens(learner) and core.settings.suspicion_ms <= core.running_ms - heard_ms < core.settings.sync_ms:
+            core.evidence.silent_leaders[learner.leader] = heard_ms
+
+    def _on_back(self, server_id: int, *, was_dead: bool = False) -> None:
+        core, heard_ms = self._core, self._core.evidence.silent_leaders.pop(server_id, None)
+        if heard_ms is not None and core.running_ms - heard_ms < core.settings.silence_ms and not was_dead:
+            self._be_patient()
+
+    def _be_patient(self) -> None:
+        for_ms = max(_PATIENT_SYNC_LIMITS * self._core.settings.sync_ms, 2 * self.session_timeout_ms_max)
+        self._core.evidence.patient_until_ms = self._core.running_ms + for_ms
 
     def due_ms(self, learner: Learner | None) -> int | None:
         """Return when `check` must be called next, if at all."""
@@ -44,20 +69,29 @@ class Suspicion:
         begin_ms = self._begin_ms(learner)
         return begin_ms is not None and self._core.running_ms >= begin_ms
 
-    def _begin_ms(self, learner: Learner | None) -> int | None:
-        core = self._core
-        if learner is None or learner.stage == DIALLING or not core.keeps_connections:
-            return None
-        if not learner.is_established and core.is_replacing_log:
-            return None  # A server that writes a snapshot stops reading its link.
-        heard_ms = core.evidence.leader_heard_ms
-        return heard_ms + (self._patience_ms if heard_ms < self._chain_until_ms else core.settings.suspicion_ms)
+    def _listens(self, learner: Learner) -> bool:
+        """Return whether silence says anything about the leader. A server that writes a snapshot reads no link."""
+        return learner.stage != DIALLING and (learner.is_established or not self._core.is_replacing_log)
 
-    def note_contact(self, role: Leader | Learner) -> int | None:
+    def _begin_ms(self, learner: Learner | None) -> int | None:
+        core, heard_ms = self._core, self._core.evidence.leader_heard_ms
+        if learner is None or not self._listens(learner) or not core.keeps_connections:
+            return None
+        # Patience goes by real time. On a server that is always late, it would outlast ZooKeeper's many times.
+        patience_ms = core.settings.sync_ms - core.evidence.paused_ms if core.evidence.is_patient else 0
+        return heard_ms + max(core.settings.suspicion_ms, patience_ms)
+
+    def note_contact(self, role: Leader | Learner, paused_ms: int = 0) -> int | None:
         """Record and return when the leader was last heard, or on the leader, a quorum."""
-        heard_ms = role.heard_ms if isinstance(role, Leader) else self._core.evidence.leader_heard_ms
+        core = self._core
+        heard_ms = role.heard_ms if isinstance(role, Leader) else core.evidence.leader_heard_ms
         if role.is_established and heard_ms is not None:
-            self._core.evidence.on_led(heard_ms)
+            core.evidence.on_led(heard_ms)
+            silent_ms = core.running_ms - heard_ms + paused_ms
+            if isinstance(role, Leader) and silent_ms >= core.settings.sync_ms:
+                core.evidence.patient_until_ms = 0
+            elif isinstance(role, Leader) and silent_ms >= core.settings.suspicion_ms:
+                self._be_patient()  # If it has been replaced meanwhile, it will follow beside patient servers.
         return heard_ms
 
     def check(self, role: Leader | Learner | None, newest: Vote | None) -> None:
@@ -66,15 +100,18 @@ class Suspicion:
         if role is None or core.settings.is_standalone:
             return
         heard_ms = self.note_contact(role)
+        is_silent = heard_ms is None or core.running_ms - heard_ms >= core.settings.suspicion_ms
         if isinstance(role, Learner):
-            is_silent = self.suspects(role)
-        else:
-            is_silent = heard_ms is None or core.running_ms - heard_ms >= core.settings.suspicion_ms
+            is_silent = is_silent and self._listens(role)
+            if role.is_established:
+                self._on_back(role.leader)
+            if is_silent and core.evidence.is_patient:
+                self._be_patient()
         if not is_silent or not core.keeps_connections or core.leaving is not None:
             return
         if newest is not None and newest.adopted_epoch > role.epoch > 0:
             core.leave(Reason.LATER_LEADER, newest.sender, newest.adopted_epoch)
-        elif isinstance(role, Learner):
+        elif isinstance(role, Learner) and self.suspects(role):
             self._ask_voters(role)
 
     def _ask_voters(self, learner: Learner) -> None:
@@ -82,9 +119,6 @@ class Suspicion:
         since_ms, heard_ms = core.running_ms - settings.suspicion_ms // 2, core.evidence.leader_heard_ms
         looking = {each for each, at_ms in core.evidence.looking_ms.items() if at_ms >= since_ms}
         if core.has_quorum({core.server_id, *looking}):
-            is_chain = heard_ms < self._chain_until_ms
-            self._patience_ms = min(2 * self._patience_ms, settings.silence_ms) if is_chain else settings.suspicion_ms
-            self._chain_until_ms = core.running_ms + self._patience_ms
             core.leave(Reason.LEADER_SUSPECTED, learner.leader, core.running_ms - heard_ms)
         elif core.running_ms < self._announce_ms:
             return

@@ -5,8 +5,10 @@ A session expires after it has been silent for its timeout, rounded up to the ne
 request touches its session, which only records the time. The session moves to a new bucket when its old one is due, so
 a busy session costs one move per timeout instead of one per request.
 
-The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied. `running_ms`
-comes from the running clock, so that no client is blamed for a pause of the server.
+The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied.
+
+No client is blamed for an *outage*, in which the server could not hear it. A session gets as much longer as the longest
+outage since its last touch. Their sum would keep dead sessions for many timeouts on a server that is always late.
 """
 
 from __future__ import annotations
@@ -116,13 +118,14 @@ class TrackedSession:
 class SessionTracker:
     """Tracks when live sessions expire."""
 
-    __slots__ = ("_bucket_times", "_buckets", "_sessions", "_tick_ms")
+    __slots__ = ("_bucket_times", "_buckets", "_outages", "_sessions", "_tick_ms")
 
     def __init__(self, tick_ms: int) -> None:
         self._tick_ms = tick_ms
         self._sessions: dict[int, TrackedSession] = {}
         self._buckets: dict[int, dict[int, TrackedSession]] = {}
         self._bucket_times: list[int] = []  # a heap of the keys of _buckets
+        self._outages: list[tuple[int, int]] = []  # The end and the length of each. A later one is shorter.
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -131,14 +134,14 @@ class SessionTracker:
         return session_id in self._sessions
 
     @compiled
-    def add(self, session_id: int, timeout_ms: int, running_ms: int) -> None:
+    def add(self, session_id: int, timeout_ms: int, now_ms: int) -> None:
         """Start tracking a session that was just active. A session that is already tracked starts over."""
         self.remove(session_id)
-        session = self._sessions[session_id] = TrackedSession(timeout_ms, running_ms)
+        session = self._sessions[session_id] = TrackedSession(timeout_ms, now_ms)
         self._put(session_id, session)
 
     @compiled
-    def touch(self, session_id: int, running_ms: i64, timeout_ms: int | None = None) -> bool:
+    def touch(self, session_id: int, now_ms: i64, timeout_ms: int | None = None) -> bool:
         """Record activity on a session. Return False if the session is not tracked.
 
         Pass `timeout_ms` if a reconnect has negotiated a new timeout.
@@ -146,7 +149,7 @@ class SessionTracker:
         session: TrackedSession | None = self._sessions.get(session_id)
         if session is None:
             return False
-        session.touched_ms = running_ms
+        session.touched_ms = now_ms
         if timeout_ms is not None and timeout_ms != session.timeout_ms:
             session.timeout_ms = timeout_ms
             # A shorter timeout may expire before the current bucket is due.
@@ -161,28 +164,37 @@ class SessionTracker:
         if session is not None:
             del self._buckets[session.bucket_ms][session_id]
 
+    def note_outage(self, until_ms: int, length_ms: int) -> None:
+        """Prolong the sessions for an outage. Its end may lie ahead, and may be put off by another call."""
+        self._outages = [*(each for each in self._outages if each[1] > length_ms), (until_ms, length_ms)]
+
+    def prolong_all(self, by_ms: int) -> None:
+        """Give every session so much longer, on top of earlier calls."""
+        for session in self._sessions.values():
+            session.touched_ms += by_ms
+
     @compiled
-    def expired(self, running_ms: int, at_most: int, wait_ms: Callable[[int], int] | None = None) -> list[int]:
+    def expired(self, now_ms: int, at_most: int, wait_ms: Callable[[int], int] | None = None) -> list[int]:
         """Remove up to `at_most` expired sessions, and return their ids.
 
         `wait_ms` is asked about each that has timed out. It returns 0 to agree, or else when to ask it again.
 
         Each call examines a bounded number of sessions, so it may return nothing although more are due. Call it again
-        in each turn until `next_due_ms` is after `running_ms`.
+        in each turn until `next_due_ms` is after `now_ms`.
         """
         expired: list[int] = []
         checks = at_most * CHECKS_PER_EXPIRY
-        while self._bucket_times and self._bucket_times[0] <= running_ms:
+        while self._bucket_times and self._bucket_times[0] <= now_ms:
             bucket = self._buckets[self._bucket_times[0]]
             while bucket and checks and len(expired) < at_most:
                 checks -= 1
                 session_id, session = bucket.popitem()
-                left_ms = 1 if self._deadline_ms(session) > running_ms else wait_ms(session_id) if wait_ms else 0
+                left_ms = 1 if self._deadline_ms(session) > now_ms else wait_ms(session_id) if wait_ms else 0
                 if not left_ms:
                     del self._sessions[session_id]
                     expired.append(session_id)
                 else:
-                    self._put(session_id, session, ((running_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
+                    self._put(session_id, session, ((now_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
             if bucket:
                 break
             del self._buckets[heapq.heappop(self._bucket_times)]
@@ -222,7 +234,10 @@ class SessionTracker:
 
     @compiled
     def _deadline_ms(self, session: TrackedSession) -> int:
-        return ((session.touched_ms + session.timeout_ms) // self._tick_ms + 1) * self._tick_ms
+        since_ms = session.touched_ms
+        for until_ms, length_ms in self._outages:
+            since_ms = max(since_ms, min(until_ms, session.touched_ms + length_ms))
+        return ((since_ms + session.timeout_ms) // self._tick_ms + 1) * self._tick_ms
 
     @compiled
     def _put(self, session_id: int, session: TrackedSession, earliest_ms: int = 0) -> None:

@@ -287,6 +287,7 @@ _OPTIONAL: Final[dict[int, Callable[[type, Any], Any]]] = {
     messages.NEW_EPOCH: decode_lineage,
     messages.SNAPSHOT_BEGIN: _count,
     messages.REVALIDATED: _count,
+    messages.TOUCHED: _count,
 }
 """The decoders of the optional last fields."""
 

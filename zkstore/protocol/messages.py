@@ -42,7 +42,7 @@ LEADER_ACK: Final = 28
 (TOUCH, TOUCHED, EXPIRY_CHECK, EXPIRY_REPLY) = range(31, 35)
 """The message kinds. A number never changes its meaning, so a new message gets a new number."""
 
-VERSION: Final = 8
+VERSION: Final = 9
 """The protocol version of these messages. `versions` defines which versions a server speaks."""
 
 ENSEMBLE_ID_BYTES: Final = 16
@@ -428,11 +428,15 @@ class Touch(NamedTuple):
 
 
 class Touched(NamedTuple):
-    """Grants the sessions of a Touch their timeout. From the leader on a link, it speaks for a quorum."""
+    """Grants the sessions of a Touch their timeout. From the leader on a link, it speaks for a quorum.
+
+    From version 9 on, `config_version` is that of the newest list of members in the sender's log.
+    """
 
     kind: int
     ticket: int
     promised_epoch: int
+    config_version: int | None = None
 
 
 class ExpiryCheck(NamedTuple):

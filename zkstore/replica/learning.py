@@ -241,7 +241,7 @@ class LearnerRole:
     @compiled
     def touch(self, session_id: int) -> bool:
         """Mark the session as active for the next report. Return True, for the same reason as `has_session`."""
-        if not self._replica.local_sessions.tracker.touch(session_id, self._replica.running_ms()):
+        if not self._replica.local_sessions.tracker.touch(session_id, self._replica.now_ms):
             self._replica.touched[session_id] = None
         return True
 

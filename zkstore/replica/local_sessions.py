@@ -43,19 +43,19 @@ class LocalSessions:
         """Return the session's password, or None if it is not a local session."""
         return self._passwords.get(session_id)
 
-    def add(self, session_id: int, timeout_ms: int, password: bytes, running_ms: int) -> None:
+    def add(self, session_id: int, timeout_ms: int, password: bytes, now_ms: int) -> None:
         """Create a local session."""
         self._passwords[session_id] = password
-        self.tracker.add(session_id, timeout_ms, running_ms)
+        self.tracker.add(session_id, timeout_ms, now_ms)
 
-    def touch(self, session_id: int, running_ms: int) -> bool:
+    def touch(self, session_id: int, now_ms: int) -> bool:
         """Renew the session's timeout. Return False if it is not a local session."""
-        return self.tracker.touch(session_id, running_ms)
+        return self.tracker.touch(session_id, now_ms)
 
-    def touch_all(self, running_ms: int) -> None:
+    def touch_all(self, now_ms: int) -> None:
         """Give every session a full timeout, because the server has started serving again."""
         for session_id in self._passwords:
-            self.touch(session_id, running_ms)
+            self.touch(session_id, now_ms)
 
     def remove(self, session_id: int) -> None:
         """Remove a session that has ended or has been upgraded."""

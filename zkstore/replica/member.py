@@ -179,7 +179,7 @@ class Member:
         if min(gap_ms, replica.now_ms - self._skipped_until_ms) > USUAL_PAUSE_MS:
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
         self._skipped_until_ms = replica.now_ms
-        replica.paused_ms += paused_ms
+        replica.on_paused(paused_ms, is_long=gap_ms >= self.peer.state.settings.sync_ms)
         self.peer.set_time(replica.running_ms())
         self.peer.on_paused(paused_ms)
         self._contact.on_paused()
@@ -527,6 +527,7 @@ class Member:
             self.members = self._changes.popleft()[1]
             self._note_version()
             self.peer.config_committed(self.members)
+            self._contact.refresh()
         if self.replica.tree.overflowed_zxid > self._recorded_version.overflowed_zxid:
             self._note_version()
 

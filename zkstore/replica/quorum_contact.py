@@ -3,7 +3,7 @@
 It chooses whether sessions have `leases`, carries their messages, and runs their timers and those of `failover`:
 
     no quorum has confirmed a report for half a tick     clients whose leases run out are sent away
-    ... for a tick, or no leader for a tick and a half   connecting clients are turned away
+    ... a tick too long, or no leader for 1.5 ticks      connecting clients are turned away
     nothing has reached the leader for as long           clients whose writes have waited too long are sent away
     no leader for syncLimit, or an election is stuck     all connections are closed
 """
@@ -11,11 +11,11 @@ It chooses whether sessions have `leases`, carries their messages, and runs thei
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from zkstore.consensus.peer import Peer
 from zkstore.protocol.messages import LEADING, LOOKING, TOUCH, LeaseMessage, Touch, Touched
-from zkstore.protocol.versions import RELEASE_0_6
+from zkstore.protocol.versions import RELEASE_0_6, RELEASE_0_8
 from zkstore.replica.learning import LearnerRole
 from zkstore.replica.leases.keep_alive import NoLeases
 from zkstore.replica.leases.renewal import Leases
@@ -24,6 +24,7 @@ from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import PendingSync
 
 _WRITES_PER_ELECTION: Final = 4  # The leader and then its followers store a promise, and then the adopted epoch.
+_Message = TypeVar("_Message", bound=LeaseMessage)
 
 
 class QuorumContact:
@@ -34,10 +35,11 @@ class QuorumContact:
         self._peer = peer
         self._replica = replica
         self._leases = Leases(replica, replica.expiry)  # Peers get its answers even while it is not in use.
-        self._voters = self.state.voters
+        self._voters, self._quorums = self.state.voters, self.state.config.quorums
         self._progress_ms = self.state.running_ms  # when an election has last advanced, or the way to a quorum was open
         self._cut_off_ms = 3 * self.state.settings.suspicion_ms // 2  # It takes less to replace a silent leader.
         self._followed_epoch = 0
+        peer.set_session_timeout_max(replica.settings.session_timeout_ms_max)
 
     def refresh(self) -> None:
         """Follow changes of the members, of their releases and of their settings."""
@@ -55,16 +57,15 @@ class QuorumContact:
         if self._voters != state.voters:  # A quorum of the new voters may have missed every report.
             self._voters = state.voters
             leases.expiry.presume_all_active()
+        if self._quorums != state.config.quorums:  # Up to this commit, a quorum of the old voters could renew a lease.
+            self._quorums = state.config.quorums
+            leases.expiry.restart_timeouts(replica.now_ms)
 
     def on_look(self, reason: str) -> None:
         """End the replica's role. Its clients wait for the next one, unless this server is the one that fails."""
         state, replica = self.state, self._replica
         self.refresh()
         self._progress_ms = state.running_ms
-        was_silent = state.settings.suspicion_ms <= state.leaderless_ms < state.settings.sync_ms
-        if was_silent and isinstance(replica.role, LearnerRole):
-            # Clients may hang at the silent leader. ZooKeeper restarts their timeouts only after syncLimit.
-            self._leases.expiry.restart_timeouts(replica.now_ms - state.leaderless_ms + state.settings.sync_ms)
         replica.go_idle(reason, expects_leader=state.expects_leader, keeps_connections=state.keeps_connections)
         self._leases.take_newcomers()  # They are pending connections, which the next role tries again.
         if state.is_lagging or state.forked.must_wait:
@@ -85,10 +86,13 @@ class QuorumContact:
         """Close the connections after syncLimit without a quorum. Their clients may have gone on elsewhere."""
         state, replica = self.state, self._replica
         real_ms = state.leaderless_ms + state.evidence.paused_ms
-        if real_ms < state.settings.sync_ms or replica.role.is_read_only:
+        is_early = real_ms < self._limit_ms and state.evidence.paused_ms < state.settings.sync_ms
+        if is_early or replica.role.is_read_only:
             return
         if not state.has_quorum({state.settings.server_id}):
             replica.close_all(list(replica.by_session.values()), f"no quorum was heard for {real_ms} ms")
+            if state.role == LEADING:
+                replica.expiry.restart_timeouts(replica.now_ms)  # ZooKeeper would have had an election.
 
     def tick(self) -> None:
         """Run the timers."""
@@ -99,13 +103,20 @@ class QuorumContact:
             self._close_if_out_of_touch()
         if replica.keep_alive is not leases:
             return
+        for heard_ms in state.evidence.silent_leaders.values():
+            # Clients may hang there until it is back. ZooKeeper restarts their timeouts only after syncLimit.
+            leases.expiry.restart_timeouts(
+                replica.now_ms + min(0, heard_ms + state.settings.sync_ms - state.running_ms)
+            )
         leases.repeat(self)
         limit_ms, unconfirmed_ms, silent_ms = state.settings.suspicion_ms, leases.unconfirmed_ms, state.leaderless_ms
         if unconfirmed_ms >= leases.expiry.grace_ms or silent_ms >= limit_ms:
             leases.send_away(thirds=1)
-        if state.role == LEADING and max(unconfirmed_ms, silent_ms) >= limit_ms:
-            leases.expiry.restart_timeouts(replica.now_ms)  # Without a quorum, no client can get in.
-        if unconfirmed_ms >= limit_ms or (silent_ms >= self._cut_off_ms and state.role != LOOKING):
+        is_cut_off = unconfirmed_ms >= limit_ms + leases.round_trip_ms
+        if state.role == LEADING and (is_cut_off or silent_ms >= limit_ms):
+            # Without a quorum, no client can get in. Those that were sent away need some time to come back.
+            replica.tracker.note_outage(replica.now_ms + limit_ms, max(unconfirmed_ms, silent_ms) + limit_ms)
+        if is_cut_off or (silent_ms >= self._cut_off_ms and state.role != LOOKING and not self._is_patient):
             for connection in list(replica.pending_connections):
                 connection.end("this server is cut off from the leader or the quorum")
         if state.role != LOOKING:
@@ -115,10 +126,20 @@ class QuorumContact:
         elif state.role != LOOKING and (replica.window.count or replica.syncs.waiting):
             self._check_writes()
 
+    @property
+    def _is_patient(self) -> bool:
+        """Whether a silent leader is probably slow, so that the other servers could do no more for a client."""
+        return self.state.role != LEADING and self.state.evidence.is_patient
+
+    @property
+    def _limit_ms(self) -> int:
+        """How long clients wait for a quorum at most. A patient server needs time to begin the election too."""
+        return self.state.settings.sync_ms + self._is_patient * self.state.settings.suspicion_ms
+
     def _check_writes(self) -> None:
         """Send away the clients whose writes or syncs do not get through to a quorum.
 
-        ZooKeeper's clients leave by themselves, from a third of their timeout on, because their pings wait in line.
+        ZooKeeper's clients leave by themselves after one to two thirds of their timeout, as their pings wait in line.
         """
         state, running_ms = self.state, self.state.running_ms
         stuck_ms = state.leaderless_ms if state.role == LEADING else running_ms - self._progress_ms
@@ -126,9 +147,10 @@ class QuorumContact:
             self.send_on_links(Touch(TOUCH, 0, 0, ()))  # It follows the writes, and its reply waits for no disk.
         if stuck_ms < self._cut_off_ms:
             return
+        thirds = 2 if self._is_patient else 1
         for connection in [each for each in self._replica.by_session.values() if each.waiting]:
             if isinstance(first := connection.waiting[0], Proposal | PendingSync):
-                limit_ms = max(self._cut_off_ms, min(connection.timeout_ms // 3, state.settings.sync_ms))
+                limit_ms = max(self._cut_off_ms, min(thirds * connection.timeout_ms // 3, self._limit_ms))
                 if min(stuck_ms, self._replica.now_ms - first.started_ms) >= limit_ms:
                     connection.end("its request has not reached the leader or a quorum from this server")
 
@@ -152,7 +174,12 @@ class QuorumContact:
 
     def _notify(self, server_id: int, message: LeaseMessage) -> None:
         if self._takes_part(server_id):
-            self._peer.notify(server_id, message)
+            self._peer.notify(server_id, self._as_understood(server_id, message))
+
+    def _as_understood(self, server_id: int, message: _Message) -> _Message | Touched:
+        if isinstance(message, Touched) and self.state.version_with(server_id) < RELEASE_0_8:
+            return message._replace(config_version=None)
+        return message
 
     def _takes_part(self, server_id: int) -> bool:
         return self.state.version_with(server_id) >= RELEASE_0_6 and server_id not in self.state.forked.by_id
@@ -178,6 +205,6 @@ class QuorumContact:
             self._progress_ms = state.running_ms
             leases.on_touched(self, server_id, message, is_of_quorum=server_id == state.leader_id)
         elif state.role == LEADING:
-            leases.pass_on(self, message, partial(self._peer.relay, link))
+            leases.pass_on(self, server_id, message, partial(self._peer.relay, link))
         else:
-            self._peer.relay(link, leases.answer(self, message))
+            self._peer.relay(link, self._as_understood(server_id, leases.answer(self, message)))

@@ -43,7 +43,7 @@ class ReadOnlyRole(IdleRole):
 
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
-        return self._replica.local_sessions.touch(session_id, self._replica.running_ms())
+        return self._replica.local_sessions.touch(session_id, self._replica.now_ms)
 
     def propose_request(self, connection: ClientConnection, xid: int, opcode: int, body: Reader) -> Proposal:
         """Queue the refusal of a write."""

@@ -80,7 +80,7 @@ class Replica(ReplicaState):
         """Become the leader. Nothing may be awaiting its commit. A standalone server has no `members`."""
         assert not self.pending, "a new leader must have no uncommitted segments"
         self._end_read_only()
-        self.local_sessions.touch_all(self.running_ms())
+        self.local_sessions.touch_all(self.now_ms)
         reconfiguration = Reconfiguration(self, ensemble, members)
         self.epoch_zxid = epoch << 32
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
@@ -92,7 +92,7 @@ class Replica(ReplicaState):
     def follow(self, ensemble: OtherServers, link: int, epoch: int = 0) -> LearnerRole:
         """Become a learner that is in sync with the leader of `epoch` at the other end of `link`."""
         self._end_read_only()
-        self.local_sessions.touch_all(self.running_ms())
+        self.local_sessions.touch_all(self.now_ms)
         self.epoch_zxid = epoch << 32
         self._replies_early = True
         self.role = learning = LearnerRole(self, ensemble, link)
@@ -183,15 +183,27 @@ class Replica(ReplicaState):
         if self.role.is_read_only:
             self._become_idle("read-only mode ends")
 
+    def on_paused(self, paused_ms: int, *, is_long: bool) -> None:
+        """Stop the running clock for a pause that has just ended, and prolong the sessions.
+
+        Long pauses add up. They may be suspends of the clients' machine too, with no time for a ping between them.
+        """
+        self.paused_ms += paused_ms
+        for tracker in (self.tracker, self.local_sessions.tracker):
+            if is_long:
+                tracker.prolong_all(paused_ms)
+            else:
+                tracker.note_outage(self.now_ms, paused_ms)
+
     def next_due_ms(self, until_ms: int) -> int:
         """Return when `tick` next has work to do unless an event comes, or `until_ms` if that is sooner."""
-        role, paused_ms = self.role, self.paused_ms
+        role = self.role
         has_requests = role.outstanding_count or self.pending or self.syncs.waiting or not self.gate.is_idle
         has_newcomers = self.pending_connections or self.failed_logins or self.held_for_switch is not None
         if has_requests or has_newcomers or self.notices or self.is_memory_tight or not role.is_serving:
             return self.now_ms
         for tracker in (self.tracker, self.local_sessions.tracker):
-            until_ms = tracker.first_expiry_ms(until_ms - paused_ms) + paused_ms
+            until_ms = tracker.first_expiry_ms(until_ms)
         role_ms = role.next_due_ms if isinstance(role, LeaderRole) else until_ms
         return min(until_ms, role_ms, self.keep_alive.next_due_ms)
 
@@ -208,7 +220,7 @@ class Replica(ReplicaState):
         if self.settings.read_only_mode and type(self.role) is IdleRole and self._has_tree:
             idle_ms = self.now_ms - self._idle_since_ms
             if idle_ms >= max(READ_ONLY_DELAY_MS, self.settings.tick_ms):
-                self.local_sessions.touch_all(self.running_ms())
+                self.local_sessions.touch_all(self.now_ms)
                 self.role = ReadOnlyRole(self, self.role.reason)
                 self.notice(f"no leader for {idle_ms} ms: read-only mode begins")
 

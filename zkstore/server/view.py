@@ -193,7 +193,7 @@ class ServerView:
         return self._buckets(self._replica.local_sessions.tracker)
 
     def _buckets(self, tracker: SessionTracker) -> list[ExpiryBucket]:
-        to_wall_clock_ms = self._replica.time_ms - self._replica.running_ms()
+        to_wall_clock_ms = self._replica.time_ms - self._replica.now_ms
         buckets = tracker.buckets()
         return [ExpiryBucket(due_ms + to_wall_clock_ms, sessions) for due_ms, sessions in buckets.items()]
 

@@ -18,8 +18,8 @@ E1 = 1 << 32
     ("join", "reason"),
     [
         (
-            m.Join(m.JOIN, 9, 2, ENSEMBLE, 0, 0),
-            f"speaks version 9 between servers; this one speaks {SUPPORTED}",
+            m.Join(m.JOIN, 99, 2, ENSEMBLE, 0, 0),
+            f"speaks version 99 between servers; this one speaks {SUPPORTED}",
         ),
         (m.Join(m.JOIN, m.VERSION, 1, ENSEMBLE, 0, 0), "another server also has the id 1"),
         (m.Join(m.JOIN, m.VERSION, 2, ENSEMBLE, 0, 7), "has a newer configuration (version 0x7)"),

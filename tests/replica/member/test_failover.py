@@ -337,6 +337,41 @@ def test_of_two_connects_on_their_way_to_the_leader_the_later_one_gets_the_sessi
     assert earlier.is_ended and later.create(b"/a").code == 0
 
 
+def test_neither_of_two_connects_that_were_given_up_at_one_server_moves_the_session() -> None:
+    ensemble = started()
+    client = ensemble[OTHER].client()
+    attempts = [connect_until_revalidate(ensemble, client, FOLLOWER) for _ in range(2)]
+    settled = ensemble[OTHER].client(session_id=client.session_id, password=client.password)
+    for _, deliver in attempts:
+        deliver()
+    assert not settled.is_ended and settled.create(b"/a").code == 0
+
+
+@pytest.mark.parametrize("moves_on", [True, False])
+def test_a_connect_at_a_server_that_does_not_know_the_session_yet_moves_it_unless_it_was_given_up(moves_on) -> None:
+    ensemble = started()
+    ensemble[FOLLOWER].hold_disk()
+    client = ensemble[OTHER].raw_client()
+    client.send_connect()
+    ensemble.turn()
+    response = client.connect_response()
+    client.session_id, client.password = response.session_id, response.password
+    assert client.session_id not in ensemble[FOLLOWER].tree.sessions
+    kept, deliver = connect_until_revalidate(ensemble, client, FOLLOWER)
+    if moves_on:
+        kept = ensemble[OTHER].client(session_id=client.session_id, password=client.password)
+    deliver()
+    assert not kept.is_ended and ensemble[LEADER].leading.sessions.owners[client.session_id] == kept.world.server_id
+
+
+def test_a_wrong_password_is_refused_also_after_the_session_has_moved() -> None:
+    ensemble = started()
+    client, stranger = ensemble[OTHER].client().reconnect(), ensemble[FOLLOWER].raw_client()
+    stranger.send_connect(session_id=client.session_id, password=bytes(16))
+    ensemble.settle()
+    assert stranger.connect_response().timeout_ms == 0 and not client.is_ended
+
+
 def test_a_follower_of_an_older_release_is_not_told_that_a_connect_was_overtaken() -> None:
     """It would tell the client that its session has expired."""
     older = DEFAULT_SUPPORT._replace(versions=DEFAULT_SUPPORT.versions._replace(most=RELEASE_0_6))

@@ -25,6 +25,8 @@ def test_pauses_of_the_whole_machine_cost_no_leader_and_no_session(three: Ensemb
         for node in three.nodes.values():
             node.call("tick")
             three.deliver()
+        if pause_ms < SYNC_MS:  # A longer one may be a suspend, in which the client's clock stops too.
+            client = three[FOLLOWER].client(session_id=client.session_id, password=client.password, timeout_ms=4_000)
     three.pass_time(TICK_MS)
     assert three.leader().peer.state.epoch == 1 and client.session_id in three[LEADER].tree.sessions
     three.pass_time(3 * TICK_MS)

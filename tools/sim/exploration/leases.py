@@ -3,6 +3,9 @@
 Time passes in steps of half a tick, and no server has to act in a step. So any server may pause at any point, for any
 time. Each message arrives at once, is lost, or is delayed. Elections are left out: any voter may check the session as
 if it led, which covers each change of leader, and a former leader that has not noticed one.
+
+In a change of voters, the observer replaces voter 2, or the weights change. The servers hear of that one by one, at any
+time, and the client's server last. Only server 3 checks then: a leader that has missed the change can commit nothing.
 """
 
 from __future__ import annotations
@@ -19,12 +22,15 @@ from zkstore.protocol.messages import LOOKING, LeaseMessage, Touch
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.renewal import Leases
+from zkstore.replica.quorum_contact import QuorumContact
 from zkstore.replica.settings import ReplicaSettings
 
 _SESSION_ID: Final = 7
 _STEP_MS: Final = 1_000
 _TIMEOUT_MS: Final = 3_000
 _VOTERS: Final = frozenset({1, 2, 3})
+_WEIGHTS: Final = (0, 1, 1, 1)
+_CHANGE: Final = (("log", 3), ("log", 0), ("log", 2), ("commit", 3), ("log", 1), ("commit", 1))
 
 _Event = tuple[Any, ...]  # a method of `_Server`, and its arguments
 _Letter = tuple[int, int, LeaseMessage]  # receiver, sender, message
@@ -41,6 +47,8 @@ class LeaseScenario(NamedTuple):
     repeat: int = 0
     restart: int = 0
     recover: int = 0
+    change: int = -1  # the steps of a change of voters that are left, or -1 for no change
+    new_weights: tuple[int, ...] = _WEIGHTS
 
 
 LEASE_SCENARIOS: Final = {
@@ -49,11 +57,13 @@ LEASE_SCENARIOS: Final = {
     "lease at an observer": LeaseScenario(0, wait=4, repeat=1),
     "lease and a restart": LeaseScenario(1, wait=4, restart=1, recover=1),
     "observer's lease and a restart": LeaseScenario(0, wait=4, restart=1, recover=1),
+    "lease and a change of voters": LeaseScenario(1, change=len(_CHANGE), new_weights=(1, 1, 0, 1)),
+    "lease and a change of weights": LeaseScenario(1, change=len(_CHANGE), new_weights=(0, 1, 1, 3)),
 }
 
 
 class _Server:
-    """One process: just enough of a `LeaseHost` and of `Voters`."""
+    """One process: just enough of a `LeaseHost`, of `Voters`, and for `QuorumContact.refresh`."""
 
     def __init__(self: Any, server_id: int, now_ms: int, has_client: bool) -> None:
         self.now_ms = self.time_ms = now_ms
@@ -62,21 +72,38 @@ class _Server:
         self.state = SimpleNamespace(
             voters=_VOTERS,
             promised_epoch=1,
-            has_quorum=lambda ids: len(ids & _VOTERS) > 1,
+            has_quorum=lambda ids: all(2 * sum(each[one] for one in ids) > sum(each) for each in self.deciding),
+            config=SimpleNamespace(by_id=_VOTERS, quorums=_WEIGHTS),
+            newest_config_version=0,
+            keeps_connections=True,
             role=LOOKING,
             epoch=1,
             settings=PeerSettings(server_id),
         )
-        vars(self).update(by_session={}, touched={}, tracker=None, out=[], has_expired=False)
+        vars(self).update(by_session={}, touched={}, tracker=None, out=[], has_expired=False, deciding=(_WEIGHTS,))
         self.running_ms, self.send_on_links = lambda: self.now_ms, lambda message: None
-        self.leases = Leases(self, Expiry(self))
+        self.leases = self.keep_alive = self._leases = Leases(self, Expiry(self))
+        self._replica, self._voters, self._quorums = self, _VOTERS, _WEIGHTS
         if has_client:
             connection = ClientConnection(("::1", 0), {}, lambda _: self.by_session.clear(), 0, self, 0)
             self.by_session[_SESSION_ID], connection.timeout_ms = connection, _TIMEOUT_MS
             self.leases.start()
 
     def send_to_voters(self: Any, message: LeaseMessage) -> None:
-        self.out += [(each, self.settings.server_id, message) for each in sorted(_VOTERS - {self.settings.server_id})]
+        own_id = self.settings.server_id
+        self.out += [(each, own_id, message) for each in sorted(self.state.voters - {own_id})]
+
+    def log(self: Any) -> None:
+        self.state.newest_config_version = 1
+        self._decide_by(_WEIGHTS, self.new_weights)
+
+    def commit(self: Any) -> None:
+        self._decide_by(self.new_weights)
+
+    def _decide_by(self: Any, *deciding: tuple[int, ...]) -> None:
+        self.deciding, self.state.config.quorums = deciding, deciding[0]
+        self.state.voters = frozenset(one for each in deciding for one, weight in enumerate(each) if weight)
+        QuorumContact.refresh(self)
 
     def ping(self: Any) -> None:
         self.leases.tell_voters(_SESSION_ID)
@@ -123,33 +150,37 @@ class LeaseSearch:
 
     def __init__(self) -> None:
         self.report = ExplorationReport()
+        self._new_weights: tuple[int, ...] = _WEIGHTS
         self._processes: list[_Process] = []
         self._numbers: dict[str, int] = {}
         self._steps: dict[tuple[int, int, _Event], tuple[int, tuple[_Letter, ...]]] = {}
 
     def run(self, scenario: LeaseScenario, states_max: int) -> ExplorationReport:
         """Search from a new session."""
+        self._new_weights = scenario.new_weights
         processes = tuple(self._replay((each, 0, each == scenario.server_id), ())[0] for each in range(4))
         breadth_first(self.report, _State(scenario, processes), self._actions, self._after, states_max=states_max)
         self.report.server_states = len(self._processes)
         return self.report
 
     def _actions(self, state: _State) -> Iterator[tuple[str, Any]]:
-        holder = state.left.server_id
+        holder, steps = state.left.server_id, state.left.change
         if state.sent:
             # The loss of any other message could only shorten the lease, or postpone the expiry.
             kinds = ("receive", "delay", "lose") if isinstance(state.sent[0][2], Touch) else ("receive", "delay")
             actions: list[tuple[str, Any]] = [(kind, state.sent[0]) for kind in kinds]
         else:
             actions = [("wait", state.now_ms + _STEP_MS), ("ping", holder), ("repeat", holder)]
-            actions += [(kind, each) for kind in ("check", "expire") for each in _VOTERS]
+            actions += [(kind, each) for kind in ("check", "expire") for each in (_VOTERS if steps < 0 else (3,))]
+            actions += [_CHANGE[-steps]] if steps > 0 else []
             actions += [("receive", each) for each in state.delayed]
             actions.append(("restart" if state.left.restart else "recover", 2))
         return (action for action in actions if getattr(state.left, action[0], 1))
 
     def _after(self, state: _State, action: tuple[str, Any]) -> _State:
         (kind, what), (left, processes, now_ms, sent, delayed) = action, state
-        left = left._replace(**{kind: getattr(left, kind) - 1}) if kind in left._fields else left
+        counted = "change" if action in _CHANGE else kind
+        left = left._replace(**{counted: getattr(left, counted) - 1}) if counted in left._fields else left
         if kind == "wait":
             return state._replace(left=left, now_ms=what)
         if kind in ("lose", "delay"):
@@ -174,12 +205,13 @@ class LeaseSearch:
     ) -> tuple[int, tuple[_Letter, ...]]:
         """Return the number of the state after these events, and what the last one has sent."""
         server: Any = _Server(*start)
+        server.new_weights = self._new_weights
         for now_ms, (kind, *arguments) in events:
             server.now_ms, server.out = now_ms, []
             getattr(server, kind)(*arguments)
         leases, lease_ms = server.leases, next((each.lease_ms for each in server.by_session.values()), None)
         parts = vars(leases.expiry) | {"_replica": None}, leases._reports, leases._tickets, leases._due_ms
-        key = repr((start, parts, server.touched, lease_ms, server.has_expired))
+        key = repr((start, parts, server.touched, lease_ms, server.has_expired, server.deciding))
         if key not in self._numbers:
             self._numbers[key] = len(self._processes)
             self._processes.append(_Process(start, events, lease_ms, server.has_expired))

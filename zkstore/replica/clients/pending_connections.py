@@ -53,6 +53,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         return
     if request.session_id and sessions.proved_session_id(replica, request):
         replica.keep_alive.tell_voters(request.session_id)  # The client is alive, whether or not it gets in here.
+        replica.tracker.touch(request.session_id, replica.now_ms)  # A leader without a quorum gets no report through.
     if should_hold(replica):
         connection.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:

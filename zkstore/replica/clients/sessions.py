@@ -169,7 +169,7 @@ def _open_local(replica: ReplicaState, connection: ClientConnection, timeout_ms:
         connection.end(NO_MEMORY)
         return
     session_id, password = new_session_id(replica), replica.make_password()
-    replica.local_sessions.add(session_id, timeout_ms, password, replica.running_ms())
+    replica.local_sessions.add(session_id, timeout_ms, password, replica.now_ms)
     connection.is_local = True
     admit(replica, connection, session_id, timeout_ms, password)
 
@@ -183,7 +183,7 @@ def _resume_local(
         replica.client_log.on_not_resumed(connection, request.session_id)
         refuse(replica, connection)
         return
-    replica.local_sessions.tracker.touch(request.session_id, replica.running_ms(), timeout_ms)
+    replica.local_sessions.tracker.touch(request.session_id, replica.now_ms, timeout_ms)
     connection.is_local = True
     readmit(replica, connection, request.session_id, timeout_ms, password)
 
@@ -200,7 +200,7 @@ def upgrade(replica: ReplicaState, connection: ClientConnection) -> tuple[int, b
 
 def expire_local(replica: ReplicaState) -> None:
     """Expire a bounded number of local sessions that have timed out."""
-    for session_id in replica.local_sessions.tracker.expired(replica.running_ms(), _EXPIRIES_PER_TICK):
+    for session_id in replica.local_sessions.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
         replica.stats.sessions_expired += 1
         replica.client_log.on_expired(session_id, ())
         replica.local_sessions.remove(session_id)

@@ -88,7 +88,7 @@ class SessionCloser:
         self._in_flight_weight = 0
         self._closings: OrderedDict[int, _Closing] = OrderedDict()
         self._is_running = self._is_stopping = False
-        self._tick_ms, self._retry_ms = replica.running_ms(), replica.now_ms  # Sessions expire as of the last tick.
+        self._tick_ms = self._retry_ms = replica.now_ms  # Sessions expire as of the last tick.
         self._find_tombstones()
 
     def __contains__(self, session_id: int) -> bool:
@@ -133,7 +133,7 @@ class SessionCloser:
 
     def tick(self) -> None:
         """Begin to close the sessions that have timed out."""
-        self._tick_ms = self._replica.running_ms()
+        self._tick_ms = self._replica.now_ms
         self._wake()
 
     def session_ids(self) -> set[int]:

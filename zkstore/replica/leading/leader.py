@@ -233,7 +233,7 @@ class LeaderRole:
     def _abort(self, proposal: Proposal) -> None:
         replica, txn, connection = self._replica, proposal.txn, proposal.connection
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
-            replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.running_ms())
+            replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
             if txn.session_id in replica.by_session:
                 # Its requests since then were dropped without a reply, so the client has to reconnect.
                 replica.by_session[txn.session_id].end("its session could not be closed, because the disk is full")
@@ -295,8 +295,8 @@ class LeaderRole:
 
     def _revalidate(self, link: int, server_id: int, message: Revalidate) -> None:
         session_id = message.session_id
-        if self.sessions.is_overtaken(session_id, server_id) and self._ensemble.speaks(server_id, RELEASE_0_7):
-            self.sessions.end_announcement(session_id, server_id)
+        is_overtaken = self.sessions.is_overtaken(session_id, message.password, server_id)
+        if is_overtaken and self._ensemble.speaks(server_id, RELEASE_0_7):
             self._ensemble.relay(link, Revalidated(REVALIDATED, message.ticket, OVERTAKEN))
             return
 

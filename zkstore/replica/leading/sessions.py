@@ -9,14 +9,14 @@ marked by a no-op of the session, and each server that applies it closes the ses
 
 A Revalidate can arrive after its client has given that server up and settled at another. With leases, a learner first
 announces the client in a Touch, and sends the Revalidate only if the client is still there when the reply comes. So the
-announcements arrive in the order of the client's attempts, and a move overtakes those that were announced before it.
+announcements arrive in the order of the client's attempts, and a move ends those that were announced before it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import takewhile
 from struct import error as StructError
 from typing import Final, final
 
@@ -73,28 +73,29 @@ class LeaderSessions:
         closer: proposes the txns that end sessions.
     """
 
-    __slots__ = ("_announced", "_queue", "_replica", "_syncs", "_undecided", "closer", "opening", "owners")
+    __slots__ = ("_announced", "_attempts", "_queue", "_replica", "_syncs", "_undecided", "closer", "opening", "owners")
 
     def __init__(self, replica: ReplicaState, queue: ProposalQueue, syncs: LeaderSyncs) -> None:
         self._replica = replica
         self._queue = queue
         self._syncs = syncs
         self._undecided: dict[int, _PendingRevalidation] = {}  # The last one of each session.
-        self._announced: dict[int, dict[int, bool]] = {}  # By session: the servers in order, and if each is overtaken.
+        self._announced: dict[int, tuple[int, ...]] = {}  # By session: the servers in order, from the last move on.
+        self._attempts: Counter[int] = Counter()  # How many announced Revalidates each learner may still send.
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
         replica.tracker = SessionTracker(replica.keep_alive.rounding_ms)
         replica.expiry.restart_timeouts(replica.now_ms)
         for session_id in replica.tree.sessions:
-            replica.tracker.add(session_id, replica.keep_alive.timeout_ms(session_id), replica.running_ms())
+            replica.tracker.add(session_id, replica.keep_alive.timeout_ms(session_id), replica.now_ms)
         self.closer = SessionCloser(replica, queue, self.opening)
 
     @compiled
     def touch(self, session_id: int) -> bool:
         """Renew the session's timeout. Return False if the session is no longer alive."""
         replica = self._replica
-        running_ms: i64 = replica.running_ms()
-        return replica.tracker.touch(session_id, running_ms) or replica.local_sessions.touch(session_id, running_ms)
+        now_ms: i64 = replica.now_ms
+        return replica.tracker.touch(session_id, now_ms) or replica.local_sessions.touch(session_id, now_ms)
 
     @compiled
     def check_forwarded(self, session_id: int, server_id: int) -> i64:
@@ -125,7 +126,7 @@ class LeaderSessions:
     def open_again(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
         """Propose a new or upgraded session of this server's that an earlier leader has not created."""
         if connection.session_id:
-            self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.running_ms())
+            self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.now_ms)
         self._queue.log_origin(lost.session_id, connection.identities, connection.peer[1])
         return self._propose_session(connection, lost.session_id, lost.timeout_ms, lost.password)
 
@@ -143,7 +144,7 @@ class LeaderSessions:
         if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body.rest())):
             return
         timeout_ms, password = sessions.upgrade(replica, connection)
-        replica.tracker.add(session_id, timeout_ms, replica.running_ms())
+        replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         self._propose_session(connection, session_id, timeout_ms, password)
 
     @compiled
@@ -177,7 +178,7 @@ class LeaderSessions:
             return
         replica, connection = self._replica, proposal.connection
         self.opening.remove(session_id)
-        replica.tracker.add(session_id, timeout_ms, replica.running_ms())
+        replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         own_id = replica.settings.server_id
         self.owners[session_id] = connection.server_id if isinstance(connection, RemoteRequester) else own_id
 
@@ -208,22 +209,20 @@ class LeaderSessions:
 
         self.revalidate(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
-    def announce(self, session_ids: Iterable[int], server_id: int) -> None:
-        """Note that the clients of these sessions are connecting to a learner."""
+    def announce(self, session_ids: Sequence[int], server_id: int) -> None:
+        """Note that the clients of these sessions are connecting to a learner. It names an unknown session as 0."""
+        self._attempts[server_id] += len(session_ids)
         for session_id in filter(self._replica.tree.sessions.get, session_ids):
-            self.end_announcement(session_id, server_id)
-            self._announced.setdefault(session_id, {})[server_id] = False
+            others = (each for each in self._announced.get(session_id, ()) if each != server_id)
+            self._announced[session_id] = (*others, server_id)
 
-    def is_overtaken(self, session_id: int, server_id: int) -> bool:
-        """Return whether the client has resumed its session elsewhere after it tried this learner."""
-        return self._announced.get(session_id, {}).get(server_id, False)
-
-    def end_announcement(self, session_id: int, server_id: int) -> None:
-        """Forget that a client was connecting to this server."""
-        servers = self._announced.pop(session_id, {})
-        servers.pop(server_id, None)
-        if servers:
-            self._announced[session_id] = servers
+    def is_overtaken(self, session_id: int, password: bytes, server_id: int) -> bool:
+        """Count a learner's Revalidate, and return whether its client may have gone to another server since."""
+        if not self._attempts[server_id]:
+            return False  # That learner has no leases, so it announces nothing.
+        self._attempts[server_id] -= 1
+        is_elsewhere = server_id not in self._announced.get(session_id, (server_id,))
+        return is_elsewhere and self._replica.tree.sessions[session_id].password == password
 
     def mark_move(self, session_id: int) -> int:
         """Propose the no-op that marks a session's move, and return its zxid, or 0 if none is needed."""
@@ -264,14 +263,13 @@ class LeaderSessions:
         if (
             session is None
             or session.password != password
-            or not replica.tracker.touch(session_id, replica.running_ms(), timeout_ms)
+            or not replica.tracker.touch(session_id, replica.now_ms, timeout_ms)
         ):
             return 0
         self.owners[session_id] = server_id
-        servers = self._announced.get(session_id, {})
-        servers.update(dict.fromkeys(takewhile(lambda each: each != server_id, servers), True))
-        self.end_announcement(session_id, server_id)
         if replica.allows_leases:
+            servers = self._announced.get(session_id, ())
+            self._announced[session_id] = servers[servers.index(server_id) :] if server_id in servers else (server_id,)
             replica.expiry.grant((session_id,), timeout_ms)
         return timeout_ms
 

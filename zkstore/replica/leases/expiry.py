@@ -3,7 +3,7 @@
 A voter grants a session its timeout and half a tick, from the moment at which it hears of its client. The grants
 are only in memory. A server that may have missed some, after a restart for example, presumes that every client was
 active just then. It drops that presumption once a quorum of the others has told it what they have granted, so that
-restarts of followers prolong no session. Only the loss of a leader or a quorum does that (`restart_timeouts`).
+restarts of followers prolong no session. Only a change of leader or voters does that (`restart_timeouts`).
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class Expiry:
         self._checks.clear()
 
     def restart_timeouts(self, at_ms: int) -> None:
-        """Count no session's timeout from before that time, which may lie ahead. Until then, clients may be stuck."""
+        """Count no session's timeout from before that time."""
         self._restarted_ms = max(self._restarted_ms, at_ms)
 
     def answer(self, check: ExpiryCheck) -> ExpiryReply:

@@ -67,12 +67,13 @@ class Leases:
 
     Attributes:
         expiry: this server's side as a voter.
+        round_trip_ms: how long the last confirmed report has taken. A distant server is not cut off.
         rounding_ms: to what the leader rounds deadlines up. The voters' grace and their check take most of the tick.
     """
 
     __slots__ = (
-        "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_replica", "_report_ms", "_reports",
-        "_tickets", "_touched", "_unconfirmed_since_ms", "expiry", "rounding_ms",
+        "_confirmed", "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_replica", "_report_ms", "_reports",
+        "_tickets", "_touched", "_unconfirmed_since_ms", "expiry", "round_trip_ms", "rounding_ms",
     )  # fmt: skip
 
     def __init__(self, replica: LeaseHost, expiry: Expiry) -> None:
@@ -82,9 +83,11 @@ class Leases:
         self._due_ms: i64 = replica.now_ms
         self._unconfirmed_since_ms = 0  # by the running clock, because it blames the voters
         self._report_ms = replica.settings.tick_ms // _REPORTS_PER_TICK
+        self.round_trip_ms = 0
         self.rounding_ms = max(1, self._report_ms // 2)
         self._tickets = count(first_ticket(replica))
         self._reports: dict[int, _Report] = {}
+        self._confirmed: dict[int, _Report] = {}  # Their newcomers still wait for the leader, however late it is.
         self._passed_on: dict[int, _Report] = {}
         self._newcomers: list[_Newcomer] = []
         self._owed_pings: dict[ClientConnection, int] = {}
@@ -143,11 +146,14 @@ class Leases:
 
     def take_newcomers(self) -> list[_Newcomer]:
         """Remove and return the connections that wait to resume a session."""
-        taken = [each for report in self._reports.values() for each in report.newcomers] + self._newcomers
-        self._newcomers = []
+        taken = [each for report in self._unanswered() for each in report.newcomers] + self._newcomers
+        self._newcomers, self._confirmed = [], {}
         for report in self._reports.values():
             report.newcomers = []
         return taken
+
+    def _unanswered(self) -> list[_Report]:
+        return [*self._confirmed.values(), *self._reports.values()]
 
     def _admit(self, newcomers: list[_Newcomer], since_ms: int) -> None:
         for connection, _, timeout_ms, proceed in newcomers:
@@ -211,7 +217,7 @@ class Leases:
     @property
     def next_due_ms(self) -> int:
         """When the next report is due. One in flight is repeated at the next tick, whenever that comes."""
-        has_work = self._touched or self._newcomers or self.unconfirmed_ms > self.expiry.round_ms
+        has_work = self._touched or self._newcomers or self._confirmed or self.unconfirmed_ms > self.expiry.round_ms
         return self._due_ms if has_work else NEVER_MS
 
     @property
@@ -222,7 +228,8 @@ class Leases:
     @compiled
     def send(self, voters: Voters, now_ms: i64) -> None:
         """Send the report and the check that are due. Every turn passes here."""
-        if now_ms >= self._due_ms and (self._touched or self._newcomers) and len(self._reports) < _IN_FLIGHT_MAX:
+        is_due = now_ms >= self._due_ms and (self._touched or self._newcomers)
+        if is_due and len(self._reports) < _IN_FLIGHT_MAX + self.round_trip_ms // max(1, self._report_ms):
             self._report(voters)
         if self.expiry.overdue:
             self.expiry.check_overdue(voters)
@@ -255,8 +262,7 @@ class Leases:
             report.tickets.append(message.ticket)
             if newcomers and voters.state.role != LEADING:
                 voters.send_on_links(message)
-            else:
-                self._broadcast(voters, message)
+            self._broadcast(voters, message)
 
     def _broadcast(self, voters: Voters, message: Touch) -> None:
         voters.send_to_voters(message)
@@ -265,7 +271,8 @@ class Leases:
     def repeat(self, voters: Voters) -> None:
         """Send unconfirmed reports again, also on the links, which may work where gossip does not."""
         now_ms = self._replica.now_ms
-        for report in list(self._reports.values()):
+        self._confirmed = {ticket: each for ticket, each in self._confirmed.items() if _still_waiting(each.newcomers)}
+        for report in self._unanswered():
             if now_ms - report.repeated_ms >= self.expiry.round_ms:
                 message = report.message._replace(ticket=next(self._tickets), age_ms=now_ms - report.sent_ms)
                 report.repeated_ms, report.prompt = now_ms, set()
@@ -283,11 +290,15 @@ class Leases:
         for session_id in self._touched.keys() - self._replica.by_session.keys():
             del self._touched[session_id]
 
-    def pass_on(self, voters: Voters, touch: Touch, reply: Callable[[Touched], None]) -> None:
-        """As the leader, get a quorum for a learner that reaches none by itself."""
+    def pass_on(self, voters: Voters, learner: int, touch: Touch, reply: Callable[[Touched], None]) -> None:
+        """As the leader, get a quorum for a learner that reaches none by itself, or that has newcomers.
+
+        The learner counts at once, which saves a round trip. Its link brings it the report ahead of the reply.
+        """
         message, now_ms = touch._replace(ticket=next(self._tickets)), self._replica.now_ms
         touched = Touched(TOUCHED, touch.ticket, voters.state.epoch)
-        self._passed_on[message.ticket] = _Report(message, now_ms, now_ms, pass_back=lambda: reply(touched))
+        report = self._passed_on[message.ticket] = _Report(message, now_ms, now_ms, pass_back=lambda: reply(touched))
+        report.epochs[learner] = voters.state.epoch
         voters.send_on_links(message)
         self._broadcast(voters, message)
 
@@ -305,21 +316,25 @@ class Leases:
 
     def answer(self, voters: Voters, touch: Touch) -> Touched:
         """Grant the sessions of a report their timeout."""
-        tracker, running_ms = self._replica.tracker, self._replica.running_ms()
+        tracker, now_ms = self._replica.tracker, self._replica.now_ms
         self.expiry.withdraw(() if touch.age_ms else touch.resumed)
         for timeout_ms, session_ids in touch.sessions:
             self.expiry.grant(session_ids, timeout_ms, touch.age_ms)
             # Servers switch to leases one by one. A leader that has not yet done so goes by its tracker alone.
             if tracker and not (touch.age_ms and voters.state.keeps_connections):
                 for session_id in session_ids:
-                    tracker.touch(session_id, running_ms, timeout_ms)
-        return Touched(TOUCHED, touch.ticket, voters.state.promised_epoch)
+                    tracker.touch(session_id, now_ms, timeout_ms)
+        return Touched(TOUCHED, touch.ticket, voters.state.promised_epoch, voters.state.newest_config_version)
 
     def on_touched(self, voters: Voters, server_id: int, touched: Touched, *, is_of_quorum: bool = False) -> None:
-        """Take a voter's reply, or with `is_of_quorum` that of a leader which has passed the report on."""
-        own = (each for each in self._reports.values() if touched.ticket in each.tickets)
+        """Take a voter's reply, or with `is_of_quorum` that of a leader which has passed the report on.
+
+        A voter that knows newer members does not count. Every quorum of the old voters includes one once the change is
+        committed, so a server that has missed it renews no lease that the new voters would not honour.
+        """
+        own = (each for each in self._unanswered() if touched.ticket in each.tickets)
         report, state = next(own, None) or self._passed_on.get(touched.ticket), voters.state
-        if report is None:
+        if report is None or (touched.config_version or 0) > state.newest_config_version:
             return
         report.epochs[server_id] = touched.promised_epoch
         if touched.ticket in report.tickets[-1:] and self._replica.now_ms - report.repeated_ms < self.expiry.round_ms:
@@ -330,13 +345,15 @@ class Leases:
                 del self._passed_on[touched.ticket]
                 report.pass_back()
         elif is_of_quorum or _is_confirmed(state, report, is_current=is_current):
-            del self._reports[report.message.ticket]
-            self._unconfirmed_since_ms = self._replica.running_ms()
-            self.renew(report.connections, report.sent_ms)
+            if self._confirmed.pop(report.message.ticket, None) is None:
+                del self._reports[report.message.ticket]
+                self._unconfirmed_since_ms = self._replica.running_ms()
+                self.round_trip_ms = min(self._replica.now_ms - report.sent_ms, state.settings.sync_ms // 2)
+                self.renew(report.connections, report.sent_ms)
             if is_of_quorum or (is_current and state.role == LEADING):
                 self._admit(report.newcomers, report.sent_ms)
-            else:
-                self._newcomers += _still_waiting(report.newcomers)
+            elif report.newcomers:
+                self._confirmed[report.message.ticket] = report
 
 
 def _still_waiting(newcomers: list[_Newcomer]) -> list[_Newcomer]:
