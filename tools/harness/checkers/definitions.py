@@ -52,14 +52,17 @@ INVARIANTS: Final = {
     "I25": "a learner catches up if its link carries transactions faster than clients create them",
     "S1": "once a leader has led for syncLimit, a dead client's session ends within its timeout plus one tick",
     "S2": "a live client keeps its session while its server reaches a quorum. A server that is cut off disconnects"
-    " the client in time to reach another server. After a leader falls silent, every session lasts for at least"
-    " syncLimit plus the session's timeout",
+    " the client in time to reach another server. After a leader falls silent, every session has its whole"
+    " timeout from that leader's return, or else from syncLimit on",
     "S3": "a client gets no reply once anybody can see its session expire; a client that detects silent servers has "
     "disconnected by then",
     "S4": "a change of leader closes no connection to a server that stays in the quorum",
     "S5": "a write that its client has abandoned is not proposed after a pause, partition or election longer than"
     " syncLimit",
     "S6": "while nothing fails, no read waits for another server",
+    "S7": "a server that commits its clients' writes also opens and resumes sessions, in about as many round trips",
+    "S8": "a dead client's session ends although servers stay slow, and its time does not start again with each stall",
+    "S9": "a leader that is slow, but never silent for syncLimit, is not replaced again and again",
     "F1": "no server treats another server as a fork, unless an operator has created a fork",
     "F2": "a healthy quorum keeps its leader when a fork appears, and elects later leaders without the fork",
     "F3": "once the sides of a fork are in contact, only one side serves. The other keeps its committed"

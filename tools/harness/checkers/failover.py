@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from tools.harness.checkers.history import ClientSession, RunHistory
+from tools.harness.checkers.history import ClientSession, RecordedConnection, RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.plans.case import Case
 from zkstore.consensus.membership import Membership
@@ -31,8 +31,10 @@ class Period(NamedTuple):
         blocked: the servers whose clients' packets are held up.
         has_late_news: whether a server may only now get what was sent long ago, after a pause for example.
         absent: (server, why) for each that stands still, is cut off from its leader, or has none.
-        silent_epoch: the latest epoch, if no other server gets anything from its leader, not even a reset; or else 0.
+        silent: the servers from which no other one gets anything, not even a reset.
+        silent_epoch: the latest epoch, if its leader is silent, or else 0.
         latest_epoch: the latest epoch that a leader has activated.
+        quiet_since_us: since when nothing has been wrong but lasting slowness and a minority that is down, or -1.
     """
 
     since_us: int
@@ -46,6 +48,17 @@ class Period(NamedTuple):
     absent: frozenset[tuple[int, str]] = frozenset()
     silent_epoch: int = 0
     latest_epoch: int = 0
+    silent: frozenset[int] = frozenset()
+    quiet_since_us: int = -1
+
+
+def last_word_us(session: ClientSession, *, has_small_sockets: bool) -> int:
+    """Return the last time at which a dead client may have kept its session alive."""
+    last = session.connections[-1]
+    said_us = max(session.created_us, last.opened_us, session.attempts[-1][0] if session.attempts else 0)
+    for call in last.calls:  # A request that waits at its server keeps the session alive.
+        said_us = max(said_us, call.returned_us if call.returned_us >= 0 else last.closed_us)
+    return max(said_us, last.closed_us) if has_small_sockets else said_us  # So does making room in a full socket.
 
 
 class FailoverChecker:
@@ -90,6 +103,12 @@ class FailoverChecker:
                 continue
             if session.habits.pings == "idle" and lost_us - channel.heard_us >= session.timeout_us * 2 // 3:
                 continue  # The client has not asked for a sign of life.
+            if self._was_patient(lost_us) and self._has_waited(channel, session.timeout_us // 3):
+                continue  # Rule 5 sends it away. On ZooKeeper it may have left by now too.
+            if all(
+                each.silent_epoch for each in self._during(lost_us - self._sync_us + self._tick_us, lost_us - 10_000)
+            ):
+                continue  # A server that has restarted is not patient like the others, so rule 3 applies.
             # If the leader is lost just as a session moves, nobody can tell whose writes the history has.
             moving = self._during(channel.opened_us, channel.opened_us + self._commit_us)
             was_moving = channel is not session.connections[0] and not all(period.epoch for period in moving)
@@ -136,20 +155,25 @@ class FailoverChecker:
     def _check_time_to_move(self, session: ClientSession, epoch: int, end_us: int) -> None:
         """Check that the successor of a silent leader has given the session syncLimit and its timeout.
 
-        That is not due if the leader was heard again before it had a successor, because its clients heard it too.
+        That is not due if the leader was heard again before it had a successor, because its clients heard it too. If
+        it was heard later, but within syncLimit, the timeout is due from then on.
         """
         since_us = end_us - int((self._sync_us - self._tick_us + session.timeout_us) * (1 - self._drift))
         periods = self._during(since_us, end_us)
         runs = [list(run) for _, run in groupby(periods, lambda period: period.silent_epoch)]
         for before, silence, after in zip(runs, runs[1:], runs[2:], strict=False):
             began_us, old = silence[0].since_us, silence[0].silent_epoch
+            leader = self._observer.leaders.get(old)
             is_clean = before[-1].epoch == old > 0 and self._working(began_us - self._tick_us, end_us)
             if (
                 is_clean
                 and old < min(epoch, after[0].latest_epoch)
                 and silence[-1].since_us - began_us >= self._tick_us
             ):
-                self._check("S2", False, session, f"has expired at {end_us} us; its leader fell silent at {began_us}")
+                back_us = next((each.since_us for each in after if leader not in each.silent), end_us)
+                has_timeout = end_us - back_us >= (session.timeout_us - self._tick_us) * (1 - self._drift)
+                text = f"has expired at {end_us} us; its leader fell silent at {began_us} us"
+                self._check("S2", has_timeout, session, text)
 
     def _check_not_late(self, session: ClientSession, end_us: int) -> None:
         """Look for a timeout and a tick after the client's last word, in which a quorum worked and left it alive.
@@ -157,12 +181,7 @@ class FailoverChecker:
         That time begins no earlier than syncLimit after the last election.
         """
         self._observer.counts["S1"] += 1
-        last = session.connections[-1]
-        said_us = max(session.created_us, last.opened_us, session.attempts[-1][0] if session.attempts else 0)
-        for call in last.calls:  # A request that waits at its server keeps the session alive.
-            said_us = max(said_us, call.returned_us if call.returned_us >= 0 else last.closed_us)
-        if self._has_small_sockets:  # So does a client that makes room in a full socket.
-            said_us = max(said_us, last.closed_us)
+        said_us = last_word_us(session, has_small_sockets=self._has_small_sockets)
         allowed_us = int((session.timeout_us + self._tick_us) * (1 + self._drift)) + self._commit_us
         starts_us = sorted(each + extra_us for each in self._starts_us for extra_us in (0, self._sync_us))
         for since_us in (said_us, *(each for each in starts_us if said_us < each < end_us)):
@@ -203,6 +222,16 @@ class FailoverChecker:
                 self._check("S3", lost_us <= end_us + error_us, session, text)
             if session.habits.pings_in_time and is_running:
                 self._check("S2", lost_us + timeout_us // 3 <= end_us + error_us + self._tick_us // 4, session, text)
+
+    def _was_patient(self, at_us: int) -> bool:
+        """Return whether the leader is silent, and not for the first time. It then gets syncLimit."""
+        silences = [epoch for epoch, _ in groupby(each.silent_epoch for each in self._during(0, at_us)) if epoch]
+        return len(silences) > 1 and any(each.silent_epoch for each in self._during(at_us - self._tick_us, at_us))
+
+    def _has_waited(self, channel: RecordedConnection, for_us: int) -> bool:
+        """Return whether a lost connection had waited so long for a reply, or for the sync that follows a move."""
+        sent_us = [call.called_us for call in channel.calls if call.returned_us < 0]
+        return channel.closed_us - min(sent_us, default=channel.opened_us) >= for_us - self._tick_us // 2
 
     def _was_blocked(self, server_id: int, since_us: int, until_us: int) -> bool:
         return any(server_id in period.blocked for period in self._during(since_us - _RETRANSMISSION_US, until_us))

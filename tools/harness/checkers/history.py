@@ -212,6 +212,7 @@ class RunHistory:
         txns: every committed txn with its zxid, in order.
         segment_ends: the index in `txns` after each segment's last txn.
         sessions: the sessions by id.
+        connects: (server id, from, until) of each wait for the reply to a ConnectRequest.
         shown_zxid: the highest zxid that any client has seen.
         segment_ends_us: when each segment was first applied.
         calm_us: the time of the last fault or leader change. Session timers have run undisturbed since then.
@@ -245,6 +246,7 @@ class RunHistory:
         self.last_zxid = self.base.zxid
         self.sessions: dict[int, ClientSession] = {}
         self.connections: list[RecordedConnection] = []
+        self.connects: list[tuple[int, int, int]] = []
         self.closings: list[SessionClose] = []
         self.calls_count = 0
         self.session_requests = 0

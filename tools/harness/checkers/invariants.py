@@ -46,8 +46,8 @@ FORKS: Final = {name: definitions.INVARIANTS[name] for name in ("F1", "F2", "F3"
 PROGRESS: Final = {name: definitions.INVARIANTS[name] for name in ("I22", "I23", "I24", "I25")}
 """The invariants that hold while a fault lasts. `sim.world.lasting` checks them."""
 
-FAILOVER: Final = {name: definitions.INVARIANTS[name] for name in ("S1", "S2", "S3", "S4", "S5", "S6")}
-"""The invariants of sessions and connections that outlive an election. `failover` checks them."""
+FAILOVER: Final = {name: definitions.INVARIANTS[name] for name in (f"S{number}" for number in range(1, 10))}
+"""The invariants of sessions and connections that outlive an election. `failover` and `progress` check them."""
 
 INVARIANTS: Final = {
     **{name: definitions.INVARIANTS[name] for name in _SEEN.split()},

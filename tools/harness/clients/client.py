@@ -219,6 +219,11 @@ class FrameLink:
         """Stop passing frames to the client."""
         self._client = None
 
+    def on_dialling(self, is_dialling: bool) -> None:
+        """Tell the client that the machine drops its packets, or has accepted the connection after all."""
+        if self._client is not None:
+            self._client.on_dialling(is_dialling)
+
     def received(self, data: bytes) -> None:
         """Pass each complete frame to the client."""
         data = self._inbox + data if self._inbox else data
@@ -275,6 +280,7 @@ class RecordingClient:
         self._pending: deque[Call] = deque()
         self._pings: deque[Call] = deque()
         self._connect_sent_us = self._sent_us = self._received_us = self._pinged_us = 0
+        self._accepted_us: int | None = 0  # None while it dials
         self._watches = ClientWatches()
         self._restoring: Call | None = None
         self._last_read: Call | None = None
@@ -350,7 +356,7 @@ class RecordingClient:
         self._servers.remove(server_id)
         self._servers.append(server_id)
         self.state = ClientState.CONNECTING
-        self._connect_sent_us = self._sent_us = self._pinged_us = self._world.now_us
+        self._connect_sent_us = self._accepted_us = self._sent_us = self._pinged_us = self._world.now_us
         if not self.session_id:
             self._history.session_requested()
         else:
@@ -362,6 +368,12 @@ class RecordingClient:
         link.connection = self._world.connect(server_id, link)
         link.connection.send(jute.buffer(request.encode()))
 
+    def on_dialling(self, is_dialling: bool) -> None:
+        """See `FrameLink`. Some libraries have a limit of their own for the dial."""
+        if is_dialling != (self._accepted_us is None):
+            self._accepted_us = None if is_dialling else self._world.now_us
+            self._arm()
+
     def reconnect(self) -> None:
         """Drop the connection, and reconnect after a random delay."""
         was_connected = self.state == ClientState.CONNECTED
@@ -371,7 +383,10 @@ class RecordingClient:
         self.state = ClientState.DISCONNECTED
         self._failures += 1
         away_us = self._random.randrange(100, _FAST_RECONNECT_US_MAX + 1000 * self._habits.pause_ms)
-        away_us += 0 if self._failures % self._address_count else 1000 * self._habits.round_pause_ms
+        rounds, tried = divmod(self._failures, self._address_count)
+        if not tried:  # Once the session is lost anyway, longer pauses would only make the runs longer.
+            pause_us = 1000 * self._habits.round_pause_ms
+            away_us += min(pause_us << rounds - 1, self._timeout_us) if self._habits.backs_off else pause_us
         self._world.call_at(self._world.now_us + away_us, self._connect)
         if was_connected:
             self._listener.lost()
@@ -379,6 +394,8 @@ class RecordingClient:
     def _drop(self, *, quietly: bool = False) -> None:
         link, self._link = self._link, None
         if link is not None:
+            if self.state == ClientState.CONNECTING:
+                self._note_connect()
             link.detach()
             if link.connection is not None and not quietly:
                 link.connection.close()
@@ -388,6 +405,10 @@ class RecordingClient:
         self._pending.clear()
         self._pings.clear()
 
+    def _note_connect(self) -> None:
+        if self._accepted_us is not None:
+            self._history.connects.append((self.server_id, self._accepted_us, self._world.now_us))
+
     @property
     def _deadline_us(self) -> float:
         """When to give the server up, unless that depends on the next ping."""
@@ -396,7 +417,10 @@ class RecordingClient:
             return self._received_us + self._timeout_us * 2 // 3 if habits.gives_up == "reply" else inf
         if not self.session_id:
             return self._connect_sent_us + _CONNECT_TIMEOUT_US
-        return self._connect_sent_us + self._timeout_us * (habits.connect or 1 / self._address_count)
+        share = 1 / self._address_count
+        if self._accepted_us is None:
+            return self._connect_sent_us + min(self._timeout_us * (habits.dial or share), 1000 * habits.dial_ms)
+        return self._accepted_us + self._timeout_us * (habits.connect or share)
 
     @property
     def _ping_us(self) -> int:
@@ -485,6 +509,7 @@ class RecordingClient:
         )
         self._channel.session.habits = self._habits
         self._channel.session.has_list = self._address_count > 1 and not self._settings.is_loyal
+        self._note_connect()
         self.state, self._failures = ClientState.CONNECTED, 0
         self._arm()
         if (credential := self._settings.credential) is not None:

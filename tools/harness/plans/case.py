@@ -23,6 +23,16 @@ class LeaderRequest(NamedTuple):
     size: int
 
 
+class Slowness(NamedTuple):
+    """A server is slow from `at_ms` until all faults end. It is named as in a fault. `plans.slowness` has the kinds."""
+
+    kind: str
+    at_ms: int
+    server: int
+    for_ms: int
+    every_ms: int = 0
+
+
 @dataclass(frozen=True)
 class Case:
     """All inputs of a run.
@@ -102,6 +112,7 @@ class Case:
     socket_bytes: int = 0
     read_only_mode: bool = False
     far_server: int = 0
+    slowness: tuple[Slowness, ...] = ()
 
     @property
     def far_us(self) -> int:
@@ -131,6 +142,7 @@ class Case:
             fields["asks"] = tuple(LeaderRequest(*ask) for ask in fields["asks"])
             fields["weights"] = tuple((voter, weight) for voter, weight in fields.get("weights", ()))
             fields["idle_phases_ms"] = tuple((since, until) for since, until in fields.get("idle_phases_ms", ()))
+            fields["slowness"] = tuple(Slowness(*each) for each in fields.get("slowness", ()))
             return Case(**fields)
         except (KeyError, TypeError) as error:
             raise ValueError(f"this case has other fields than this version of the simulator knows: {error}") from error
@@ -159,7 +171,7 @@ class Case:
         ]
         if self.program_faults:
             lines.append(f"at any step of a program: {', '.join(self.program_faults)}")
-        return lines + [fx.describe(fault) for fault in self.faults]
+        return lines + [str(each) for each in self.slowness] + [fx.describe(fault) for fault in self.faults]
 
     def _describe_releases(self) -> str:
         if not self.go_over_ms:

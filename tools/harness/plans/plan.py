@@ -15,16 +15,18 @@ from tools.harness.plans import faults as fx
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.faults import AFTER, BEFORE, LEADER, Fault
 from tools.harness.plans.schedules import SCHEDULES, members_replaced
+from tools.harness.plans.slowness import with_slowness
 from tools.harness.plans.typical import SICK_DISK, sick_disk
 from zkstore.limits import EPOCH_COUNTER_MAX
 
 
-def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Case:
+def make(seed: int, servers: int | None = None, *, is_bare: bool = False, may_be_slow: bool = True) -> Case:
     """Return the case for a seed.
 
     Args:
         servers: the number of voters, or None to let the seed choose.
         is_bare: run the servers without clients.
+        may_be_slow: let the seed draw from `slowness` too, if there are clients.
     """
     random = Random(f"case {seed}")
     case = _ensemble(seed, servers, random)
@@ -58,6 +60,7 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False) -> Cas
     if not is_bare and servers is None and random.random() < 0.08:
         return failover.clean_changes(case, random)
     case = replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
+    case = with_slowness(case) if may_be_slow and not is_bare else case
     return case if is_bare else failover.with_idle_phases(case, random)
 
 

@@ -99,7 +99,9 @@ def _with_fewer_clients(case: Case, fails: Callable[[Case], bool]) -> Case:
 
 def _with_fewer_faults(case: Case, fails: Callable[[Case], bool]) -> Case:
     kept = minimize(case.faults, lambda faults: fails(replace(case, faults=tuple(faults))))
-    return replace(case, faults=tuple(kept))
+    case = replace(case, faults=tuple(kept))
+    slow = minimize(case.slowness, lambda slowness: fails(replace(case, slowness=tuple(slowness))))
+    return replace(case, slowness=tuple(slow))
 
 
 def _with_fewer_requests(case: Case, fails: Callable[[Case], bool]) -> Case:

@@ -43,6 +43,7 @@ def typical(case: Case, random: Random) -> Case:
         faults=(),
         idle_phases_ms=(),
         socket_bytes=0,
+        slowness=(),
     )
 
 

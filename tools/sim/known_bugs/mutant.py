@@ -70,6 +70,7 @@ class Mutant:
         seeds_max: the number of seeds, counted from 0, within which it must be found.
         is_bare: whether the servers run without clients.
         bias: changes each seed's fault plan. None if ordinary plans find the bug.
+        needs: what an ordinary seed must have drawn to show the bug. The others count, but are not run.
     """
 
     name: str
@@ -80,6 +81,7 @@ class Mutant:
     is_bare: bool
     bias: Bias | None
     build: Callable[[Patches], None]
+    needs: Callable[[Case], bool] | None = None
 
     def case(self, seed: int) -> Case:
         """Return the case for a seed, with this mutant's bias."""
@@ -98,8 +100,11 @@ class Mutant:
     def search(self, seeds: range | None = None) -> Detection | None:
         """Run the seeds in order until one finds the bug."""
         for seed in range(self.seeds_max) if seeds is None else seeds:
+            case = self.case(seed)
+            if self.needs is not None and not self.needs(case):
+                continue
             with self.applied():
-                outcome = simulation.run(self.case(seed))
+                outcome = simulation.run(case)
             for violation in outcome.violations:
                 if violated_invariant(violation) in self.violates:
                     return Detection(seed, violation)
@@ -109,7 +114,7 @@ class Mutant:
 def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
     """Return the case for a seed, with the bias applied if there is one."""
     case = replace(
-        planning.make(seed, is_bare=is_bare),
+        planning.make(seed, is_bare=is_bare, may_be_slow=bias is None),
         local_sessions=False,
         upgrades_sessions=False,
         historians=0,
@@ -135,12 +140,13 @@ def mutant(
     seeds_max: int,
     is_bare: bool = True,
     bias: Bias | None = None,
+    needs: Callable[[Case], bool] | None = None,
 ) -> Callable[[Callable[[Patches], None]], Mutant]:
     """Turn a function that patches a bug in into a `Mutant`. Its docstring becomes the description."""
     assert violates <= {*INVARIANTS, *RULES, *RECIPE_RULES}, f"{violates} contains an unknown invariant or rule"
 
     def make(build: Callable[[Patches], None]) -> Mutant:
         description = " ".join(cleandoc(build.__doc__ or "").split())
-        return Mutant(name, origin, description, frozenset(violates), seeds_max, is_bare, bias, build)
+        return Mutant(name, origin, description, frozenset(violates), seeds_max, is_bare, bias, build, needs)
 
     return make

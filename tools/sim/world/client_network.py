@@ -210,6 +210,8 @@ class ClientNetwork:
         """Try to establish the connection, and retry for as long as the client waits."""
         if not socket.is_open:
             return
+        if isinstance(socket.listener, FrameLink):
+            socket.listener.on_dialling(self._is_unreachable(socket))
         if self._is_unreachable(socket):
             self._scheduler.call_in(1 + self._random.randrange(_RETRY_US_MAX), self._try_connect, socket)
         elif not socket.server.is_up:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from typing import Final
 
 from tools.harness.checkers.failover import Period
@@ -21,7 +21,10 @@ _SLOW_MESSAGE_US: Final = 2_500_000  # A message keeps the pace that its route h
 class Health:
     """The `periods` of one world. Call `look` whenever a fault begins or ends, or a role changes."""
 
-    def __init__(self, world: NodeWorld, clients: ClientNetwork) -> None:
+    def __init__(self, world: NodeWorld, clients: ClientNetwork, stalled: Set[int]) -> None:
+        """`stalled` holds the servers that stand still only because they are slow."""
+        self._stalled = stalled
+        self._quiet: tuple[object, int] = None, -1  # what must stay the same, and since when it has
         self.periods: list[Period] = []
         self._world = world
         self._clients = clients
@@ -36,6 +39,10 @@ class Health:
     def on_handover(self) -> None:
         """Count the leader's wait for a successor as part of an election."""
         self._handover = max(self._world.observer.leaders, default=0), self._world.scheduler.now_us + _HANDOVER_US
+
+    def on_fault(self) -> None:
+        """Begin the time without a fault again."""
+        self._quiet = None, -1
 
     def _poll(self) -> None:
         self.look()
@@ -58,10 +65,27 @@ class Health:
         blocked, is_late = self._clients.blocked, now_us < self._late_until_us
         reachable = frozenset(running - blocked)
         period = Period(now_us, config, frozenset(self._caught_up), works, epoch, reachable, blocked, is_late)
-        period = period._replace(absent=frozenset(self._absent()), silent_epoch=self._silent_epoch())
-        period = period._replace(latest_epoch=max(world.observer.leaders, default=0))
+        period = period._replace(absent=frozenset(self._absent()), silent=frozenset(filter(self._is_silent, nodes)))
+        latest_epoch, leader = max(world.observer.leaders.items(), default=(0, 0))
+        period = period._replace(latest_epoch=latest_epoch, silent_epoch=latest_epoch * (leader in period.silent))
+        period = period._replace(quiet_since_us=self._quiet_since_us())
         if not self.periods or period[1:] != self.periods[-1][1:]:
             self.periods.append(period)
+
+    def _quiet_since_us(self) -> int:
+        world, now_us, config = self._world, self._world.scheduler.now_us, self._world.observer.config
+        up = {one: node for one, node in world.nodes.items() if one in config.by_id and node.host is not None}
+        is_quiet = all(
+            self._is_sound(node) and (one in self._stalled or not node.is_paused) for one, node in up.items()
+        )
+        is_quiet = is_quiet and not any(route.has_fault for route in world.network.routes.values())
+        is_quiet = is_quiet and config.has_quorum(set(up)) and not self._clients.blocked
+        state = config, [(one, node.life) for one, node in up.items()]
+        if not is_quiet or now_us < self._unknown_until_us:
+            self.on_fault()
+        elif state != self._quiet[0]:
+            self._quiet = state, now_us
+        return self._quiet[1]
 
     def _absent(self) -> Iterator[tuple[int, str]]:
         for one, node in self._world.nodes.items():
@@ -74,13 +98,10 @@ class Health:
                 }
                 yield from ((one, why) for why, holds in reasons.items() if holds)
 
-    def _silent_epoch(self) -> int:
-        world = self._world
-        epoch, leader = max(world.observer.leaders.items(), default=(0, 0))
-        if leader not in world.nodes:
-            return 0
-        is_cut = all(route.blocked for (sender, _), route in world.network.routes.items() if sender == leader)
-        return epoch if is_cut or world.nodes[leader].is_paused or not world.nodes[leader].has_power else 0
+    def _is_silent(self, server_id: int) -> bool:
+        node, routes = self._world.nodes[server_id], self._world.network.routes
+        is_cut = all(route.blocked for (sender, _), route in routes.items() if sender == server_id)
+        return is_cut or node.is_paused or not node.has_power
 
     def _is_sound(self, node: Node) -> bool:
         disk, condition = node.disk, node.disk.condition
@@ -109,7 +130,9 @@ class Health:
         self._holding = holding
         for route in (network.routes[pair] for pair in bad_routes):
             if route.is_slow:
-                delay_us = max(_SLOW_MESSAGE_US, (route.latency_us + route.jitter_us) * route.slow)
+                delay_us = max(
+                    _SLOW_MESSAGE_US, (route.latency_us + route.jitter_us) * route.slow, network.delay_us_max
+                )
                 self._late_until_us = max(self._late_until_us, now_us + delay_us)
         if isinstance(network, DiallingNetwork) and network.middleboxes.faults:  # Routes do not show what they break.
             self._unknown_until_us = now_us + 2 * world.case.sync_limit * self._tick_us

@@ -64,16 +64,24 @@ class Route:
     lossy: float = 0.0
     bytes_max: int | None = None  # A longer message never arrives, and holds up all behind it.
     drops_dials: bool = False
+    late_us: int = 0  # This and the next are added by lasting slowness.
+    late_byte_ns: int = 0
 
     @property
     def is_slow(self) -> bool:
-        """Whether a fault makes messages take longer."""
-        return self.slow > 1 or self.byte_ns > _BYTE_NS
+        """Whether a fault or lasting slowness makes messages take longer."""
+        return self.slow > 1 or self.byte_ns > _BYTE_NS or bool(self.late_us or self.late_byte_ns)
+
+    @property
+    def has_fault(self) -> bool:
+        """Whether more is wrong than lasting slowness."""
+        is_slowed = self.slow > 1 or self.byte_ns > _BYTE_NS
+        return bool(self.blocked or self.lossy or self.bytes_max or self.drops_dials or is_slowed)
 
     @property
     def is_good(self) -> bool:
-        """Whether no fault is in force."""
-        return not (self.blocked or self.lossy or self.bytes_max or self.drops_dials or self.is_slow)
+        """Whether nothing is wrong."""
+        return not (self.has_fault or self.is_slow)
 
 
 class HalfLink:
@@ -108,7 +116,8 @@ class SimulatedLink:
 class Network:
     """All routes and connections between servers.
 
-    `timeout_us` is how long a sender retransmits before it gives up on a connection.
+    `timeout_us` is how long a sender retransmits before it gives up on a connection. `delay_us_max` is the longest time
+    that a message has been due to take on a route without a fault.
     """
 
     def __init__(self, scheduler: Scheduler, random: Random, timeout_us: int) -> None:
@@ -119,7 +128,7 @@ class Network:
         self.endpoints: dict[int, Endpoint] = {}
         self.wires: dict[tuple[int, int, int], tuple[SimulatedLink, int]] = {}
         self.counts = dict.fromkeys(("gossip", "gossip lost", "dials", "messages", "broken"), 0)
-        self.longest_bytes = 0
+        self.longest_bytes = self.delay_us_max = 0
         self._gossiped: dict[tuple[int, int], tuple[int, int]] = {}
 
     def join(self, endpoint: Endpoint, others: dict[int, Route], back: dict[int, Route]) -> None:
@@ -151,7 +160,7 @@ class Network:
         copies = 2 if route.lossy and self._random.random() < route.lossy else 1
         for _ in range(copies):
             spread_us = route.jitter_us * (50 if route.lossy else 1)
-            delay_us = route.latency_us * route.slow + self._random.randrange(spread_us + 1)
+            delay_us = route.latency_us * route.slow + route.late_us + self._random.randrange(spread_us + 1)
             self._scheduler.call_in(delay_us, self._deliver_gossip, sender, receiver, data)
 
     def _deliver_gossip(self, sender: int, receiver: int, data: bytes) -> None:
@@ -283,12 +292,13 @@ class Network:
         for route in self.routes.values():
             route.blocked, route.slow, route.lossy = 0, 1, 0.0
             route.byte_ns, route.bytes_max, route.drops_dials = _BYTE_NS, None, False
+            route.late_us = route.late_byte_ns = 0
 
     # --- internals ------------------------------------------------------------------------------------
 
     def _delay(self, sender: int, receiver: int) -> int:
         route = self.routes[sender, receiver]
-        return (route.latency_us + self._random.randrange(route.jitter_us + 1)) * route.slow
+        return (route.latency_us + self._random.randrange(route.jitter_us + 1)) * route.slow + route.late_us
 
     def _put(self, half: HalfLink, data: bytes | None) -> None:
         if half.wire.is_reset:
@@ -298,7 +308,9 @@ class Network:
         size = len(data) if data is not None else 0
         now_us = self._scheduler.now_us
         half.arrives_us = max(half.arrives_us, now_us + self._delay(sender.server_id, receiver.server_id))
-        half.arrives_us += size * route.byte_ns * route.slow // 1000
+        half.arrives_us += size * (route.byte_ns * route.slow + route.late_byte_ns) // 1000
+        if half.arrives_us - now_us > self.delay_us_max and not route.has_fault:
+            self.delay_us_max = half.arrives_us - now_us
         half.data.append((half.arrives_us, data))
         half.queued_bytes += size
         self.longest_bytes = max(self.longest_bytes, half.queued_bytes)

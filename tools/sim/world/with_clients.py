@@ -16,6 +16,7 @@ from tools.harness.checkers.check import Tolerances, check
 from tools.harness.checkers.failover import FailoverChecker
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.mixed_versions import VersionChecker
+from tools.harness.checkers.progress import ProgressChecker
 from tools.harness.checkers.sick_disk import check_writes_go_on
 from tools.harness.checkers.verdict import Verdict
 from tools.harness.clients import reconfig
@@ -34,6 +35,7 @@ from tools.sim.world.member_host import HostContext, MemberHost, ServingNode
 from tools.sim.world.mixed_versions import NEWER, OLDER, MixedNode
 from tools.sim.world.node import Node
 from tools.sim.world.rolling_upgrade import ManualOperator
+from tools.sim.world.slowness import SlowServers
 from tools.sim.world.world import SERVE_US_MAX, World
 from zkstore import limits
 from zkstore.consensus.effects import Follow, Lead, Look
@@ -159,7 +161,8 @@ class ServingWorld(World):
         self.may_lose_sessions = case.plan != CLEAN_CHANGES
         has_older = case.older or any(isinstance(one, Replace | Roll) and not one.is_later for one in case.faults)
         self._keeps_connections = not (has_older or case.disconnecting)
-        self._health = Health(self, self.client_network) if case.clients and len(case.servers) > 1 else None
+        stalled = SlowServers(self).stalled
+        self._health = Health(self, self.client_network, stalled) if case.clients and len(case.servers) > 1 else None
         self.observer.on_reconfig = self._look
 
     def _look(self, hit: int = 0) -> None:
@@ -267,8 +270,10 @@ class ServingWorld(World):
     def record_fault(self, fault: Fault) -> None:
         """See `World`."""
         super().record_fault(fault)
-        if self._health is not None and isinstance(fault, Offer | Resign):
-            self._health.on_handover()
+        if self._health is not None:
+            self._health.on_fault()
+            if isinstance(fault, Offer | Resign):
+                self._health.on_handover()
         hit = self.find(fault.server) if isinstance(fault, Reset | ClientsCut) else None
         self._look(hit.server_id if hit else 0)
         self.history.disturbed(self.scheduler.now_us)
@@ -366,6 +371,12 @@ class ServingWorld(World):
             return
         checker = FailoverChecker(self.case, self.history, self._health.periods, self.observer)
         checker.check_abandoned_writes(verdict.applied)
+        progress = ProgressChecker(
+            self.case, self.history, self._health.periods, self.observer, self.network.delay_us_max
+        )
+        progress.check_connects()
+        progress.check_dead_sessions()
+        progress.check_elections()
         if self._keeps_connections:
             checker.check_sessions(may_lose_some=self.may_lose_sessions)
             checker.check_local_reads(self.client_network.held_reads)

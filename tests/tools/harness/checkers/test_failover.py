@@ -28,6 +28,7 @@ def violated(
 ) -> set[str]:
     """Check a session of 3 s, at a tick of 0.5 s, that was last active at server 1 at time 0."""
     history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
+    observer.leaders[1] = 1
     channel = history.connected(7, 3_000_000, b"", 1, 0, 0)
     channel.closed_us, channel.is_lost = closed_ms * 1000, not is_dead
     if is_dead:
@@ -66,9 +67,12 @@ def test_a_server_of_the_quorum_loses_no_connection() -> None:
 def test_after_a_silent_leader_a_session_has_the_sync_limit_and_its_timeout() -> None:
     silent = CUT_OFF._replace(since_us=1_000_000, epoch=0, silent_epoch=1)
     later = silent, silent._replace(since_us=1_500_000, is_working=True, has_late_news=True)
-    later += (CUT_OFF._replace(since_us=1_510_000, epoch=2, latest_epoch=2),)
+    later += (CUT_OFF._replace(since_us=1_510_000, epoch=2, latest_epoch=2, silent=frozenset({1})),)
     verdicts = [violated(WELL, 0, expired_ms, *later, is_dead=True) for expired_ms in (5_900, 6_600, 7_600)]
     assert verdicts == [{"S2"}, set(), {"S1"}]
+    later += (later[-1]._replace(since_us=2_000_000, silent=frozenset()),)
+    verdicts = [violated(WELL, 0, expired_ms, *later, is_dead=True) for expired_ms in (4_400, 5_000)]
+    assert verdicts == [{"S2"}, set()], "once that leader is back, only the timeout is due"
 
 
 def test_a_leader_that_wakes_up_and_then_crashes_gives_a_session_only_its_timeout() -> None:

@@ -235,6 +235,20 @@ def test_a_java_client_with_one_address_waits_there_for_its_whole_timeout_and_th
     assert stage.user.heard == ["connected", "lost", "expired"]
 
 
+@pytest.mark.parametrize("habits", LIBRARIES, ids=lambda habits: habits.name)
+def test_a_client_waits_at_a_machine_that_drops_its_packets_as_long_as_its_library_does(habits: Habits) -> None:
+    stage = Stage(habits=habits)
+    stage.welcome().handler.closed()
+    while len(stage.world.servers) < 2:
+        stage.world.pass_time(1)
+    dead = stage.world.servers[-1]
+    dead.handler.on_dialling(True)
+    stage.world.pass_time({"kazoo": 6_000, "C": 4_000, "Go": 250}.get(habits.name, 2_000) - 2)
+    assert not dead.is_closed
+    stage.world.pass_time(3)
+    assert dead.is_closed
+
+
 def test_the_client_leaves_a_server_that_does_not_complete_the_handshake(stage: Stage) -> None:
     stage.world.pass_time(3_000)
     assert stage.world.servers[0].is_closed

@@ -1,0 +1,63 @@
+"""Each rule for progress under slowness fails on a history that breaks it, and only there."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.tools.harness.checkers.test_failover import CASE, CONFIG, WELL
+from tools.harness.checkers.failover import Period
+from tools.harness.checkers.history import RunHistory, SessionClose
+from tools.harness.checkers.invariants import InvariantChecker
+from tools.harness.checkers.progress import ProgressChecker
+from tools.harness.plans.case import Slowness
+from tools.harness.plans.slowness import STALLS
+from zkstore.protocol.opcodes import Opcode
+
+QUIET = WELL._replace(quiet_since_us=0, latest_epoch=1)
+
+
+def violated(history: RunHistory, *periods: Period, stall_ms: int = 200) -> set[str]:
+    """Check a run with a tick of 0.5 s."""
+    case, observer = replace(CASE, slowness=(Slowness(STALLS, 0, 1, stall_ms, 3_000),)), InvariantChecker(CONFIG)
+    history.ended(60_000_000)
+    checker = ProgressChecker(case, history, periods, observer, 0)
+    checker.check_connects()
+    checker.check_dead_sessions()
+    checker.check_elections()
+    return {violation.invariant for violation in observer.violations}
+
+
+@pytest.mark.parametrize(("server_id", "write_ms", "expected"), [(1, 100, {"S7"}), (1, 500, set()), (2, 100, set())])
+def test_a_connect_may_take_as_long_as_a_few_writes_at_its_server(server_id: int, write_ms: int, expected: set) -> None:
+    history = RunHistory(report_us=0)
+    channel = history.connected(7, 3_000_000, b"", 1, 0, 0)
+    for xid, at_ms in enumerate(range(0, 3_000, write_ms)):
+        history.called(channel, xid, Opcode.SET_DATA, None, at_ms * 1000).returned_us = (at_ms + write_ms) * 1000
+    history.connects.append((server_id, 0, 3_000_000))
+    assert violated(history, QUIET) == expected
+
+
+@pytest.mark.parametrize(
+    ("expired_ms", "later", "expected"),
+    [
+        (7_500, QUIET, set()),
+        (8_000, QUIET, {"S8"}),
+        (8_000, QUIET._replace(has_late_news=True), {"S8"}),
+        (8_000, QUIET._replace(quiet_since_us=4_000_000), set()),
+    ],
+    ids=["in time", "late", "late after a stall", "late after a fault"],
+)
+def test_only_a_fault_starts_a_dead_sessions_time_again(expired_ms: int, later: Period, expected: set) -> None:
+    history = RunHistory(report_us=0)
+    history.connected(7, 3_000_000, b"", 1, 0, 0).closed_us = 0
+    history.silenced(7, 0)
+    history.closings.append(SessionClose(7, 1 << 32, expired_ms * 1000, 0, 0, 0))
+    assert violated(history, QUIET, later._replace(since_us=4_000_000)) == expected
+
+
+@pytest.mark.parametrize(("count", "stall_ms", "expected"), [(2, 900, set()), (3, 900, {"S9"}), (3, 2_500, set())])
+def test_stalls_that_zookeeper_would_sit_out_bring_few_elections(count: int, stall_ms: int, expected: set) -> None:
+    periods = [QUIET._replace(since_us=number * 3_000_000, latest_epoch=1 + number) for number in range(count + 1)]
+    assert violated(RunHistory(report_us=0), *periods, stall_ms=stall_ms) == expected

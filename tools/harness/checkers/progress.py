@@ -1,0 +1,99 @@
+"""Checks that an ensemble gets on while its servers stay slow (S7 to S9).
+
+The checks in `failover` begin again after each stall, and leave out a server behind a slow link. These do neither. They
+allow for the slowness once, and begin again only after another kind of fault.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import groupby, pairwise
+from typing import Final
+
+from tools.harness.checkers.failover import Period, last_word_us
+from tools.harness.checkers.history import RunHistory
+from tools.harness.checkers.invariants import InvariantChecker
+from tools.harness.checkers.outages import is_served
+from tools.harness.plans.case import Case
+from zkstore.consensus.settings import USUAL_PAUSE_MS
+from zkstore.limits import EPOCH_COUNTER_MAX
+
+_WRITES_PER_CONNECT: Final = 6  # A write takes one round trip at least, and resuming a session three at most.
+_DELAYS_PER_EXPIRY: Final = 8  # The last report, two checks, and the txn's way to a quorum and back
+_ELECTIONS_MAX: Final = 2  # Patience begins only once a replaced leader is back, and another may stall first.
+
+
+class ProgressChecker:
+    """Checks a finished run. `delay_us` is the longest time that a message has taken without a fault."""
+
+    def __init__(
+        self, case: Case, history: RunHistory, periods: Sequence[Period], observer: InvariantChecker, delay_us: int
+    ) -> None:
+        self._case = case
+        self._history = history
+        self._periods = periods
+        self._observer = observer
+        self._tick_us = case.tick_ms * 1000
+        self._sync_us = case.sync_limit * self._tick_us
+        self._delay_us = delay_us + case.disk_us
+        self._stall_us = sum(1000 * each.for_ms for each in case.slowness if each.every_ms)
+
+    def check_connects(self) -> None:
+        """Check S7: count the writes that a server has answered, one after another, while a client waited to get in."""
+        writes: dict[int, list[tuple[int, int]]] = defaultdict(list)
+        for channel in self._history.connections:
+            writes[channel.server_id] += [
+                (each.returned_us, each.called_us) for each in channel.calls if is_served(each)
+            ]
+        for server_id, began_us, ended_us in self._history.connects:
+            self._observer.counts["S7"] += 1
+            count, since_us = 0, began_us + 2 * self._tick_us  # A lost report is repeated within that time.
+            for returned_us, called_us in sorted(writes[server_id]) if since_us < ended_us else ():
+                if since_us <= called_us and returned_us <= ended_us:
+                    count, since_us = count + 1, returned_us
+            if count > _WRITES_PER_CONNECT:
+                text = f"has answered {count} writes in a row while a client waited, from {began_us} to {ended_us} us"
+                self._observer.violate("S7", server_id, 0, text)
+
+    def check_dead_sessions(self) -> None:
+        """Check S8. The time begins again only with an election, and S9 limits those."""
+        case, history = self._case, self._history
+        ends_us = {closing.session_id: closing.applied_us for closing in reversed(history.closings)}
+        late_us = _DELAYS_PER_EXPIRY * self._delay_us + 4 * self._stall_us
+        late_us += 2 * self._tick_us + 1000 * max(case.tick_ms, USUAL_PAUSE_MS)
+        drift = 1 + max(map(abs, case.drifts_ppm)) / 1e6
+        dead = [each for each in history.sessions.values() if each.silent_us >= 0 and not each.is_local]
+        for since_us, until_us, elections_us in self._undisturbed():
+            for session in dead if self._is_tolerable else ():
+                end_us = min(until_us, ends_us.get(session.session_id, history.ended_us))
+                restart_us = max([since_us, *(each + self._sync_us for each in elections_us if each < end_us)])
+                said_us = last_word_us(session, has_small_sockets=case.socket_bytes > 0)
+                due_us = max(said_us, restart_us) + int((session.timeout_us + late_us) * drift)
+                self._observer.counts["S8"] += due_us < until_us
+                if due_us < end_us:
+                    text = f"is silent since {said_us} us, was due at {due_us} us, and lives at {end_us} us"
+                    self._observer.violate("S8", 0, 0, f"session {session.session_id:#x} {text}")
+
+    def check_elections(self) -> None:
+        """Check S9, unless the case's epochs are so short that they run out."""
+        if self._is_tolerable and self._case.epoch_counter_max == EPOCH_COUNTER_MAX:
+            for _, _, elections_us in self._undisturbed():
+                self._observer.counts["S9"] += 1
+                if len(elections_us) > _ELECTIONS_MAX:
+                    self._observer.violate("S9", 0, 0, f"without a fault, new leaders begin at {elections_us} us")
+
+    @property
+    def _is_tolerable(self) -> bool:
+        """Whether no server is silent for syncLimit. Otherwise ZooKeeper too has one election after another."""
+        return self._stall_us + 2 * self._delay_us + self._tick_us < self._sync_us
+
+    def _undisturbed(self) -> Iterator[tuple[int, int, list[int]]]:
+        """Yield when each time without a fault begins to count, when it ends, and when new leaders begin in it."""
+        ends_us = [each.since_us for each in self._periods[1:]] + [self._history.ended_us]
+        for quiet_us, run in groupby(zip(self._periods, ends_us, strict=True), lambda each: each[0].quiet_since_us):
+            periods, run_ends_us = zip(*run, strict=True)
+            since_us = quiet_us + self._sync_us
+            elections_us = [new.since_us for old, new in pairwise(periods) if new.latest_epoch > old.latest_epoch]
+            if quiet_us >= 0 and since_us < run_ends_us[-1]:
+                yield since_us, run_ends_us[-1], [each for each in elections_us if each > quiet_us + self._tick_us]

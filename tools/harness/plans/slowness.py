@@ -1,0 +1,96 @@
+"""Draws what real servers suffer more often than a crash: slowness that lasts, suspends, and a missed change of voters.
+
+These come on top of a case's other faults and settings. `sim.world.slowness` carries the slowness out, and
+`checkers.progress` checks that the ensemble gets on meanwhile.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from tools.harness.plans import faults as fx
+from tools.harness.plans.case import Case, Slowness
+from tools.harness.plans.faults import LEADER, Fault
+
+DISTANT: Final = "distant"
+"""Each message to or from the server takes `for_ms` longer."""
+
+NARROW: Final = "narrow links"
+"""A megabyte takes `for_ms` to leave the server, or to reach it."""
+
+STALLS: Final = "stalls"
+"""The server stands still for `for_ms` in each `every_ms`. With LEADER, each stall hits whoever leads then."""
+
+ALWAYS_LATE: Final = "always late"
+"""The same, but the server hardly runs between two stalls."""
+
+_CALM_MS: Final = 15_000  # A few of the longest timeouts
+
+
+def with_slowness(case: Case) -> Case:
+    """Return the case, in a part of the seeds with lasting slowness, a suspend or a missed change of voters."""
+    random = Random(f"slowness of case {case.seed}")
+    if len(case.voters) < 3:
+        return case
+    if random.random() < 0.3:
+        case = _slowed(case, random)
+    planned = list(case.faults)
+    if random.random() < 0.08:
+        planned += _suspend(case, random)
+    if not case.is_grouped and random.random() < 0.15:
+        case = replace(case, tick_ms=random.choice((case.tick_ms, 500, 500)))  # Sessions end well within syncLimit.
+        for at_ms in range(random.randrange(1_500, 2_500), case.calm_ms - 2_000, 4_000):
+            planned += _missed_change(case, at_ms, random)
+    return replace(case, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
+
+
+def _slowed(case: Case, random: Random) -> Case:
+    """Add slowness. Often the other faults end early, because each of them excuses a lack of progress for a while."""
+    kinds = random.sample((DISTANT, DISTANT, NARROW, STALLS, ALWAYS_LATE), random.choice((1, 1, 1, 2)))
+    tick_ms = random.choice((300, 400, 500)) if STALLS in kinds else case.tick_ms
+    until_ms = random.choice((0, 3_000, 6_000, _CALM_MS))
+    planned = [fault for fault in case.faults if fault.at_ms < until_ms]
+    if not planned and random.random() < 0.3:
+        planned.append(fx.Crash(1_000, -1, _CALM_MS, 0, False))
+    slowness = tuple(_slowness(kind, case, tick_ms, random) for kind in kinds)
+    return replace(case, tick_ms=tick_ms, calm_ms=_CALM_MS, faults=tuple(planned), slowness=slowness)
+
+
+def _slowness(kind: str, case: Case, tick_ms: int, random: Random) -> Slowness:
+    server = random.choice((LEADER, LEADER, random.choice(case.servers)))
+    at_ms = random.randrange(1_000, 1_500) if server == LEADER else 0
+    if kind == STALLS:
+        for_ms = random.randrange(400, 7 * tick_ms // 2)
+        return Slowness(kind, at_ms, server, for_ms, for_ms + random.randrange(500, 2_500))
+    if kind == ALWAYS_LATE:
+        for_ms = random.randrange(230, 400)
+        return Slowness(kind, at_ms, server, for_ms, for_ms + random.randrange(10, 50))
+    share = random.choice((0.1, 0.2, 0.3, 0.5, 1)) if kind == DISTANT else random.choice((0.5, 1, 3))
+    return Slowness(kind, at_ms, server, int(share * tick_ms))
+
+
+def _suspend(case: Case, random: Random) -> list[Fault]:
+    """Stop a whole machine. Unlike in a pause, its kernel takes no packets either."""
+    at_ms, server = random.randrange(1_000, case.calm_ms), random.choice((LEADER, *case.servers))
+    for_ms = random.choice((300, 1_200, 3_000, 6_000))
+    return [
+        fx.Pause(at_ms, server, for_ms),
+        fx.Partition(at_ms, for_ms, (server,)),
+        fx.ClientsBlocked(at_ms, server, for_ms),
+    ]
+
+
+def _missed_change(case: Case, at_ms: int, random: Random) -> list[Fault]:
+    """Cut one follower off from the leader alone, and meanwhile give votes to some servers, or take them away."""
+    leader, cut_off, *others = random.sample(case.voters, len(case.voters))
+    cut_ms, for_ms = at_ms + 600, case.tick_ms * case.sync_limit
+    planned: list[Fault] = [fx.Offer(at_ms, leader)]
+    planned += [fx.OneWay(cut_ms, for_ms, leader, cut_off), fx.OneWay(cut_ms, for_ms, cut_off, leader)]
+    changes = [(each, "voter") for each in (*case.observers, *case.spares)]
+    changes += [(each, "observer") for each in others[: len(others) - (not changes)]]
+    for number, (server, role) in enumerate(changes, 1):
+        planned.append(fx.Reconfigure(cut_ms + 40 * number, server, role))
+        planned.append(fx.Reconfigure(cut_ms + for_ms + 40 * number, server, "voter"))
+    return planned
