@@ -62,6 +62,7 @@ class ConnectionMemory:
 
     Attributes:
         bytes_max: the limit for all connections together, or None until the server has called `set_limit`.
+        room_bytes: how far the tree may still grow, as of the last `set_limit`.
         lent_bytes: the memory reserved by HTTP requests, which closing a connection cannot free.
         refused_watches, refused_ms: how often a watch or a mirror did not fit, and when that last happened.
         counted_bytes: an upper bound on what connections hold, because some of it may have been freed.
@@ -71,11 +72,12 @@ class ConnectionMemory:
         "_counted", "_fitting_bytes", "_fixed_bytes", "_is_sharing", "_largest_bytes", "_lasting_bytes_max",
         "_least_bytes", "_margin_bytes", "_recount_due_ms", "_replica", "_restored",
         "_restored_bytes", "_share_bytes", "bytes_max", "counted_bytes", "lent_bytes", "refused_ms", "refused_watches",
+        "room_bytes",
     )  # fmt: skip
 
     def __init__(self, replica: MemoryHost) -> None:
         self.bytes_max: int | None = None
-        self.counted_bytes = self.lent_bytes = self._fixed_bytes = 0
+        self.counted_bytes = self.lent_bytes = self.room_bytes = self._fixed_bytes = 0
         self._replica = replica
         self._counted: dict[ClientConnection, int] = {}
         self._lasting_bytes_max = self._margin_bytes = self._largest_bytes = 0
@@ -86,7 +88,7 @@ class ConnectionMemory:
 
     def set_limit(self, server_bytes_max: int, room_bytes: int) -> None:
         """Derive the limit from the server's. `room_bytes` is how far the tree may still grow, and can be negative."""
-        self._least_bytes = guaranteed_bytes(server_bytes_max)
+        self.room_bytes, self._least_bytes = room_bytes, guaranteed_bytes(server_bytes_max)
         self._share_bytes = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
         self._margin_bytes = self._least_bytes // _SLACK_PARTS
         room_bytes -= self.lent_bytes

@@ -58,10 +58,7 @@ OWN: Final[dict[str, dict[str, str]]] = {
     "ZkstoreBackupOld": {'zkstore_warnings{kind="backup"}': "1x60"},
     "ZkstoreStalls": {'zkstore_stall_seconds{quantile="0.99"}': "0.6x60"},
     "ZkstoreSlowDisk": {"fsynctime_sum": "0+6000x60", "fsynctime_count": "0+100x60"},
-    "ZkstoreManyElections": {"looking_count": "0+1x60"},
-    "ZkstoreMemoryTight": {
-        'jvm_memory_bytes_used{area="heap"}': "9x60",
-        'jvm_memory_bytes_max{area="heap"}': "10x60",
-    },
+    "ZkstoreManyElections": {"looking_count": "0+1x60", "uptime": "0+60000x60"},
+    "ZkstoreMemoryTight": {"zkstore_memory_used_ratio": "0.9x60"},
     "ZkstoreDescriptorsShort": {"open_file_descriptor_count": "9x60", "max_file_descriptor_count": "10x60"},
 }

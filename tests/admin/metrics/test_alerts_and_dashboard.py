@@ -44,7 +44,7 @@ def test_the_dashboard_queries_existing_metrics() -> None:
 def test_alerts_query_existing_metrics() -> None:
     rules = (FILES / "alerts.yml").read_text()
     asked = set(re.findall(r"\b(?:zkstore|jvm|fsynctime|quorum|synced|looking|open|max|unrecoverable)_\w+", rules))
-    assert {name for name in asked if "_" in name} - known() == set()
+    assert {name for name in asked if "_" in name} - known() == {"max_over_time"}
 
 
 def test_every_kind_of_warning_has_an_alert() -> None:

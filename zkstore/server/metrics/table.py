@@ -37,7 +37,7 @@ from zkstore.server.metrics.metric import (
     empty_summary,
     zero,
 )
-from zkstore.server.runtime import descriptors
+from zkstore.server.runtime import descriptors, memory
 from zkstore.storage.damage import Part
 from zkstore.storage.disk_space import DiskSpace
 
@@ -156,6 +156,16 @@ def _faults(server: Scrape) -> Mapping[str, Value]:
     return {kind.value: sum(fault.kind is kind for fault in server.health.faults) for kind in _OWN_FAULTS}
 
 
+def _memory_used(server: Scrape) -> Value:
+    used_bytes = memory.resident_bytes()
+    return round(used_bytes / max(1, used_bytes + server.replica.memory.room_bytes), 4)
+
+
+def _connections_used(server: Scrape) -> Value:
+    most = min(filter(None, (server.config.connections_max, descriptors.connections_bound())))
+    return round(server.overview.connections / most, 4)
+
+
 def _can_go_back(server: Scrape) -> Value:
     return int(server.member.members.ensemble_version <= SUPPORTED_BY_0_1.most and not server.tree.overflowed)
 
@@ -209,6 +219,10 @@ _OWN: Final = (
     Metric("zkstore_can_go_back", GAUGE, "1 if servers can be rolled back to release 0.1.0", _can_go_back),
     Metric("zkstore_extension", GAUGE, f"1, labelled with the C extension's state: {', '.join(native.ExtensionState)}",
            lambda server: {native.load().state.value: 1}, label="state"),
+    Metric("zkstore_memory_used_ratio", GAUGE, "memory in use; at 1, writes that grow the tree are refused",
+           _memory_used),
+    Metric("zkstore_connections_used_ratio", GAUGE,
+           "client connections in use; at 1, maxCnxns or the limit on open files refuses new ones", _connections_used),
     Metric("zkstore_client_limits", GAUGE, "rate limits and refusals in force; see `zkstore limits`",
            lambda server: len(server.replica.limiter.buckets)),
     Metric("zkstore_delayed_requests_total", COUNTER, "requests that had to wait because of `zkstore limit`",

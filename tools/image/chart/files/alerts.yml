@@ -48,13 +48,17 @@ groups:
 
       # The next three rest on the servers' own judgement, which `zkstore status` shows too.
       - alert: ZkstoreWritesFail
-        expr: zkstore_failures_tolerated < 0 or (zkstore_faults{kind=~"memory|no_commits"} > 0 and on (job, instance) zkstore_leader == 1)
+        # A leader that commits nothing steps down, and so may the next one. So that fault is judged by job, over time.
+        expr: >-
+          zkstore_failures_tolerated < 0
+          or (zkstore_faults{kind="memory"} > 0 and on (job, instance) zkstore_leader == 1)
+          or max by (job) (max_over_time(zkstore_faults{kind="no_commits"}[2m])) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} leads, but writes fail"
+          summary: "Writes to {{ $labels.job }} fail"
           description: "Writes take seconds or do not commit, or the tree is at its memory limit."
-          action: "Run `zkstore status` on that server. It prints the cause and the remedy."
+          action: "Run `zkstore status` on a server, repeatedly if the leader keeps changing. It prints the cause and the remedy."
 
       - alert: ZkstoreDiskFails
         expr: zkstore_faults{kind="disk"} > 0
@@ -158,7 +162,10 @@ groups:
           action: "Move other load off that disk, or put dataLogDir on a faster one."
 
       - alert: ZkstoreManyElections
-        expr: increase(looking_count[30m]) > 3 and on (job, instance) zkstore_serving
+        # Each server that has restarted explains two: one to move the leadership away from it, and one for its stop.
+        expr: >-
+          increase(looking_count[30m]) > on (job) group_left () (3 + 2 * sum by (job) (resets(uptime[30m]) > bool 0))
+          and on (job, instance) zkstore_serving
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has entered {{ $value | humanize }} elections in half an hour"
@@ -166,22 +173,24 @@ groups:
           action: "Look for restarts, stalls and network faults in the logs. On a slow network, raise tickTime."
 
       - alert: ZkstoreMemoryTight
-        expr: jvm_memory_bytes_used{area="heap"} / jvm_memory_bytes_max{area="heap"} > 0.7 and on (job, instance) zkstore_serving
+        expr: zkstore_memory_used_ratio > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory that its tree may fill"
           description: "Memory is running low. Near the limit, the server rejects writes that grow the tree."
           action: "Delete znodes that you do not need, or raise the container's limit or zkstore.memoryBytesMax."
 
       - alert: ZkstoreDescriptorsShort
-        expr: open_file_descriptor_count / max_file_descriptor_count > 0.85 and on (job, instance) zkstore_serving
+        expr: >-
+          zkstore_connections_used_ratio > 0.8
+          or (open_file_descriptor_count / max_file_descriptor_count > 0.85 and on (job, instance) zkstore_serving)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          description: "File descriptors are running out. Without them, new clients cannot connect."
-          action: "Raise the limit on open files (ulimit -n, LimitNOFILE). Look for a client that leaks connections."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections or file descriptors"
+          description: "Connections or file descriptors are running out. At the limit, new clients cannot connect."
+          action: "Raise the limit on open files (ulimit -n, LimitNOFILE), or maxCnxns. Look for a client that leaks connections."
 
       # The server's settings hold the thresholds of the next four, so that its log and `zkstore status` agree.
       - alert: ZkstoreLargeValue
