@@ -25,12 +25,13 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from tests.trials import require
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.servers.under_test import CHECKOUT
 
 _BLOCK = re.compile(r"^( *)```([\w ]*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
@@ -108,6 +109,42 @@ def run(markdown: str, directory: Path) -> None:
     for number, (stated, is_excerpt) in outputs.items():
         output = shown[number]
         assert matches(stated, output, is_excerpt=is_excerpt), f"The page shows:\n{stated}\nThe output is:\n{output}"
+
+
+def paste(shell: str, blocks: list[str], directory: Path) -> list[str]:
+    """Paste each block whole into an interactive shell on a terminal, and return what each has shown.
+
+    No command may fail. The shell has process ids of its own, so a wrong `kill` hits nobody else, and nothing is left.
+    """
+    require(shell.split()[0])
+    (directory / ".venv").symlink_to(sys.prefix)
+    (directory / "data").symlink_to(CHECKOUT / "data")
+    ours, theirs = os.openpty()
+    os.set_blocking(ours, False)
+    # The shell is not the first process, which would not get the signals that it should.
+    start = f"ip link set lo up && setsid --ctty --wait {shell} -i; exit"
+    alone = [*_OWN_NETWORK, "--pid", "--fork", "--mount-proc", "--kill-child", "sh", "-c", start]
+    environ = {**os.environ, "HOME": str(directory), "TERM": "dumb"}
+    process = subprocess.Popen(alone, cwd=directory, env=environ, stdin=theirs, stdout=theirs, stderr=theirs)
+    shown: list[str] = []
+
+    def is_done() -> bool:
+        with suppress(BlockingIOError):
+            shown[-1] += os.read(ours, 1 << 16).decode(errors="replace")
+        return "pasted 42" in shown[-1]
+
+    try:
+        for block in ["trap 'echo failed $((6 * 7))' ERR\n", *blocks]:
+            os.write(ours, f"{block}echo pasted $((6 * 7))\n".encode())
+            shown.append("")
+            wait_until(is_done, lambda: shown[-1])
+            assert "failed 42" not in shown[-1], shown[-1]
+    finally:
+        process.kill()
+        process.wait()
+        os.close(ours)
+        os.close(theirs)
+    return shown[1:]
 
 
 def matches(stated: str, output: str, *, is_excerpt: bool) -> bool:

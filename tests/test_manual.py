@@ -38,6 +38,8 @@ from zkstore.replica.member import Member
 from zkstore.server.config.settings import SETTINGS
 
 README = Path(__file__).parents[1] / "README.md"
+_HAS_WRITTEN = "until grep -q Created writer.log; do sleep 0.1; done"
+_PROOF = r"\b([1-9]\d*) writes were acknowledged, and \1 of them are there"
 
 
 @pytest.mark.heavy
@@ -67,12 +69,29 @@ def test_the_readmes_killed_leader_logs_its_recovery_and_its_catch_up(tmp_path: 
     (section,) = [part for part in README.read_text().split("\n## ") if part.startswith("Kill the leader")]
     # A reader waits for a few seconds. A test waits until the new leader has committed a write.
     written = "until zkstore shell --server $servers create -s /mark-; do sleep 0.1; done"
-    documented.run(section.replace("$pid; sleep 3", f"$pid; {written}"), tmp_path)
+    documented.run(section.replace("$pid; sleep 3", f"$pid; {written}; {_HAS_WRITTEN}"), tmp_path)
     logs = "".join(path.read_text() for path in tmp_path.glob("*.err"))
     assert re.search(r"clients are served again after \d+ ms. Cause: ", logs)
     assert re.search(r"recovered .* after a crash", logs)
     assert re.search(r"caught up with server \d from zxid 0x\w+ by the log: [1-9]\d* txn", logs)
-    assert "recent events:" in (tmp_path / "0.shown").read_text()
+    assert re.search(_PROOF, (tmp_path / "0.shown").read_text())
+
+
+@pytest.mark.heavy
+@pytest.mark.interop
+@pytest.mark.parametrize("shell", ["bash --norc", "zsh -f"])
+def test_each_block_of_the_readme_works_when_it_is_pasted_whole(shell: str, tmp_path: Path) -> None:
+    text = README.read_text().replace("; kill $writer", f"; {_HAS_WRITTEN}; kill $writer")
+    install, _, *blocks, _ = re.findall(r"(?ms)^```sh\n(.*?)^```", text)  # The tests, and `observe`, need more.
+    (tmp_path / "worker.py").write_text(re.findall(r"(?ms)^```python\n(.*?)^```", text)[0])
+    serve = f"{install.rpartition('&& ')[2].strip()} > demo.log 2>&1 &\n.venv/bin/zkstore status --wait 2m\n"
+    blocks[0] += "until .venv/bin/zkstore shell get /threads; do sleep 1; done\n"
+    stop = re.findall(r"`([^`]+)` stops the servers", text)[0]
+    stopped = "for n in 1 2 3; do flock local-ensemble/$n/lock true; done"
+    shown = documented.paste(shell, [serve, *blocks, f"{stop}\n{stopped}\n"], tmp_path)
+    assert "threads: 8" in "".join(shown)
+    assert re.search(_PROOF, shown[2])
+    assert "serves clients" not in shown[2], "the servers' logs go to files"
 
 
 @pytest.mark.heavy
@@ -192,6 +211,17 @@ def test_other_words_are_found_inside_pages(words: list[str], first: str, capsys
 def test_a_search_needs_all_words_in_one_section(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["uwsgi", "pydantic"]) == 2
     assert "the search found nothing" in capsys.readouterr().err
+
+
+def test_a_search_finds_a_flag_as_it_is_typed(capsys: pytest.CaptureFixture[str]) -> None:
+    for words in (["--ok-to-stop"], ["--", "--ok-to-stop"]):
+        assert main(words) == 0
+        assert "Ask before you stop a server" in capsys.readouterr().out
+
+
+def test_a_search_puts_guides_before_internals() -> None:
+    assert {"concepts", "recipes"} <= {hit.topic for hit in manual.search(["leader", "election"])[:6]}
+    assert manual.search(["leader", "fastapi"])
 
 
 def test_a_search_says_when_it_omits_results(capsys: pytest.CaptureFixture[str]) -> None:

@@ -14,7 +14,6 @@ from zkstore.model.paths import parent_of
 from zkstore.model.record import CONTAINER_OWNER, digest_of, make
 from zkstore.model.stat import Stat
 from zkstore.model.tree import SessionRecord, Tree, session_digest
-from zkstore.model.txns import Txn
 
 
 @pytest.fixture
@@ -112,17 +111,11 @@ def test_sessions_count_in_the_digest_and_may_be_closed_twice(tree: Tree) -> Non
     assert (tree.digest, tree.sessions) == (before, {})
 
 
-def test_two_ways_to_the_same_content_have_the_same_digest() -> None:
-    def records_at(*txns: Txn) -> int:
-        tree = grow(Tree.new(), *txns)
-        return tree.digest
+def test_the_digest_depends_on_the_content_and_not_on_the_way_to_it() -> None:
+    def digest_after(first: bytes, last: bytes) -> int:
+        return grow(Tree.new(), created(b"/a", first), created(b"/b"), changed(b"/a", last)).digest
 
-    one = records_at(created(b"/a"), created(b"/b"), changed(b"/a", b"x"))
-    other = Tree.new()
-    for txn in (created(b"/a"), created(b"/b"), changed(b"/a", b"x")):
-        grow(other, txn)
-    assert other.digest == one
-    assert records_at(created(b"/a"), created(b"/b"), changed(b"/a", b"y")) != one
+    assert digest_after(b"one", b"x") == digest_after(b"other", b"x") != digest_after(b"one", b"y")
 
 
 # --- loading --------------------------------------------------------------------------------------

@@ -2,16 +2,16 @@
 
 With `--release`, the baseline is an earlier commit of zkstore, and the goal is to use no more time or memory.
 
-    python tools/benchmark.py
-    python tools/benchmark.py --summary --quick
-    python tools/benchmark.py --page zkstore/manual/performance.md
-    python tools/benchmark.py --only lock,insert,tls
-    python tools/benchmark.py --servers 3 --only zones,regions
-    python tools/benchmark.py --quick --only get,set --picture ratios.svg
-    python tools/benchmark.py --servers 3 --only loads --seconds 3
-    python tools/benchmark.py --only set --version-command "$(cat start-zookeeper-3.9)"
-    python tools/benchmark.py --release 82d0f0f --pure
-    python tools/benchmark.py --release 82d0f0f --instructions --only get,set
+    python -m tools benchmark
+    python -m tools benchmark --summary --quick
+    python -m tools benchmark --page zkstore/manual/performance.md
+    python -m tools benchmark --only lock,insert,tls
+    python -m tools benchmark --servers 3 --only zones,regions
+    python -m tools benchmark --quick --only get,set --picture ratios.svg
+    python -m tools benchmark --servers 3 --only loads --seconds 3
+    python -m tools benchmark --only set --version-command "$(cat start-zookeeper-3.9)"
+    python -m tools benchmark --release 82d0f0f --pure
+    python -m tools benchmark --release 82d0f0f --instructions --only get,set
 
 All servers run on this machine, with their data under the same directory. Each round runs a load on one server and then
 on the other, so that background activity affects both alike. A load's ratio is the quotient of the median rates. The
@@ -55,7 +55,7 @@ def parser(servers: int) -> argparse.ArgumentParser:
     measures = (three_servers if servers > 1 else one_server).MEASURES
     arguments = argparse.ArgumentParser(
         description="Benchmark zkstore, and compare it with Apache ZooKeeper if that is installed.",
-        epilog=f"example: python tools/benchmark.py --servers {servers} --only {','.join(measures[:2])} --seconds 3",
+        epilog=f"example: python -m tools benchmark --servers {servers} --only {','.join(measures[:2])} --seconds 3",
     )
     arguments.add_argument("--servers", type=int, choices=(1, 3), default=1, help="servers per ensemble (default 1)")
     arguments.add_argument("--quick", action="store_true", help="run one short round of everything, on smaller trees")

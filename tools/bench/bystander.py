@@ -1,7 +1,7 @@
 """Measures how long a light client waits while others keep the server busy, for zkstore and for Apache ZooKeeper.
 
-    python tools/bystander.py
-    python tools/bystander.py --only listings,mirrors --scale 10 --no-apache
+    python -m tools bench-fairness
+    python -m tools bench-fairness --only listings,mirrors --scale 10 --no-apache
 
 Each of the `heavy_loads` gets a new server, and first runs at a fraction of its size to warm that up. The bystander is
 a process of its own, which sends a get and a set every few milliseconds. The result is a Markdown table.
@@ -119,7 +119,7 @@ def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Measure how long a light client waits beside heavy ones, and compare with Apache ZooKeeper.",
-        epilog="example: python tools/bystander.py --only listings,counts --no-apache",
+        epilog="example: python -m tools bench-fairness --only listings,counts --no-apache",
     )
     arguments.add_argument("--only", type=subset_parser(list(LOADS)), default=LOADS, help=f"any of {','.join(LOADS)}")
     arguments.add_argument("--scale", type=float, default=1.0, help="multiply each load's size by this (default 1)")

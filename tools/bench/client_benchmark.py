@@ -1,6 +1,6 @@
 """Compares zkstore's client with kazoo against one server: reads, locks and memory.
 
-    python tools/client_benchmark.py
+    python -m tools bench-client
 
 Each value is measured in a new process, and the clients take turns. The table shows the median of the rounds.
 

@@ -1,6 +1,6 @@
 """Measures watch fan-out: how long one setData takes to reach all clients that watch the znode.
 
-    python tools/fanout.py 127.0.0.1:2181 1000
+    python -m tools measure-watches 127.0.0.1:2181 1000
 
 CONNS connections watch one znode, and another connection sets it. Each round is timed from that request until the last
 connection has received the whole event.
@@ -128,7 +128,7 @@ def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Measure how long one set takes to reach all clients that watch the znode.",
-        epilog="example: python tools/fanout.py 127.0.0.1:2181 1000",
+        epilog="example: python -m tools measure-watches 127.0.0.1:2181 1000",
     )
     arguments.add_argument("address", type=parse_address, metavar="HOST:PORT")
     arguments.add_argument("conns", type=positive, help="connections that watch")

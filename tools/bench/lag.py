@@ -1,6 +1,6 @@
 """Measures replication lag: how long after a commit on one server a txn can be read on another.
 
-    python tools/lag.py 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000 --seconds 10
+    python -m tools measure-lag 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000 --seconds 10
 
 One client writes to the first server at a steady rate, and another polls the second. A write's reply carries its own
 zxid, and a read's reply carries the last zxid that its server applied. A txn's lag is the time from its reply until the
@@ -201,7 +201,7 @@ def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Measure how long after a commit at one server a txn can be read at another one.",
-        epilog="example: python tools/lag.py 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000",
+        epilog="example: python -m tools measure-lag 127.0.0.1:2181 127.0.0.1:2182 --per-second 10000",
     )
     arguments.add_argument("written", type=parse_address, metavar="HOST:PORT", help="the server to write to")
     arguments.add_argument("read", type=parse_address, metavar="HOST:PORT", help="the server to read from")

@@ -1,7 +1,7 @@
 """The load generator's command line: puts one load on running servers, and prints one line of results.
 
-python tools/load.py 127.0.0.1:2181 get 100 16 5
-python tools/load.py 127.0.0.1:2281 lock 99 1 5 --tls
+python -m tools load 127.0.0.1:2181 get 100 16 5
+python -m tools load 127.0.0.1:2281 lock 99 1 5 --tls
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Load a ZooKeeper server and print requests per second and latencies.",
-        epilog="example: python tools/load.py 127.0.0.1:2181 get 100 16 5",
+        epilog="example: python -m tools load 127.0.0.1:2181 get 100 16 5",
     )
     arguments.add_argument("addresses", type=parse_addresses, metavar="HOST:PORT[,HOST:PORT...]")
     arguments.add_argument(

@@ -1,7 +1,7 @@
 """Compares zkstore's mirror with kazoo's and Curator's TreeCache while many clients copy one subtree.
 
-    python tools/mirror_benchmark.py
-    python tools/mirror_benchmark.py --clients 20
+    python -m tools bench-mirror
+    python -m tools bench-mirror --clients 20
 
 The clients are spread over a few processes, and each has its own session. They connect first, and then all start to
 copy at once. After that, znodes are written one at a time, and each write waits until the last copy has it.

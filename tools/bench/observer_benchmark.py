@@ -1,7 +1,7 @@
 """Measures `zkstore observe` on a three-server Apache ensemble: its initial sync, and its replication lag.
 
-    python tools/observer_benchmark.py
-    python tools/observer_benchmark.py --znodes 100000 --rounds 1 --lag-seconds 0
+    python -m tools bench-observer-sync
+    python -m tools bench-observer-sync --znodes 100000 --rounds 1 --lag-seconds 0
 
 The ensemble starts with all znodes. Each round starts an observer on an empty directory, and measures wall time, CPU
 time and peak memory until a client can read the last znode from it. Then a client writes to the leader, and the lag is
@@ -89,7 +89,7 @@ def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
     arguments = argparse.ArgumentParser(
         description="Measure the initial sync and the replication lag of an observer of Apache ZooKeeper.",
-        epilog="example: python tools/observer_benchmark.py --znodes 100000 --rounds 1",
+        epilog="example: python -m tools bench-observer-sync --znodes 100000 --rounds 1",
     )
     arguments.add_argument("--znodes", type=load.positive, default=1_000_000, help="tree size (default 1000000)")
     arguments.add_argument("--rounds", type=load.positive, default=3, help="observers to start in turn (default 3)")

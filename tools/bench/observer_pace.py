@@ -1,6 +1,6 @@
 """Measures the lag of `zkstore observe` at a write rate that no real ensemble on one machine reaches.
 
-    python tools/observer_pace.py --per-second 10000
+    python -m tools bench-observer-lag --per-second 10000
 
 The leader is a fake that sends prebuilt packets at a steady rate. Each holds one 100-byte setData and the tree's
 digest. This leaves the CPUs free for the observer and its reading client. A txn's lag is the time from sending it until

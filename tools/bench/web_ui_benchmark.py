@@ -1,4 +1,4 @@
-"""Measures how soon the web UI shows the tree: tools/page_speed.py [--znodes 1000000] [--rounds 15]
+"""Measures how soon the web UI shows the tree: python -m tools bench-web-ui [--znodes 1000000] [--rounds 15]
 
 Each round uses a running browser with an empty cache. It first opens a one-line page from a trivial server, which shows
 the browser's own overhead, and then the tree. Finally, the history slider is moved one step at a time.

@@ -1,7 +1,7 @@
 """Queries a server's history, if it is enabled (`zkstore serve --history-enabled`).
 
 Points in time are zxids, and `resolve` converts a time to one. A client sees an old version of a znode only if both its
-ACL at that time and its current ACL allow reading. Only the user super sees znodes that have since been deleted or
+ACL at that time and its current ACL allow reading. Only the superuser sees znodes that have since been deleted or
 recreated.
 """
 
@@ -41,7 +41,7 @@ class HistoryFacts(NamedTuple):
         first_zxid: the oldest zxid at which the tree can be read.
         log_zxid: events and segments are available after this zxid.
         first_time_ms, last_time_ms: the times of the log's first and last txn; None if it has none.
-        sees_all: whether this client is the user super, the only one that sees everything.
+        sees_all: whether this client is the superuser, the only one that sees everything.
     """
 
     end_zxid: int
@@ -137,7 +137,7 @@ class History:
         """Yield, in batches, the events that a recursive watch of `path` would have received after `after_zxid`.
 
         Each batch comes with the zxid up to which the events are complete, and the last one reaches the server's newest
-        zxid. Only the user super sees events of znodes that have since been deleted.
+        zxid. Only the superuser sees events of znodes that have since been deleted.
         """
 
         def decode_events(reply: Any) -> tuple[list[PastEvent], int, int]:
@@ -170,7 +170,7 @@ class History:
     async def segments(self, after_zxid: int) -> tuple[tuple[bytes, ...], bool]:
         """Return the raw log segments that hold the txns after `after_zxid`, and whether those were all.
 
-        Only the user super may call this.
+        Only the superuser may call this.
         """
         return await self._query(Kind.SEGMENTS, lambda reply: (tuple(map(bytes, reply[0])), bool(reply[1])), after_zxid)
 

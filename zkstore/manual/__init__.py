@@ -63,7 +63,7 @@ PARTS: Final = {
         "reference": "the Python API of the client and the test servers",
         "command-line": "the commands of the `zkstore` program",
         "admin-commands": "a server's HTTP admin commands and four-letter words",
-        "configuration": "server settings, and the C extension",
+        "configuration": "server settings, ways to install, and the C extension",
         "access": "who may do what on each port",
         "metrics": "Prometheus metrics",
         "formats": "file formats, and which releases can read them",
@@ -138,7 +138,8 @@ class Hit(NamedTuple):
 
 def search(words: list[str]) -> list[Hit]:
     """Return the sections that contain all the words, best first. A word also matches the start of a longer word."""
-    patterns = [re.compile(rf"(?<![a-z]){re.escape(word)}", re.IGNORECASE) for word in words]
+    stems = [re.sub(r"(?i)(?<=[a-z]{4}t)ions?$", "", word) for word in words]  # "election" finds "elect" too.
+    patterns = [re.compile(rf"(?<![a-z]){re.escape(word)}", re.IGNORECASE) for word in stems]
 
     def matches(text: str) -> int:
         return sum(bool(pattern.search(text)) for pattern in patterns)
@@ -146,11 +147,17 @@ def search(words: list[str]) -> list[Hit]:
     hits = []
     for topic in TOPICS:
         for section in re.split(r"\n##+ ", _MARKUP.sub(r"\1", page(topic)).removeprefix("# ")):
-            if matches(section) == len(words):
+            if all(pattern.search(section) for pattern in patterns):
                 heading, _, body = section.partition("\n")
                 excerpt = max(_SENTENCE_END.split(body.strip()), key=matches)
                 hits.append(Hit(topic, heading, " ".join(excerpt.removeprefix("- ").split()).strip("| ")))
-    return sorted(hits, key=lambda hit: -2 * matches(hit.heading) - matches(hit.excerpt) - matches(TOPICS[hit.topic]))
+
+    def score(hit: Hit) -> int:
+        """Among similar hits, those that show how to do something come before those on the internals."""
+        is_guide = hit.topic not in {*PARTS["Explanations"], *PARTS["Reference"]}
+        return 2 * matches(hit.heading) + matches(hit.excerpt) + matches(TOPICS[hit.topic]) + 2 * is_guide
+
+    return sorted(hits, key=score, reverse=True)
 
 
 def source(topic: str) -> str:

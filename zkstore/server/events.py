@@ -39,6 +39,8 @@ class Events:
             f" {stop}: from {base} and {_counted(report.txns, 'txn')} of the"
             f" log, in {took_ms:.0f} ms"
         )
+        if store.log.end.zxid > tree.zxid:
+            text += f". The log goes on to {store.log.end.zxid:#x}, but only a leader can commit that"
         self.add(logger, "recovery", store.log.epochs.current, text)
 
     def on_looking(self, reason: str, silent_ms: int = 0) -> None:

@@ -93,7 +93,6 @@ def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
         "answers": _as_data(responses),
         "script": f"/web/page.js?{_version()}",
         "begin": _read("loader.js"),
-        "home": "#/overview" if about.get("is_live") else "#/tree",
         "nonce": nonce,
     }
     content = re.sub(r"\{(\w+)\}", lambda found: parts[found[1]], _read("index.html")).encode(errors="replace")

@@ -68,7 +68,7 @@ def test_the_table_leads_with_workloads_and_names_every_load_where_apache_is_ahe
 
 
 def test_the_table_says_so_if_apache_is_ahead_nowhere() -> None:
-    assert summary.text({1: rows({})}, "Apache").endswith("Apache is ahead on none of the 19 loads that were measured.")
+    assert summary.text({1: rows({})}, "Apache").endswith("In this run, Apache is ahead on none of the 19 loads.")
 
 
 def test_without_apache_the_table_claims_nothing_about_it() -> None:

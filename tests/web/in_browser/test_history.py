@@ -217,7 +217,6 @@ def test_the_page_on_files_names_them_and_shows_their_summary_writers_and_sessio
     with files_page(CHECKOUT / "data/samples/apache-3.8.0/plain/data") as address:
         page = open_page(browser, address)
         expect(page.locator("#top .state")).to_have_text("plain/data at 0x53")
-        page.get_by_role("link", name="Overview").click()
         expect(page.get_by_text("27 znodes")).to_be_visible()
         expect(page.get_by_label("Where").get_by_role("row").nth(1)).to_contain_text("/gone-*")
         expect(page.get_by_label("Who wrote most").get_by_role("row").nth(1)).to_contain_text("0x")

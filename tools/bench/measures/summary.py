@@ -64,5 +64,5 @@ def ahead_text(results: Mapping[int, Rows], theirs: str) -> str:
         if behind:
             parts.append(f"with {SIZES[servers]} on {', '.join(behind)}")
     if not parts:
-        return f"{theirs} is ahead on none of the {len(results[1])} loads that were measured."
+        return f"In this run, {theirs} is ahead on none of the {len(results[1])} loads."
     return f"**{theirs} is ahead** {', and '.join(parts)}. `6x16` means 6 connections with 16 requests in flight each."

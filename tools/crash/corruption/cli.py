@@ -1,7 +1,7 @@
 """Corrupts a small store in every way in turn, and checks that no acknowledged write goes in silence.
 
-    python tools/damage_sweep.py
-    python tools/damage_sweep.py --each 1000 --seed 7 --only log/ --state crashed
+    python -m tools test-corruption
+    python -m tools test-corruption --each 1000 --seed 7 --only log/ --state crashed
 
 For each file and each kind of damage, the sweep draws `--each` cases from these:
 
@@ -107,7 +107,7 @@ def _table(counts: Counter[tuple[str, str, str]]) -> list[str]:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Corrupt a small store in every way in turn, and check a start and the commands.",
-        epilog="example: python tools/damage_sweep.py --every 50",
+        epilog="example: python -m tools test-corruption --every 50",
     )
     parser.add_argument("--each", type=int, default=3, metavar="N", help="cases per file and kind (default 3)")
     parser.add_argument("--state", action="append", choices=STATES, help="only servers in this state")

@@ -26,7 +26,7 @@ _PACE_SPAN_MS: Final = 60_000
 _REPLAY_TXNS_MAX: Final = 20_000
 """The most txns that a summary replays after the checkpoint, unless --full is given. More would take too long."""
 
-_OUTLINE_ZNODES_MAX: Final = 300_000  # A tree of this size is read in a second or two.
+_OUTLINE_ZNODES_MAX: Final = 300_000  # A tree of this size is read in a few seconds, or 20 if all names differ.
 _OUTLINE_BYTES_MAX: Final = 256 << 20
 
 

@@ -34,7 +34,9 @@ def main(arguments: list[str]) -> int:
     """Returns the exit code: 2 if nothing was found."""
     parser = Parser("manual", "Show a page of the manual, search the manual, or list its pages.", epilog=_EPILOG)
     parser.add_argument("words", nargs="*", metavar="WORDS", help=f"search words, or: {', '.join(manual.TOPICS)}")
-    query = " ".join(parser.parse(arguments).words).strip()
+    is_search = len(arguments) > 0 and {"-h", "--help"}.isdisjoint(arguments)  # A word may be another command's flag.
+    words = [word for word in arguments if word != "--"] if is_search else parser.parse(arguments).words
+    query = " ".join(words).strip()
     if not query:
         text = contents()
     elif topic := manual.find(query):

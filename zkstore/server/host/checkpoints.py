@@ -402,6 +402,8 @@ class Checkpoints:
                 used_s = await self._in_thread(self._machine.take_snapshot, checks_source)
                 self._rest_until_s = began_s + (used_s - _CHEAP_CHECK_S) / CHECK_SHARE
                 self._log_bytes_at_snapshot = self._log_bytes_at_checkpoint
+                took_ms = (self._machine.loop_time_s() - began_s) * 1000
+                logger.info("snapshot at zxid %#x in %.0f ms", self._done_zxid, took_ms)
             case Step.REBUILD_LOG:
                 await self._in_thread(self._machine.rebuild_log)
             case Step.PURGE:

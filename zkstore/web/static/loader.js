@@ -2,7 +2,7 @@
 const begin = /** @type {HTMLElement} */ (document.getElementById("begin"));
 
 // The server does not see the fragment, so it has rendered the tree's first rows for every view.
-if (!(location.hash || document.getElementById("main")?.dataset.home)?.startsWith("#/tree")) document.querySelector("#main > *")?.remove();
+if (!location.hash.startsWith("#/tree")) document.querySelector("#main > *")?.remove();
 
 function load() {
   const { src } = begin.dataset;

@@ -10,7 +10,7 @@ import { filesViews } from "./files.js";
 import { Live } from "./live.js";
 import { OverviewView } from "./overview.js";
 import { RecipesView } from "./recipes.js";
-import { go, here, home, link, ROOT_TAB } from "./router.js";
+import { go, here, HOME, link, ROOT_TAB } from "./router.js";
 import { Search } from "./search.js";
 import { ServersView } from "./servers.js";
 import { SessionsView } from "./sessions.js";
@@ -75,7 +75,7 @@ function top() {
   const { view } = here();
   fill(
     /** @type {HTMLElement} */ (document.getElementById("top")),
-    h("a", { class: "brand", href: link({ view: home(), path: "/", at: "", tab: "" }), title: about.name }, icon("logo"), h("span", {}, "zkstore")),
+    h("a", { class: "brand", href: link({ view: HOME, path: "/", at: "", tab: "" }), title: about.name }, icon("logo"), h("span", {}, "zkstore")),
     h("nav", { "aria-label": "Views" }, offered().map(([name, text]) =>
       h("a", { href: link({ view: name, at: name === "gone" ? "" : here().at }), "aria-current": name === view ? "page" : null, title: text }, icon(name), h("span", {}, text)))),
     search.element,

@@ -14,8 +14,8 @@ export const ROOT_TAB = "value";
 
 const VIEWS = ["overview", "tree", "changes", "gone", "sessions", "servers", "recipes"];
 
-/** Return the view that the page opens on. Files have no load to show. */
-export const home = () => (about.is_live ? "overview" : "tree");
+/** The view that the page opens on. */
+export const HOME = "overview";
 
 /** A server's overview has its own minutes instead. @param {string} view */
 const hasPast = (view) => view !== "overview" || !about.is_live;
@@ -24,7 +24,7 @@ const hasPast = (view) => view !== "overview" || !about.is_live;
 export function here() {
   const [path, query = ""] = location.hash.slice(1).split("?");
   const parts = path.split("/").slice(1);
-  const view = VIEWS.includes(parts[0]) ? parts[0] : home();
+  const view = VIEWS.includes(parts[0]) ? parts[0] : HOME;
   const given = new URLSearchParams(query);
   let znode = "/";
   try {
