@@ -117,8 +117,8 @@ def _ensemble_conf(view: ServerView) -> str:
         return ""
     me = configured.me if ensemble is None else ensemble.members.by_id.get(ensemble.server_id, configured.me)
     values = {
-        "initLimit": configured.init_limit,
-        "syncLimit": configured.sync_limit,
+        "initLimit": configured.settings.init_limit,
+        "syncLimit": configured.settings.sync_limit,
         "electionAlg": 3,
         "electionPort": "|".join(str(address.election_port) for address in me.addresses),
         "quorumPort": "|".join(str(address.peer_port) for address in me.addresses),

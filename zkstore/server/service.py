@@ -347,8 +347,9 @@ def longest_sleep_s(config: Config) -> float:
 
 def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
     """Extract the replica's settings from `config`."""
+    of_ensemble = config.ensemble and config.ensemble.settings
     return replace(
-        ReplicaSettings(**values_for(ReplicaSettings, config, config.ensemble, auth)),
+        ReplicaSettings(**values_for(ReplicaSettings, config, of_ensemble, config.ensemble, auth)),
         checks_acl_early=config.checks_acl_early and config.ensemble is not None,
         local_sessions=config.local_sessions and config.ensemble is not None,
         window_ns=limits.WINDOW_NS if native.is_used() else limits.WINDOW_NS // _PYTHON_SLOWDOWN,

@@ -34,6 +34,7 @@ from zkstore.server.cluster import ensemble_peers
 from zkstore.server.cluster.ensemble_peers import EnsemblePeers
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.host import host
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.machine import RealMachine
@@ -65,7 +66,7 @@ def configs(tmp_path: Path) -> dict[int, Config]:
             client_port=0,
             tick_ms=5_000,  # The three share one process. With short ticks, a stall of the machine unseats the leader.
             session_timeout_ms_min=400,
-            ensemble=EnsembleConfig(n, membership, init_limit=1, sync_limit=4),
+            ensemble=EnsembleConfig(n, membership, EnsembleSettings(init_limit=1, sync_limit=4)),
         )
         for n in IDS
     }

@@ -78,7 +78,7 @@ def make(
 ) -> tuple[PeerAddresses, Any, FakeLinks]:
     peer = FakePeer(config, pending, **facts)
     links = FakeLinks()
-    told = EnsembleConfig(1, named, init_limit=10, sync_limit=5)
+    told = EnsembleConfig(1, named)
     peer_addresses = PeerAddresses(
         cast(Peer, peer), cast(PeerLinks, links), told, links.move_clients, links.agreed.append
     )

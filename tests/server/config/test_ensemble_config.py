@@ -2,19 +2,23 @@
 
 import ssl
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from zkstore.consensus import membership
+from zkstore.consensus.settings import PeerSettings
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.tls.certificates import PEER_SETTING_NAMES
 from zkstore.server.access import authentication
 from zkstore.server.config.config import Config
-from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.config.ensemble_config import EnsembleConfig, build
+from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.config.loading import load
 from zkstore.server.config.myid import find_server_id
+from zkstore.server.host import boot
 from zkstore.server.service import replica_settings
 
 THREE = ("server.1=zk1:2888:3888;2181", "server.2=zk2:2888:3888;2182", "server.3=zk3:2888:3888;2183")
@@ -51,7 +55,8 @@ def test_three_server_lines_make_a_member_of_an_ensemble(tmp_path: Path) -> None
 
     assert warnings == []
     assert config.client_port == 2182
-    assert config.ensemble == EnsembleConfig(2, membership.parse("\n".join(THREE)), init_limit=7, sync_limit=3)
+    assert config.ensemble == EnsembleConfig(2, membership.parse("\n".join(THREE)))
+    assert (config.ensemble.settings.init_limit, config.ensemble.settings.sync_limit) == (7, 3)
     assert config.ensemble.me.addresses == (("zk2", 2888, 3888),)
 
 
@@ -96,7 +101,7 @@ def test_the_images_variables_set_the_members_and_the_server_id(tmp_path: Path) 
     config, warnings = load(None, {}, environ)
 
     assert config.ensemble is not None
-    assert (config.ensemble.server_id, config.ensemble.init_limit, config.client_port) == (3, 4, 2183)
+    assert (config.ensemble.server_id, config.ensemble.settings.init_limit, config.client_port) == (3, 4, 2183)
     assert warnings == []
 
 
@@ -351,3 +356,13 @@ def test_a_secret_satisfies_the_requirement_for_peer_authentication(tmp_path: Pa
     assert warnings == []
     with pytest.raises(ConfigError, match="servers use a secret"):
         load(write_cfg(tmp_path, *THREE, *lines, secret, "zkstore.ensembleSecretOptional=true"), {}, {})
+
+
+def test_every_setting_reaches_the_peers_field_of_its_name_even_if_it_is_new() -> None:
+    settings = EnsembleSettings()
+    names = [name for name in PeerSettings._fields if hasattr(settings, name)]
+    values = {name: object() for name in (*names, "founding_ticks")}
+    vars(settings).update(values)
+    ensemble = build(membership.parse("\n".join(THREE)), 1, settings)
+    reached = boot._configured(Config(), ensemble, SimpleNamespace(log=None)).settings
+    assert {name: getattr(reached, name) for name in values} == values

@@ -9,12 +9,10 @@ from typing import TYPE_CHECKING, Final
 from zkstore.common import decoding
 from zkstore.consensus import wildcard_hosts
 from zkstore.consensus.membership import WILDCARDS, Membership, ServerLine
-from zkstore.consensus.settings import INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS
 from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
 from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.config.value_parsers import ensemble_secrets
-from zkstore.settings.declaration import values_for
 
 if TYPE_CHECKING:
     from zkstore.net.peers.authentication import EnsembleSecret
@@ -29,16 +27,13 @@ class EnsembleConfig:
 
     Attributes:
         membership: the members that a new data directory starts with, at version 0. A reconfig in the log overrides it.
+        settings: all that the user has set. The other attributes are derived from them.
         config_file: the zoo.cfg to update after a reconfig. None if reconfig is off or the lines come from elsewhere.
-        standalone_enabled: if true, a reconfig must leave at least two voters; otherwise one is enough.
         is_founder: whether an ensemble may begin with this server's empty data directory.
-        removed_servers, init_limit, sync_limit: see `consensus.settings.PeerSettings`.
         listens_everywhere: listen for peers on all interfaces, regardless of this server's own line.
         encryption: what the peer port accepts. It is EITHER while an ensemble migrates to TLS.
         dials_tls: whether outgoing connections to peers use TLS.
         secret: the shared secret with which peers authenticate, if there is one.
-        holds_version: keep the ensemble from upgrading to a later format version (`protocol.versions`).
-        keeps_connections: let clients' connections outlive an election (`replica.failover`).
         is_apaches: the peers are Apache ZooKeeper servers, which this server observes or follows.
         successor: the ensemble that will take over from them, from this server's own lines. None for a pure observer.
         login: the user and password for Apache servers that require SASL.
@@ -46,19 +41,14 @@ class EnsembleConfig:
 
     server_id: int
     membership: Membership
+    settings: EnsembleSettings = field(default_factory=EnsembleSettings, repr=False, compare=False)
     config_file: Path | None = None
-    standalone_enabled: bool = True
     is_founder: bool = True
-    removed_servers: frozenset[int] = frozenset()
-    init_limit: int = INIT_LIMIT_TICKS
-    sync_limit: int = SYNC_LIMIT_TICKS
     listens_everywhere: bool = False
     encryption: Encryption = Encryption.NONE
     dials_tls: bool = False
     tls: TlsSettings | None = None
     secret: EnsembleSecret | None = field(default=None, repr=False)
-    holds_version: bool = False
-    keeps_connections: bool = True
     is_apaches: bool = False
     successor: EnsembleConfig | None = None
     login: tuple[str, str] | None = field(default=None, repr=False)
@@ -122,7 +112,7 @@ def build(membership: Membership, server_id: int, settings: EnsembleSettings) ->
     elif dials_tls:
         encryption = Encryption.TLS
     return EnsembleConfig(
-        **values_for(EnsembleConfig, settings),
+        settings=settings,
         server_id=server_id,
         membership=wildcard_hosts.on_one_machine(membership),
         is_founder=settings.founders is None or server_id in settings.founders or bool(settings.observe),
@@ -131,8 +121,6 @@ def build(membership: Membership, server_id: int, settings: EnsembleSettings) ->
         dials_tls=dials_tls,
         tls=None if encryption is Encryption.NONE else tls_settings(settings),
         secret=_secret(settings),
-        holds_version=settings.upgrade_hold,
-        keeps_connections=settings.keep_connections,
         is_apaches=bool(settings.observe),
         login=_login(settings),
     )

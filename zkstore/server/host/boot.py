@@ -78,13 +78,13 @@ def join_new_ensemble(config: Config, ensemble: EnsembleConfig, store: Store, me
 
 def _configured(config: Config, ensemble: EnsembleConfig, store: Store) -> startup.Configured:
     settings = PeerSettings(
-        **values_for(PeerSettings, config, ensemble),
+        **values_for(PeerSettings, config, ensemble.settings, ensemble),
         fresh_ensemble_id=secrets.token_bytes(16),
         ability=versions.DEFAULT_SUPPORT._replace(
             versions=versions.SUPPORTED,
-            holds=ensemble.holds_version,
+            holds=ensemble.settings.upgrade_hold,
             takes_lineages=not ensemble.is_apaches,
-            keeps_connections=ensemble.keeps_connections and not ensemble.is_apaches,
+            keeps_connections=ensemble.settings.keep_connections and not ensemble.is_apaches,
         ),
         runs_ahead_of_disk=not ensemble.is_apaches,  # There, see `disk.DeferredSegments`.
     )
