@@ -36,6 +36,9 @@ stage_browsers() { install_all; test_part browsers; }
 # the manual's steps for a service, on hosts with systemd
 stage_systemd() { install_all; test_part systemd; }
 
+# an operator's steps, drawn at random, on hosts with systemd
+stage_operator() { install_all; TESTS_DEPLOY_SEED=$first_seed test_part operator -n0; }
+
 # the Helm chart on a real Kubernetes API server
 stage_chart() {
     install_all

@@ -39,6 +39,7 @@ PARTS: Final = {
         ],
     ),
     "systemd": Part(["heavy", "long"], ["provisioning/test_service_page.py"]),
+    "operator": Part(["long"], ["provisioning/test_drawn_changes.py"]),
     "suites": Part(["heavy"], ["interop/test_kazoo_suite.py", "interop/test_tooz_suite.py", "interop/test_curator.py"]),
     "browsers": Part(["heavy"], ["web/in_browser/"]),
     "releases": Part(["heavy"], ["released/"]),
