@@ -297,6 +297,7 @@ check_removal() {
     if [ -z "$has_leader" ]; then
         [ "$round" != --first ] || [ -n "$removed_are_stopped" ] || exit 7
         say "this server has no leader, so it goes on without the removed servers. Writes that only they have are lost"
+        patience=5 # No leader will come.
     elif ! env -i "$new_program" serve --help-all | grep -q -e --removed-servers; then
         refuse "this release cannot remove half of the voters while they run. Run \`zkstore init --upgrade\`, and deploy again"
     elif ! grep -qi '^ *zkstore\.removedServers' zoo.cfg; then
