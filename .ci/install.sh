@@ -62,7 +62,11 @@ install_all() {
     install_programs
     echo "+ ${readme_command% && *}"
     PIP_CONSTRAINT=.ci/constraints.txt PIP_COMPILE=false PIP_QUIET=2 bash -c "${readme_command% && *}"
-    # An installation goes on without the C extension if it cannot build it. Here that must not go unnoticed.
+    require_extension
+}
+
+# An installation goes on without the C extension if it cannot build it. Here that must not go unnoticed.
+require_extension() {
     .venv/bin/python -c 'from zkstore import native; assert native.is_used(), f"the C extension is not used: {native.load()}"'
 }
 

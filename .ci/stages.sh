@@ -5,6 +5,16 @@ source .ci/install.sh
 # Each commit has its own seeds, and a failure can be repeated.
 first_seed=$((16#${commit:0:7} * 10000))
 
+# The stages of one commit share an installation.
+prepare() {
+    if [ "$(cat .venv/installed 2>/dev/null)" = "$commit" ] && require_extension; then
+        install_programs
+    else
+        install_all
+        echo "$commit" > .venv/installed
+    fi
+}
+
 tool() {
     echo "+ python -m tools $*"
     .venv/bin/python -m tools "$@"
@@ -14,34 +24,34 @@ tool() {
 stage_change() { bash .ci/run; }
 
 # the tests with real ensembles and others' programs that no other stage has
-stage_servers() { install_all; test_part servers; }
+stage_servers() { prepare; test_part servers; }
 
 # the tests of tools/
 stage_tools() {
-    install_all
+    prepare
     install_from_conda helm 'kubernetes-helm<5'
     test_part tools
     test_part tools-with-servers
 }
 
 # ensembles with servers of each earlier release
-stage_releases() { install_all; test_part releases; }
+stage_releases() { prepare; test_part releases; }
 
 # the test suites of kazoo and tooz, and Curator's recipes
-stage_suites() { install_all; test_part suites; }
+stage_suites() { prepare; test_part suites; }
 
 # the web UI in Chromium
-stage_browsers() { install_all; test_part browsers; }
+stage_browsers() { prepare; test_part browsers; }
 
 # the manual's steps for a service, on hosts with systemd
-stage_systemd() { install_all; test_part systemd; }
+stage_systemd() { prepare; test_part systemd; }
 
 # an operator's steps, drawn at random, on hosts with systemd
-stage_operator() { install_all; TESTS_DEPLOY_SEED=$first_seed test_part operator -n0; }
+stage_operator() { prepare; TESTS_DEPLOY_SEED=$first_seed test_part operator -n0; }
 
 # the Helm chart on a real Kubernetes API server
 stage_chart() {
-    install_all
+    prepare
     install_from_conda helm 'kubernetes-helm<5'
     install_from_conda kubectl kubernetes-client
     install_from_conda kube-apiserver kubernetes-server
@@ -51,7 +61,7 @@ stage_chart() {
 
 # the request path without the C extension, with other random inputs
 stage_python-alone() {
-    install_all
+    prepare
     # The files lie in memory if there is room, because many systems keep /tmp there.
     if [ "$(df --output=avail -BG /dev/shm | tr -dc 0-9)" -ge 4 ] && ! findmnt -O noexec /dev/shm >/dev/null; then
         in_memory=$(mktemp -d -p /dev/shm XXXX)
@@ -66,7 +76,7 @@ stage_python-alone() {
 
 # the types for macOS, and the other kind of hosts file
 stage_portability() {
-    install_all
+    prepare
     .venv/bin/python -m mypy --cache-dir=.venv/mypy-darwin --platform darwin -p zkstore
     # On some machines `localhost` leads to ::1 as well, on others to 127.0.0.1 alone. The tests that resolve it run once
     # more, with the kind of hosts file that this machine does not have, in a mount namespace of their own.
@@ -82,7 +92,7 @@ stage_newest() { bash .ci/newest; }
 
 # the README's commands and the container image on Debian 13
 stage_debian() {
-    install_all
+    prepare
     command -v debootstrap >/dev/null && command -v podman >/dev/null && command -v runc >/dev/null ||
         install_from_debian debootstrap podman runc
     test_part debian -n0
@@ -90,23 +100,23 @@ stage_debian() {
 
 # power cuts, and a crash at each failpoint
 stage_power-cuts() {
-    install_all
+    prepare
     tool test-power-cuts --seed $first_seed --jobs "$(nproc)" --output build/failures
     tool test-failpoints --output build/failures
 }
 
 # damaged files at a start, and under a running server
 stage_damage() {
-    install_all
+    prepare
     tool test-corruption --seed $first_seed --parallel "$(nproc)"
     tool test-scrub --seed $first_seed
 }
 
 # 20 minutes of writes, in which latency, memory and disk use stay flat
-stage_endurance() { install_all; tool test-endurance --minutes 20; }
+stage_endurance() { prepare; tool test-endurance --minutes 20; }
 
 compare_a_third_of_the_faults() {
-    install_all
+    prepare
     local faults
     faults=$(.venv/bin/python -c "from tools.crash.comparison.cli import FAULTS; print(*list(FAULTS)[$1::3], sep=',')")
     tool compare-faults --only "$faults" --json "build/release/$commit/faults-$(($1 + 1)).json"
@@ -122,24 +132,24 @@ stage_faults-2() { compare_a_third_of_the_faults 1; }
 stage_faults-3() { compare_a_third_of_the_faults 2; }
 
 # 500 fresh seeds of the simulator
-stage_seeds-1() { install_all; simulate $first_seed 500; }
+stage_seeds-1() { prepare; simulate $first_seed 500; }
 
 # 500 more
-stage_seeds-2() { install_all; simulate $((first_seed + 1000)) 500; }
+stage_seeds-2() { prepare; simulate $((first_seed + 1000)) 500; }
 
 # 1,000 fresh seeds with faults that last
-stage_seeds-lasting() { install_all; simulate $((first_seed + 2000)) 1000 --lasting; }
+stage_seeds-lasting() { prepare; simulate $((first_seed + 2000)) 1000 --lasting; }
 
 # 500 fresh seeds with failing disks or an operator's mistakes
 stage_seeds-disks() {
-    install_all
+    prepare
     simulate $((first_seed + 3000)) 250 --disks
     simulate $((first_seed + 4000)) 250 --slips
 }
 
 # 500 fresh seeds with the client's recipes, or without clients
 stage_seeds-recipes() {
-    install_all
+    prepare
     simulate $((first_seed + 5000)) 250 --recipes
     simulate $((first_seed + 6000)) 250 --bare
 }
