@@ -9,9 +9,14 @@ import anyio
 
 from zkstore.client import loops
 
+GRACE_S = 2.0
+"""The time for clean-up after a loss, under asyncio. The next holder may be at work already."""
+
 
 class Body(Protocol):
     """A `with` block that can be cancelled, and that swallows its own cancellation."""
+
+    cancel_called: bool
 
     def __enter__(self) -> object: ...
 
@@ -30,6 +35,7 @@ class _ScopeBody:
     """The `Body` for trio: every later `await` in the block is cancelled too, unless it is shielded."""
 
     def __init__(self) -> None:
+        self.cancel_called = False
         self._scope = anyio.CancelScope()
 
     def __enter__(self) -> object:
@@ -41,17 +47,18 @@ class _ScopeBody:
         return self._scope.__exit__(kind, error, traceback)
 
     def cancel(self) -> None:
+        self.cancel_called = True
         self._scope.cancel()
 
     def note_error(self) -> None:
         pass
 
 
-def new_body() -> Body:
-    """Return a `Body` for the running loop."""
+def new_body(name: str = "a body", grace_s: float | None = None) -> Body:
+    """Return a `Body` for the running loop. `name` is for the log."""
     if loops.running() != "asyncio":
         return _ScopeBody()
     # Imported here, so that trio programs do not load asyncio.
     from zkstore.client.recipes.asyncio_body import AsyncioBody
 
-    return AsyncioBody()
+    return AsyncioBody(name, grace_s or GRACE_S)

@@ -45,7 +45,7 @@ class Held:
         self.znode = znode
         self.fence = fence
         self._lease = term
-        self._body = new_body()
+        self._body = new_body(f"the former holder of {path}")
         self._over = anyio.Event()
         self._loss = ""
         self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.

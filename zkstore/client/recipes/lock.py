@@ -56,9 +56,10 @@ class Lock(AsyncOnly):
             await storage.write(row, fence=held.fence)
 
     Entering waits for your turn, across lost connections and sessions. It raises LockTimeoutError after `timeout_ms`;
-    0 tries once. If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio, the body
-    is cancelled only once, so its clean-up code can still await. Any number of tasks may use one object, and each waits
-    for its own turn. The lock is not reentrant. It also has `acquire` and `release`, and can decorate async functions.
+    0 tries once. If the lock is lost, the body is cancelled and the block raises LockLostError. Under asyncio, clean-up
+    code can still await, but a body that has not ended after 2 s is cancelled again. Any number of tasks may use one
+    object, and each waits for its own turn. The lock is not reentrant. It also has `acquire` and `release`, and can
+    decorate async functions.
 
     `name` tells others who you are. `acl` applies to your znode, and to `path` if that has to be created. The lock
     excludes kazoo's Lock, WriteLock and ReadLock on the same path. With `naming="curator"` it excludes Curator's

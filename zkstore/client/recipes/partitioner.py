@@ -44,6 +44,8 @@ _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__[0-9a-f]{{16}}__(?P<number>{NUMBER
 _DIGEST: Final = slice(34, 50)
 _PARTITIONS_MAX: Final = 50_000
 """The plan must fit into one znode."""
+HANDOVER_S = 10.0
+"""The time for clean-up when a partition moves. It can be generous, because the member still has the lock."""
 
 _log = logging.getLogger(__name__)
 
@@ -155,15 +157,17 @@ class Partitioner(RecipeBase):
     def _start(self, tasks: TaskGroup, function: Work, partition: str | int) -> Body:
         async def work(held: Held) -> None:
             await function(partition, held)
-            await held._commit_the_rest()
-            await anyio.sleep_forever()
+            held.check()  # The function may have caught its cancellation, and returned.
+            if not body.cancel_called:
+                await held._commit_the_rest()
+                await anyio.sleep_forever()
 
         async def hold() -> None:
             # Without the shield, the task group would cancel the function's clean-up too.
             with anyio.CancelScope(shield=True), body:
                 await self._election(partition).run(work)
 
-        body = new_body()
+        body = new_body(f"the call for the partition {partition!r} of {self.path}", HANDOVER_S)
         tasks.start_soon(hold)
         return body
 

@@ -1,0 +1,160 @@
+"""Whoever has lost a lock stops, in every recipe, whatever its code does with the cancellation."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import pytest
+
+from tests.client.recipes.harness import expire, open_harness
+from tests.client.recipes.running import port  # noqa: F401
+from tests.waiting import DEADLINE_S, until
+from zkstore.client import Client, Held, LockLostError
+from zkstore.client.recipes import body, partitioner
+
+Work = Callable[[], Awaitable[None]]
+
+
+async def stubborn(work: Work, held: Held | None = None) -> None:
+    for _ in range(2):
+        with suppress(asyncio.CancelledError):
+            await work()
+    await work()
+
+
+async def in_a_task_group(work: Work, held: Held) -> None:
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(stubborn(work))
+        await work()
+
+
+async def beside_a_task_that_ends(work: Work, held: Held) -> None:
+    await asyncio.gather(work(), stubborn(work))
+
+
+async def within_nested_limits(work: Work, held: Held) -> None:
+    await asyncio.wait_for(asyncio.wait_for(in_a_task_group(work, held), DEADLINE_S), DEADLINE_S)
+
+
+async def with_an_endless_clean_up(work: Work, held: Held) -> None:
+    try:
+        await work()
+    finally:
+        await work()
+
+
+async def catches_the_error_of_check(work: Work, held: Held) -> None:
+    with suppress(asyncio.CancelledError):
+        await work()
+    with suppress(LockLostError):
+        held.check()
+    await work()
+
+
+async def returns(work: Work, held: Held) -> None:
+    with suppress(asyncio.CancelledError):
+        await work()
+
+
+async def hold(client: Client, recipe: str, function: Callable[[Held], Awaitable[object]]) -> None:
+    with suppress(LockLostError):
+        if recipe == "election":
+            await client.election("/r").run(function)
+        elif recipe == "partition":
+            await client.partitioner("/r", 1).run(lambda _, held: function(held))
+        else:
+            await client.queue("/r").put(b"")
+            async with client.queue("/r").take() if recipe == "item" else client.lock("/r") as held:
+                await function(held)
+
+
+@pytest.fixture(autouse=True)
+def short_grace(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(body, "GRACE_S", 0.01)
+    monkeypatch.setattr(partitioner, "HANDOVER_S", 0.01)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("recipe", "fault"),
+    [("lock", "expiry"), ("election", "deletion"), ("item", "expiry"), ("partition", "deletion"), ("partition", "end")],
+)
+def test_a_former_holder_stops_whatever_it_swallows(
+    port: int,  # noqa: F811
+    recipe: str,
+    fault: str,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async def check(habit: Callable[[Work, Held], Awaitable[object]]) -> None:
+        terms: list[Held] = []
+        working: set[object] = set()
+
+        async def work() -> None:
+            working.add(task := asyncio.current_task())
+            try:
+                await asyncio.Event().wait()
+            finally:
+                working.remove(task)
+
+        async def function(held: Held) -> None:
+            terms.append(held)
+            await (habit(work, held) if len(terms) == 1 else asyncio.Event().wait())
+
+        async with open_harness(port) as harness:
+            client, proxy = await harness.proxied()
+            holder = asyncio.create_task(hold(client, recipe, function))
+            await until(lambda: working)
+            if fault == "end":
+                holder.cancel()
+            else:
+                await (expire(proxy) if fault == "expiry" else harness.admin.delete(terms[0].znode))
+            await until(lambda: not working and (holder.done() or len(terms) == 2), f"{habit.__name__} runs on")
+            holder.cancel()
+            with suppress(asyncio.CancelledError):
+                await holder
+
+    for habit in (
+        stubborn,
+        in_a_task_group,
+        beside_a_task_that_ends,
+        within_nested_limits,
+        with_an_endless_clean_up,
+        catches_the_error_of_check,
+        returns,
+    ):
+        caplog.clear()
+        asyncio.run(check(habit))
+        assert habit is returns or "cancelling it again" in caplog.text, habit.__name__
+
+
+def test_each_cancellation_leaves_the_whole_grace_period_for_clean_up() -> None:
+    class Loop(asyncio.SelectorEventLoop):
+        """Its clock jumps to the next timer."""
+
+        now_s = 0.0
+
+        def time(self) -> float:
+            return self.now_s
+
+        def _run_once(self) -> None:
+            if not self._ready and (due := [each.when() for each in self._scheduled if not each.cancelled()]):
+                self.now_s = min(due)
+            super()._run_once()
+
+    async def main() -> tuple[float, int]:
+        outer, inner = body.new_body(grace_s=2), body.new_body(grace_s=2)
+        with outer, inner:
+            inner.cancel()
+            asyncio.get_running_loop().call_later(0.5, outer.cancel)
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(100)
+            try:
+                await asyncio.sleep(100)
+            finally:
+                await asyncio.sleep(1.9)
+        return asyncio.get_running_loop().time(), asyncio.current_task().cancelling()
+
+    with asyncio.Runner(loop_factory=Loop) as runner:
+        assert runner.run(main()) == (pytest.approx(3.9), 0)
