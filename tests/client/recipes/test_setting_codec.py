@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import enum
+import json
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import date, timedelta
+from pathlib import Path
 from typing import Any, Literal
 
 import pydantic
@@ -12,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zkstore.client.recipes.setting_codec import check_type, decode, encode
+from zkstore.client.recipes.setting_codec import check_type, decode, encode, with_unknown_keys
 
 
 class Mode(enum.Enum):
@@ -138,3 +140,90 @@ def test_a_pydantic_model_is_stored_as_json_and_validates_what_is_read() -> None
     assert decode(list[Shop], b"[{'pageSize': 3}]") == [Shop(pageSize=3)]
     with pytest.raises(ValueError, match="greater than 0"):
         decode(Shop, b'{"pageSize": 0}')
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+@pytest.mark.parametrize(
+    ("annotation", "default", "stored"),
+    [
+        (pydantic.SecretStr, pydantic.SecretStr("tea"), '"it": "tea"'),
+        (pydantic.SecretBytes, pydantic.SecretBytes(b"tea"), '"it": "tea"'),
+        (dict[str, list[Login]], {"db": [Login(password="tea")]}, '"it": {"db": [{"password": "tea"}]}'),
+        (pydantic.RootModel[list[Login]], [{"password": "tea"}], '"it": [{"password": "tea"}]'),
+        (pydantic.HttpUrl, "http://shop.test", '"it": "http://shop.test/"'),
+        (timedelta, 30, '"it": "PT30S"'),
+        (list[Path], ["data"], '"it": ["data"]'),
+        (set[str], [], '"it": []'),
+        (float, float("inf"), '"it": "inf"'),
+        (int, pydantic.Field(1, serialization_alias="out"), '"it": 1'),
+        (int, pydantic.Field(1, validation_alias="in"), '"in": 1'),
+        (int, pydantic.Field(1, validation_alias=pydantic.AliasChoices("a", "b"), serialization_alias="b"), '"b": 1'),
+    ],
+)
+def test_an_ordinary_field_of_a_model_is_stored(annotation: Any, default: Any, stored: str) -> None:
+    model = pydantic.create_model("Model", it=(annotation, default))
+    data = encode(model, model())
+    assert data.decode() == "{" + stored + "}"
+    assert encode(model, decode(model, data)) == data
+
+
+@pytest.mark.parametrize(
+    ("annotation", "field", "value"),
+    [
+        (Any, ..., date(2026, 3, 1)),
+        (int, pydantic.Field(1, exclude=True), 2),
+        (Login, ..., pydantic.create_model("More", __base__=Login, user=(str, "me"))(password="tea")),
+    ],
+)
+def test_a_field_that_would_change_is_named_with_the_cure(annotation: Any, field: Any, value: Any) -> None:
+    model = pydantic.create_model("Model", it=(annotation, field))
+    with pytest.raises(ValueError, match=r"^at 'it': .* would be read back as .*; give the field its exact type"):
+        encode(model, model(it=value))
+
+
+class Host(pydantic.BaseModel):
+    name: str
+    weight: int = pydantic.Field(1, validation_alias=pydantic.AliasChoices("share", "weight"))
+
+
+class Older(pydantic.BaseModel):
+    main: Host | None = None
+    hosts: list[Host] = []
+    by_name: dict[str, Host] = {}
+
+
+A, B = {"name": "a", "weight": 1}, {"name": "b", "weight": 1}
+EAST, WEST, HEAVY = {"zone": "east"}, {"zone": "west"}, {"weight": 2}
+
+
+@pytest.mark.parametrize(
+    ("stored", "new", "expected"),
+    [
+        ({"new": [1]}, {"main": A}, {"main": A, "new": [1]}),
+        ({"main": A | EAST}, {"main": A | HEAVY}, {"main": A | HEAVY | EAST}),
+        ({"main": A | EAST}, {}, {}),
+        ({"main": {"name": "a", "share": 1} | EAST}, {"main": A | HEAVY}, {"main": A | HEAVY | EAST}),
+        ({"hosts": [A | EAST, B | WEST]}, {"hosts": [B, A | HEAVY]}, {"hosts": [B | WEST, A | HEAVY | EAST]}),
+        ({"hosts": [A | EAST, B | WEST]}, {"hosts": [B]}, {"hosts": [B | WEST]}),
+        ({"hosts": [B | WEST]}, {"hosts": [A, B]}, {"hosts": [A, B | WEST]}),
+        ({"by_name": {"a": A | EAST, "b": B | WEST}}, {"by_name": {"b": B}}, {"by_name": {"b": B | WEST}}),
+    ],
+)
+def test_the_keys_of_a_newer_model_stay_with_their_object(stored: Any, new: Any, expected: Any) -> None:
+    data = with_unknown_keys(Older, encode(Older, Older(**new)), json.dumps(stored).encode())
+    assert json.loads(data) == Older().model_dump() | expected
+
+
+def test_unknown_keys_are_not_given_to_an_item_on_a_guess() -> None:
+    stored = json.dumps({"hosts": [A | EAST, B | WEST]}).encode()
+    with pytest.raises(ValueError, match="unknown key 'zone'"):
+        with_unknown_keys(Older, encode(Older, Older(hosts=[B | HEAVY])), stored)
+
+
+@settings(max_examples=60)
+@given(*[st.recursive(st.integers(0, 2), lambda each: st.lists(each) | st.dictionaries(st.text("ab"), each))] * 2)
+def test_a_type_that_ignores_nothing_is_stored_as_it_is(old: Any, new: Any) -> None:
+    assert with_unknown_keys(Any, encode(Any, new), encode(Any, old)) == encode(Any, new)

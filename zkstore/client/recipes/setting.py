@@ -19,7 +19,7 @@ from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.parents import make_parents
 from zkstore.client.recipes import setting_codec
 from zkstore.client.recipes.mirror import Mirror
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode, parent_of
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.errors import (
     BadVersionError,
@@ -62,10 +62,11 @@ _log = logging.getLogger(__name__)
 
 
 class _Basis(NamedTuple):
-    """The state that a write is based on: the znode, and how many changes the setting had seen by then."""
+    """The state that a write is based on. `successor` gets the next version that the setting sees."""
 
     znode: Znode | None
-    changes: int
+    zxid: int
+    successor: list[Znode | None]
 
 
 class LiveSetting(AsyncOnly, Generic[T]):
@@ -91,7 +92,7 @@ class LiveSetting(AsyncOnly, Generic[T]):
         session: Session,
         chroot: Chroot,
         path: str,
-        kind: type[T],
+        kind: object,
         default: T,
         validate: Callable[[T], object] | None,
         acl: tuple[Acl, ...],
@@ -108,7 +109,7 @@ class LiveSetting(AsyncOnly, Generic[T]):
         self._default = self._encode(default, "the default")
         self._value, self._size = self._decode(self._default), len(self._default)
         self._error: InvalidSettingError | None = None
-        self._changes = 0
+        self._successor: list[Znode | None] = []
         self._readers: weakref.WeakSet[SettingChanges[T]] = weakref.WeakSet()
         self._writing = anyio.Lock()
 
@@ -180,7 +181,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
             raise RuntimeError("this setting is not open; write `async with client.setting(...) as setting:`")
 
     def _take(self, znode: Znode | None) -> None:
-        self._changes += 1
+        self._successor.append(znode)
+        self._successor = []
         data = self._stored(znode)
         if znode is None:
             _log.info("%s is deleted or unreadable, so the setting has its default again", self.path)
@@ -209,9 +211,11 @@ class LiveSetting(AsyncOnly, Generic[T]):
             raise ValueError(f"validate refuses {reprlib.repr(value)}")
         return value
 
-    def _encode(self, value: T, what: str = "the new value") -> bytes:
+    def _encode(self, value: T, what: str = "the new value", instead_of: bytes | None = None) -> bytes:
         try:
             data = setting_codec.encode(self._kind, value)
+            if instead_of is not None:
+                data = setting_codec.with_unknown_keys(self._kind, data, instead_of)
             self._decode(data)
         except Exception as error:
             raise self._invalid(what, error) from error
@@ -229,23 +233,28 @@ class LiveSetting(AsyncOnly, Generic[T]):
     async def set(self, value: T) -> None:
         """Store `value`, creating the znode and its parents if necessary. An invalid value raises InvalidSettingError.
 
-        When the call returns, the setting shows this value or a newer one. A retry after a lost reply never overwrites
-        a newer value.
+        When the call returns, the value was stored, and the setting shows it or a newer one. A retry after a lost reply
+        never overwrites a newer value. If other writes hide whether it was stored, ConnectionLossError is raised.
 
         Example:
             await limit.set(20)
         """
         data = self._encode(value)
         async with self._writing:
-            # If the outcome is unknown, the znode has changed during this call: to this value, or to a newer one.
-            while await self._compare_and_set(await self._basis(), data) is False:
-                pass
+            is_stored: bool | None = False
+            while is_stored is False:
+                basis = await self._basis()
+                is_stored = await self._compare_and_set(basis, data)
+            seen = (*basis.successor, self._mirror.get(self.path))
+            if not is_stored and not any(znode and znode.data == data for znode in seen):
+                raise self._unknown_outcome("a set")
 
     async def update(self, function: Callable[[T], T]) -> T:
         """Store `function(value)` and return it. If another writer comes first, `function` is called again.
 
         The result is stored at most once. If a reply is lost and the client cannot tell whether its write was applied,
-        ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid.
+        ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid. Stored
+        keys that a pydantic model ignores are kept, since they may belong to a newer program.
 
         Example:
             await hosts.update(lambda old: [*old, "db3"])
@@ -264,20 +273,27 @@ class LiveSetting(AsyncOnly, Generic[T]):
         return basis, self._decode(self._stored(basis.znode))  # A copy, which the function may change in place.
 
     async def _end_update(self, basis: _Basis, new: T) -> bool:
-        is_stored = await self._compare_and_set(basis, self._encode(new))
+        is_stored = await self._compare_and_set(basis, self._encode(new, instead_of=self._stored(basis.znode)))
         if is_stored is None:
-            raise ConnectionLossError(
-                f"the reply to an update of {self.path} was lost, and the znode has changed since, by this update or"
-                " by another writer; look at the value before you repeat it"
-            )
+            raise self._unknown_outcome("an update")
         return is_stored
+
+    def _unknown_outcome(self, call: str) -> ConnectionLossError:
+        return ConnectionLossError(
+            f"the reply to {call} of {self.path} was lost, and the znode has changed since, by this call or by another"
+            " writer; look at the value before you repeat it"
+        )
 
     async def _basis(self) -> _Basis:
         await self.sync()
-        return _Basis(self._mirror.get(self.path), self._changes)
+        return _Basis(self._mirror.get(self.path), self._mirror.zxid, self._successor)
 
     async def _compare_and_set(self, basis: _Basis, data: bytes) -> bool | None:
         """Write `data` if the znode is unchanged since `basis`. Returns whether it did, or None if that is unknown."""
+        if self.is_behind:
+            await self.sync()
+        if basis.successor:  # The server would not notice a new znode that has reached the same version.
+            return False
         is_in_doubt = False
         for _ in range(_TRIES_MAX):
             try:
@@ -294,9 +310,13 @@ class LiveSetting(AsyncOnly, Generic[T]):
                     with suppress(ConnectionLossError):  # The write has succeeded regardless.
                         await self._mirror.sync()
                 return True
-            now = await self._basis()
-            if now.changes != basis.changes:
-                return False if _is_overtaken(basis.znode, now.znode, data) else None
+            await self.sync()
+            if basis.successor:
+                return False if _is_overtaken(basis.znode, basis.successor[0], data) else None
+            if basis.znode is None and not self._mirror.is_exact:  # It may have been created, and deleted again.
+                parent = await in_any_session(self._client, lambda ops: retry(lambda: ops.exists(parent_of(self.path))))
+                if parent is not None and parent.pzxid > max(basis.zxid, parent.czxid):
+                    return None
         raise ConnectionLossError(
             f"{_TRIES_MAX} tries to write {len(data)} bytes to {self.path} got no reply, and one may still arrive;"
             " check the network, and the server's jute.maxbuffer"

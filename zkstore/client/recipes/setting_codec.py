@@ -9,6 +9,8 @@ import json
 import math
 import reprlib
 import warnings
+from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
 from types import NoneType, UnionType
@@ -43,7 +45,7 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
         parts = parts[:1]
     elif origin not in (bool, int, float, str, list, NoneType, Union, UnionType):
         raise TypeError(
-            f"a setting cannot hold {kind!r}; use int, float, bool, str, an enum, a dataclass, a pydantic model,"
+            f"a setting cannot hold {kind!r}; use int, float, bool, str, an enum, a dataclass, a pydantic 2 model,"
             " list[...], dict[str, ...], or bytes alone"
         )
     for part in parts:
@@ -57,9 +59,80 @@ def encode(kind: Any, value: Any) -> bytes:
         same = decode(kind, data)
     except (TypeError, RecursionError) as error:
         raise ValueError(str(error)) from None
-    if same != value:
-        raise ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(same)}")
+    _check_same(value, same, is_in_model=False)
     return _encode(kind, same)
+
+
+def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
+    """Raise ValueError unless both are equal, but for what pydantic converts, such as a default "data" to a Path."""
+    if same == value:
+        return
+    is_in_model |= bool(_model_fields(value))
+    if type(same) is type(value) and (parts := _parts(value)) and parts.keys() == (others := _parts(same)).keys():
+        for key, part in parts.items():
+            try:
+                _check_same(part, others[key], is_in_model=is_in_model)
+            except ValueError as error:
+                raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
+    elif not (is_in_model and type(value) in (str, int, float, list, tuple, dict) and type(same) is not type(value)):
+        cure = "; give the field its exact type, and let the model dump what it reads" if is_in_model else ""
+        raise ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(same)}{cure}")
+
+
+def _parts(value: Any) -> dict[Any, Any]:
+    if fields := _model_fields(value):
+        return {name: getattr(value, name) for name in fields} | (value.model_extra or {})
+    if _is_dataclass(type(value)):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.compare}
+    return value if isinstance(value, dict) else dict(enumerate(value)) if isinstance(value, list | tuple) else {}
+
+
+def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
+    """Add the keys of `stored` that its type ignores to `data`, which is to replace it. Raises ValueError."""
+    if kind in (str, bytes) or not data.startswith((b"{", b"[")):
+        return data
+    try:
+        new, old = json.loads(data), _parse(_text_of(stored).strip())
+    except ValueError:  # One of them is a bare word.
+        return data
+    unknown = list(_unknown_keys(old, _plain(decode(kind, stored)), new))
+    # A model may read a key that it does not write, such as a former name. That must not override the new value.
+    for keys in (unknown, *([each] for each in unknown)):
+        keys = [(home, key, value) for home, key, value in keys if key not in home]
+        for home, key, value in keys:
+            home[key] = value
+        with suppress(ValueError):
+            if not keys or _plain(_typed(kind, new)) == json.loads(data):
+                continue
+        for home, key, _ in keys:
+            del home[key]
+    return json.dumps(new, ensure_ascii=False).encode()
+
+
+def _unknown_keys(stored: Any, known: Any, new: Any) -> Iterator[tuple[dict[str, Any], str, Any]]:
+    """Yield (the object in `new` where it belongs, key, value) for each key that `stored` has and `known` lacks."""
+    if isinstance(stored, dict) and isinstance(known, dict) and isinstance(new, dict):
+        for key, value in stored.items():
+            yield from _unknown_keys(value, known[key], new.get(key)) if key in known else [(new, key, value)]
+    elif isinstance(stored, list) and isinstance(known, list) and isinstance(new, list) and len(stored) == len(known):
+        # Items may have moved. Those that have changed can only be matched by their order.
+        added, changed = defaultdict[str, list[int]](list), []
+        for at in reversed(range(len(new))):
+            added[repr(new[at])].append(at)
+        for raw, item in zip(stored, known, strict=True):
+            if places := added[repr(item)]:
+                yield from _unknown_keys(raw, item, new[places.pop()])
+            else:
+                changed.append((raw, item))
+        left = sorted(at for places in added.values() for at in places)
+        if len(left) == len(changed):
+            for (raw, item), at in zip(changed, left, strict=True):
+                yield from _unknown_keys(raw, item, new[at])
+        elif left and (lost := [key for raw, item in changed for _, key, _ in _unknown_keys(raw, item, item)]):
+            raise ValueError(
+                f"a list's items have the unknown key {lost[0]!r}, and it is unclear which of them you have changed;"
+                " change items in one update, and add or remove items in another"
+            )
 
 
 def _encode(kind: Any, value: Any) -> bytes:
@@ -82,8 +155,8 @@ def _plain(value: Any) -> Any:
         return value.value if isinstance(value.value, str) else value.name
     if _is_model(type(value)):
         # pydantic reads fields by their aliases, and must not be given its computed fields back.
-        options = {"by_alias": True, "round_trip": True} if hasattr(value, "__pydantic_serializer__") else {}
-        return json.loads(value.model_dump_json(**options))
+        options = {"by_alias": True, "round_trip": True, "warnings": False} if _model_fields(value) else {}
+        return _readable(value, json.loads(value.model_dump_json(**options)))
     if _is_dataclass(type(value)):
         return {field.name: _plain(getattr(value, field.name)) for field in dataclasses.fields(value) if field.init}
     if isinstance(value, dict):
@@ -91,11 +164,41 @@ def _plain(value: Any) -> Any:
     return [_plain(item) for item in value] if isinstance(value, list | tuple) else value
 
 
+def _readable(value: Any, dumped: Any) -> Any:
+    """Mend what pydantic has dumped for `value` but would not read back: secrets, infinity and one-way aliases."""
+    if hasattr(value, "get_secret_value") and dumped == "**********":
+        secret = value.get_secret_value()
+        return secret.decode() if isinstance(secret, bytes) else _plain(secret)
+    if isinstance(value, float) and dumped is None:
+        return str(value)
+    fields = _model_fields(value)
+    if "root" in fields and value.__pydantic_root_model__:
+        return _readable(value.root, dumped)
+    if fields and isinstance(dumped, dict):
+        names, mended = {field.serialization_alias or name: name for name, field in fields.items()}, {}
+        for key, item in dumped.items():
+            if name := names.get(key):
+                alias = fields[name].validation_alias or name
+                read = [each for each in getattr(alias, "choices", [alias]) if isinstance(each, str)]
+                key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item)
+            mended[key] = item
+        return mended
+    if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
+        return dict(zip(dumped, map(_readable, value.values(), dumped.values()), strict=True))
+    if isinstance(value, list | tuple) and isinstance(dumped, list) and len(value) == len(dumped):
+        return list(map(_readable, value, dumped))
+    return dumped
+
+
+def _text_of(data: bytes) -> str:
+    return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+
+
 def decode(kind: Any, data: bytes) -> Any:
     """Decode `data` as `kind`. Raises a ValueError that says what was expected, and where."""
     if kind is bytes:
         return data
-    text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+    text = _text_of(data)
     if kind is str:
         return text[:-2] if text.endswith("\r\n") else text.removesuffix("\n")
     text = text.strip()
@@ -213,6 +316,10 @@ def _is_enum(kind: Any) -> bool:
 
 def _is_model(kind: Any) -> bool:
     return hasattr(kind, "model_validate_json") and hasattr(kind, "model_dump_json")
+
+
+def _model_fields(value: Any) -> dict[str, Any]:
+    return getattr(type(value), "model_fields", {})
 
 
 def _is_dataclass(kind: Any) -> bool:
