@@ -57,6 +57,16 @@ def test_keepers_writes_cost_what_they_create_and_refund_what_they_delete(world:
     assert client.create(b"/other", bytes(40_000)).code == OK
 
 
+def test_a_large_value_may_be_written_back_only_unchanged_and_to_claim_it(world: World) -> None:
+    client, item = world.client(), bytes(200_000)
+    client.create(b"/item", item)
+    fill(world)
+    claim = Ops.create(b"/claim", b"", EPHEMERAL)
+    assert client.set_data(b"/item", item).code == SYSTEM_ERROR
+    assert client.multi(Ops.set_data(b"/item", b"x" + item[1:]), claim).code == SYSTEM_ERROR
+    assert client.multi(Ops.set_data(b"/item", item), claim).codes == [OK, OK]
+
+
 def test_new_sessions_take_nothing_from_older_ones(world: World) -> None:
     neighbour = world.client()
     fill(world, 2 << 20)

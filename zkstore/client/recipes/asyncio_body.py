@@ -157,7 +157,8 @@ class AsyncioBody:
 
 def _awaited_by(task: asyncio.Task[Any]) -> set[asyncio.Task[Any]]:
     """Return the tasks that end with `task`: those of `await`, `gather`, `wait_for` and a `TaskGroup`, at any depth."""
-    awaited, coroutine = [getattr(task, "_fut_waiter", None)], task.get_coro()
+    awaited = [getattr(task, "_fut_waiter", None)]
+    coroutine: object = task.get_coro()
     while frame := getattr(coroutine, "cr_frame", None):
         if frame.f_globals.get("__name__") in ("asyncio.tasks", "asyncio.taskgroups"):
             awaited += [frame.f_locals.get("fut"), *getattr(frame.f_locals.get("self"), "_tasks", ())]

@@ -15,15 +15,18 @@ import anyio
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of
 from zkstore.client.parents import make_parents, make_within
-from zkstore.client.recipes.protected import OneShotWatch, RecipeClient, retry
+from zkstore.client.recipes.protected import SERVER_IS_FULL, OneShotWatch, RecipeClient, retry
+from zkstore.client.retrying import TRANSIENT_REJECTIONS
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
+    BadVersionError,
     ConnectionLossError,
     NoAuthError,
     NodeExistsError,
     NoNodeError,
     RequestError,
     SessionLostError,
+    SystemFailureError,
 )
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
@@ -84,6 +87,8 @@ class RecipeBase:
             except NoNodeError as error:
                 if error.path != marker.path:
                     raise
+            except SystemFailureError:
+                raise SystemFailureError(self.path, reason=f"nothing was written; {SERVER_IS_FULL}") from None
             except NoAuthError as error:
                 if error.path != marker.path:
                     raise
@@ -96,25 +101,32 @@ class RecipeBase:
 
 
 class CommitMarker:
-    """An ephemeral znode that a transaction deletes. After a lost reply, it shows whether that was committed."""
+    """An ephemeral znode that a transaction deletes. After a lost reply, it shows whether that was committed.
 
-    def __init__(self, ops: Operations, path: str) -> None:
+    Somebody else may delete the marker too, so its absence needs corroboration. If that is not enough, pass the
+    marker's data as `kept_with`: the transaction then raises its version by two instead, and you delete it afterwards.
+    """
+
+    def __init__(self, ops: Operations, path: str, czxid: int = 0, *, kept_with: bytes | None = None) -> None:
         self.ops = ops
         self.path = path
+        self.czxid = czxid
+        self.kept_with = kept_with
         self.is_committed = False
         self.is_in_doubt = False
-        self.was_inferred = False  # No reply confirmed the commit, but the marker is gone.
         self._version = 0
 
     async def create(self, acl: tuple[Acl, ...]) -> bool:
         """Create the marker's znode. Returns False if the parent is missing."""
+        stat: Stat | None
         try:
-            await retry(partial(self.ops.create, self.path, acl=acl, ephemeral=True))
+            _, stat = await retry(partial(self.ops.create_with_stat, self.path, acl=acl, ephemeral=True))
         except NoNodeError:
             return False
-        except NodeExistsError:
-            pass  # An earlier try created it, and its reply was lost.
-        return True
+        except NodeExistsError:  # An earlier try created it, and its reply was lost.
+            stat = await retry(partial(self.ops.exists, self.path))
+        self.czxid = stat.czxid if stat else 0
+        return stat is not None
 
     async def discard(self, parent: str) -> None:
         try:
@@ -123,40 +135,73 @@ class CommitMarker:
             if not self._version:
                 _undeletable.setdefault(self.ops, {})[parent] = self.path
 
-    async def commit(self, fill: Callable[[Transaction], object]) -> None:
-        """Commit the writes that `fill` adds, exactly once. After a RequestError the marker can be used again."""
-        sends = 0
+    async def commit(
+        self,
+        fill: Callable[[Transaction], object],
+        witness: str = "",
+        agrees: Callable[[Stat | None], object] = lambda _: True,
+    ) -> None:
+        """Commit the writes that `fill` adds, exactly once. After a RequestError the marker can be used again.
 
-        async def attempt() -> bool:
-            nonlocal sends
-            if self.is_in_doubt:
-                try:
-                    # The new version also makes the earlier request fail, in case it is still in flight.
-                    self._version = (await self.ops.set(self.path, b"")).version
-                except NoNodeError:
-                    self.was_inferred = True
-                    return True
-                self.is_in_doubt = False
+        `agrees` says whether the Stat of the znode `witness` fits a commit. Raises ConnectionLossError, and leaves
+        `is_in_doubt` set, if the outcome is unknown.
+        """
+        sends, refusal = 0, None
+
+        async def attempt() -> bool | None:
+            nonlocal sends, refusal
+            if self.is_in_doubt and (outcome := await self._outcome(witness, agrees)) is not False:
+                return outcome
+            self.is_in_doubt = False
             if sends == SENDS_MAX:
                 return False
-            sends += 1
-            transaction = self.ops.transaction().delete(self.path, version=self._version)
+            sends, refusal, transaction = sends + 1, None, self.ops.transaction()
+            if self.kept_with is None:
+                transaction.delete(self.path, version=self._version)
+            else:
+                transaction.set(self.path, self.kept_with, version=self._version).set(self.path, self.kept_with)
             fill(transaction)
             self.is_in_doubt = True
-            await transaction.commit()
+            try:
+                await transaction.commit()
+            except TRANSIENT_REJECTIONS as error:
+                refusal = error
+                raise
             return True
 
         try:
-            self.is_committed = await retry(attempt)
+            outcome = await retry(attempt)
         except RequestError:
             self.is_in_doubt = False
             raise
-        self.is_in_doubt = False
-        if not self.is_committed:
+        self.is_committed, self.is_in_doubt = bool(outcome), outcome is None
+        if outcome is None:
             raise ConnectionLossError(
+                f"a write got no reply, and somebody has deleted {self.path}, which would tell its outcome; "
+                "it was done once or not at all"
+            )
+        if not outcome:
+            raise refusal or ConnectionLossError(
                 f"a write with {self.path} failed {sends} times in a row, and was not done; "
                 "it may be larger than the server accepts"
             )
+
+    async def _outcome(self, witness: str, agrees: Callable[[Stat | None], object]) -> bool | None:
+        """Return whether the transaction without a reply was committed, or None if that is unknown."""
+        with suppress(BadVersionError, NoNodeError):
+            # The new version also makes the earlier request fail, in case it is still in flight.
+            await self.ops.set(self.path, self.kept_with or b"", version=self._version)
+        if (stat := await self.ops.exists(self.path)) is not None:
+            is_committed = self.kept_with is not None and stat.version == self._version + 2
+            self._version = stat.version
+            return is_committed
+        if self.kept_with is not None:
+            return None
+        with suppress(NoAuthError):  # A producer need not be allowed to read.
+            parent = await self.ops.exists(self.path.rpartition("/")[0] or "/")
+            if parent is None or parent.czxid > self.czxid or (witness and not agrees(await self.ops.exists(witness))):
+                return None
+        return True
 
 
 class WatchGroup:

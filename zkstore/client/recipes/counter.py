@@ -54,16 +54,17 @@ class Counter(RecipeBase):
 
             left = await client.counter("/seats").add(-1)
 
-        A lost connection is handled safely. If the session ends before the reply arrives, ConnectionLossError is
-        raised, and the amount was added once or not at all. The same holds if you cancel the call. Without permission
-        to create and delete below the counter's znode, a lost connection can raise that error too.
+        A lost connection is handled safely. If the session ends or the counter is deleted before the reply arrives,
+        ConnectionLossError is raised, and the amount was added once or not at all. The same holds if you cancel the
+        call. Without permission to create and delete below the counter, a lost connection can raise that error too.
         """
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")
 
         async def with_marker(marker: CommitMarker) -> int:
             async def swap(data: bytes, version: int) -> None:
-                await marker.commit(partial(Transaction.set, path=self.path, data=data, version=version))
+                fill = partial(Transaction.set, path=self.path, data=data, version=version)
+                await marker.commit(fill, self.path, lambda stat: stat and stat.version != version)
 
             return await self._add(marker.ops, amount, swap)
 

@@ -5,6 +5,7 @@ Pass them the operations of one `SessionLease`. They raise SessionLostError when
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
@@ -23,6 +24,7 @@ from zkstore.errors import (
     NoNodeError,
     QuotaExceededError,
     SessionLostError,
+    SystemFailureError,
     ZkStoreError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -36,7 +38,12 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+SERVER_IS_FULL: Final = "the server may be out of memory or disk space, which its log would show"
 _PAUSE_S: Final = 0.1
+_WARN_AFTER_TRIES: Final = 10
+_WARN_EVERY_TRIES: Final = 600
+
+_log = logging.getLogger(__name__)
 
 
 class RecipeClient(Protocol):
@@ -64,12 +71,17 @@ class RecipeClient(Protocol):
 
 async def retry(request: Callable[[], Awaitable[T]]) -> T:
     """Repeat `request` until it succeeds or fails with a permanent error. It must be safe to send twice."""
+    refusals = 0
     while True:
         try:
             return await request()
         except ConnectionLossError:
             pass  # No pause is needed: the next request waits for a connection, and the session paces those.
-        except TRANSIENT_REJECTIONS:
+        except TRANSIENT_REJECTIONS as error:
+            refusals += 1
+            if refusals % _WARN_EVERY_TRIES == _WARN_AFTER_TRIES:
+                why = SERVER_IS_FULL if isinstance(error, SystemFailureError) else error
+                _log.warning("the server has refused a request %d times; still trying: %s", refusals, why)
             await anyio.sleep(_PAUSE_S)
 
 

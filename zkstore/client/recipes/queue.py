@@ -31,6 +31,7 @@ from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     BadVersionError,
     ConfigError,
+    ConnectionLossError,
     LockLostError,
     NoAuthError,
     NoNodeError,
@@ -176,8 +177,9 @@ class Queue(QueueBase):
 
             await client.queue("/jobs").put(b"resize 7.png")
 
-        A lost connection is handled safely. If the session ends before the reply arrives, ConnectionLossError is
-        raised, and the item was added once or not at all. The same holds if you cancel the call.
+        A lost connection is handled safely. If the session ends or the queue is deleted before the reply arrives,
+        ConnectionLossError is raised, and the item was added once or not at all. The same holds if you cancel the call.
+        A full server or quota raises SystemFailureError or QuotaExceededError, and the item was not added.
         """
         data = arguments.data_of(data) or b""
         if len(data) > _DATA_BYTES_MAX:
@@ -193,14 +195,15 @@ class Queue(QueueBase):
                 transaction.delete(instead_of)
             transaction.create(prefix, data, acl=self._acl, sequential=True)
 
-        prefix = child_of(self._queue_paths.items, "item-")
+        items, prefix = self._queue_paths.items, child_of(self._queue_paths.items, "item-")
+        commit = partial(marker.commit, fill, items, lambda stat: stat and stat.pzxid > max(stat.czxid, marker.czxid))
         try:
-            await marker.commit(fill)
+            await commit()
         except NoNodeError as error:
             if error.path != prefix:
                 raise
-            await self._ensure(marker.ops, self._queue_paths.items)
-            await marker.commit(fill)
+            await self._ensure(marker.ops, items)
+            await commit()
 
     def take(self, *, timeout_ms: float | None = None) -> AbstractAsyncContextManager[QueueItem]:
         """Wait for the oldest free item. It is finished when the block ends without an error.
@@ -390,22 +393,27 @@ class _TakeAttempt:
 
         item.check()
         self._body_over.set()
-        marker, path = CommitMarker(self._ops, item.znode), child_of(self._queue_paths.items, item.id)
+        # If somebody deletes the claim, another consumer may finish the item, but not with this one's writes.
+        kept_with = self._search.claim_data if item._uncommitted else None
+        marker = CommitMarker(self._ops, item.znode, item.fence, kept_with=kept_with)
+        path = child_of(self._queue_paths.items, item.id)
         item._commits_in_doubt += 1
         try:
-            await marker.commit(fill)
+            await marker.commit(fill, path, lambda stat: stat is None)
+        except ConnectionLossError:
+            if not marker.is_in_doubt:
+                raise
+            item._lose_with_znode()
+            return
         except RequestError as error:
             item._commits_in_doubt -= 1
             if error.path not in (item.znode, path) or not isinstance(error, NoNodeError | BadVersionError):
                 raise
             item._lose(f"{error.path} was deleted or changed")
             return
-        # After a lost reply, the claim may also be gone because somebody else deleted it.
-        if marker.was_inferred and await retry(partial(self._ops.exists, path)) is not None:
-            item._commits_in_doubt -= 1
-            item._lose_with_znode()
-            return
         self.is_finished = True
+        if kept_with is not None:
+            self._queue._client.in_background(partial(delete_if_exists, self._ops, item.znode))
 
     async def end(self) -> None:
         self._body_over.set()
@@ -460,7 +468,7 @@ class _TakeAttempt:
                 for name in found.unseen:
                     transaction.delete(child_of(path, name))
             transaction.create(child_of(path, unseen), acl=acl)
-        if cursor is None or cursor.size <= _RELIST_NAMES_MAX:
+        if self._search.claim_data and (cursor is None or cursor.size <= _RELIST_NAMES_MAX):
             transaction.set(folders.waiting, b"")
         with suppress(NoNodeError):
-            await self._search.commit(transaction, {delay: folders.delays, folders.waiting: folders.waiting})
+            await self._search.commit(transaction, found, {delay: folders.delays, folders.waiting: folders.waiting})

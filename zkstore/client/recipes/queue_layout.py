@@ -3,6 +3,7 @@
     items/item-0000000007               an item; its version counts how often it was claimed
     items/item-0000000007/unseen-1      claim 1 does not count as a try: no body saw the item, or it was requeued
     claims/item-0000000007.2            ephemeral: the consumer that made claim 2 is working on the item
+    claims/item-0000000007.2.<guid>     ephemeral, and brief: identifies a claim that a quota allows no data
     delays/item-0000000007.2.<at>.<ms>  claim 2 ended at time <at>, and the item is delayed for <ms>
     dead/item-0000000007                an item that has used up its tries
     errors/item-0000000007              why its last try failed

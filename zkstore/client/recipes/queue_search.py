@@ -3,6 +3,8 @@
 A consumer reads the cursor and claims the item that it points at. If there is none, or another consumer was faster, it
 joins the waiters, of which only the first one tries. So an item costs a few requests, however many consumers and items
 there are. A consumer that finds the cursor stale lists the queue, and its claim stores the new cursor for all.
+
+Waiters, the cursor and a claim's data all count towards a byte quota. At a full quota a consumer does without them.
 """
 
 from __future__ import annotations
@@ -24,10 +26,17 @@ from zkstore.client import arguments
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.base import RecipeBase, WatchGroup, delete_if_exists
 from zkstore.client.recipes.protected import RecipeClient, children_or_empty, retry
-from zkstore.client.recipes.queue_layout import Cursor, FreeItem, QueuePaths, item_name, read_delays
+from zkstore.client.recipes.queue_layout import Cursor, FreeItem, QueuePaths, item_name, read_delays, time_left_ms
 from zkstore.client.recipes.queue_waiters import Waiter
 from zkstore.client.transaction import Transaction, in_batches
-from zkstore.errors import BadVersionError, NodeExistsError, NoNodeError, RequestError
+from zkstore.errors import (
+    BadVersionError,
+    NodeExistsError,
+    NoNodeError,
+    QuotaExceededError,
+    RequestError,
+    SystemFailureError,
+)
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
@@ -40,6 +49,9 @@ STUCK_S = 1.0
 CHECK_IDLE_S = 4.0
 CHECK_BUSY_S = 0.5
 """Roughly how often any one of the waiters checks whether those ahead are stuck."""
+
+POSTPONE_MS = 10_000
+"""How long a consumer skips an item for which there is no room among the dead items."""
 
 _MISSES_MAX: Final = 16
 _NAMES_PER_READ: Final = 50
@@ -81,12 +93,14 @@ class ConsumerState:
         had_others: whether other consumers were waiting, too.
         was_idle: whether it had to wait for its item to be put.
         line_length: how many consumers were waiting.
+        postponed: when it failed to move each of these items to the dead items.
     """
 
     def __init__(self) -> None:
         self.turn = anyio.Lock()
         self.had_others = self.was_idle = False
         self.line_length = 1
+        self.postponed: dict[str, int] = {}
 
 
 class ItemSearch:
@@ -95,6 +109,7 @@ class ItemSearch:
     Attributes:
         found: the item, as soon as a claim on it may exist.
         cursor: the cursor that this claim stores.
+        claim_data: the data of its claim; empty at a full quota.
     """
 
     def __init__(self, queue: QueueBase, ops: Operations, consumer: ConsumerState) -> None:
@@ -106,6 +121,8 @@ class ItemSearch:
         self._consumer = consumer
         # Identifies our znodes. The session id cannot, since tasks share a session.
         self._token = uuid.uuid4().hex.encode()
+        self.claim_data = self._token
+        self._receipt = ""
         self._waiter = Waiter(ops, self._queue_paths.waiting, self._token, queue._acl)
         self._watches = WatchGroup(ops)
         self._is_first = False
@@ -115,6 +132,23 @@ class ItemSearch:
 
     async def run(self, *, waits: bool) -> int | None:
         """Claim an item, and return the claim's fence. Without `waits`, return None if no item is free."""
+        with suppress(QuotaExceededError):
+            return await self._run_in_line(waits=waits)
+        self.claim_data, self.cursor, has_warned = b"", None, False  # The cursor has passed the refused item.
+        await self._waiter.leave()
+        while True:
+            try:
+                if (fence := await self._claim_any(self.cursor)) is not None or not waits:
+                    return fence
+            except QuotaExceededError as error:
+                if not waits:
+                    raise
+                if not has_warned:
+                    _log.warning("cannot claim an item until its quota has room; still trying: %s", error)
+                self.cursor, has_warned = None, True
+            await anyio.sleep(STUCK_S)
+
+    async def _run_in_line(self, *, waits: bool) -> int | None:
         consumer, now_s = self._consumer, anyio.current_time()
         # Look directly at half the timeout, so that neither other waiters nor a stale cursor hide a free item.
         if waits:
@@ -138,8 +172,10 @@ class ItemSearch:
         return fence
 
     async def end(self) -> None:
-        """Leave the waiters, and remove the watches."""
+        """Leave the waiters, and remove the watches and the claim's receipt."""
         await self._waiter.leave()
+        if self._receipt:
+            await delete_if_exists(self._ops, self._receipt)
         await self._watches.end()
 
     # --- waiting ----------------------------------------------------------------------------------
@@ -306,6 +342,11 @@ class ItemSearch:
                 transaction.delete(path)
             with suppress(NoNodeError):  # Another consumer is deleting them too. The next listing shows what is left.
                 await retry(transaction.commit)
+        for name, since_ms in self._consumer.postponed.copy().items():
+            if left_ms := time_left_ms(since_ms, POSTPONE_MS, now_ms()):
+                delays[name] = left_ms
+            else:
+                del self._consumer.postponed[name]
         return delays
 
     async def _first_free(self, cursor: Cursor) -> FreeItem | None:
@@ -363,22 +404,26 @@ class ItemSearch:
         found, cursor, waiter, folders = self.found, self.cursor, self._waiter, self._queue_paths
         assert found is not None
         assert cursor is not None
-        claim = child_of(folders.claims, found.claim)
+        proof = claim = child_of(folders.claims, found.claim)
         transaction = self._ops.transaction().set(self._item_path(found.name), found.data, version=found.stat.version)
-        transaction.create(claim, self._token, acl=self._queue._acl, ephemeral=True)
-        transaction.set(folders.waiting, replace(cursor, waiter=waiter.name if self._is_first else "").encode())
+        transaction.create(claim, self.claim_data, acl=self._queue._acl, ephemeral=True)
+        if self.claim_data:
+            transaction.set(folders.waiting, replace(cursor, waiter=waiter.name if self._is_first else "").encode())
+        else:
+            proof = self._receipt = f"{claim}.{self._token.decode()}"
+            transaction.create(proof, acl=self._queue._acl, ephemeral=True)
         if waiter.name:
             transaction.delete(waiter.path)
         try:
-            stat, *_ = await self.commit(transaction, {claim: folders.claims, folders.waiting: folders.waiting})
+            stat, *_ = await self.commit(transaction, found, {claim: folders.claims, folders.waiting: folders.waiting})
         except (NoNodeError, BadVersionError, NodeExistsError) as error:
             if waiter.name and error.path == waiter.path:  # Another consumer has removed our waiter znode.
                 waiter.name = ""
                 return await self.send_claim()
             if self._sends > 1:  # An earlier send may have succeeded, with its reply lost.
                 with suppress(NoNodeError):
-                    mark, stat = await retry(partial(self._ops.get, claim))
-                    if mark == self._token:
+                    mark, stat = await retry(partial(self._ops.get, proof))
+                    if mark == self.claim_data:
                         waiter.name = ""
                         return stat.czxid
             return None
@@ -386,16 +431,31 @@ class ItemSearch:
         waiter.name = ""
         return stat.mzxid
 
-    async def commit(self, transaction: Transaction, folders: Mapping[str, str]) -> list[str | Stat | None]:
+    async def commit(
+        self, transaction: Transaction, found: FreeItem, folders: Mapping[str, str], *, waits_for_room: bool = True
+    ) -> list[str | Stat | None]:
         """Commit a transaction that is safe to resend. If a path in `folders` gets NoNode, create its value first."""
+        path, is_first = self._item_path(found.name), not self._sends
 
-        async def send() -> list[str | Stat | None]:
-            self._sends += 1
-            return await transaction.commit()
+        async def send() -> list[str | Stat | None] | SystemFailureError:
+            nonlocal is_first
+            if not is_first:  # If the queue was deleted meanwhile, another item may have this name and version.
+                await self._ops.sync()
+                if (stat := await self._ops.exists(path)) is not None and stat.czxid != found.stat.czxid:
+                    raise NoNodeError(path)
+            self._sends, is_first = self._sends + 1, False
+            try:
+                return await transaction.commit()
+            except SystemFailureError as error:
+                if waits_for_room:
+                    raise
+                return error  # Otherwise `retry` would catch it.
 
         while True:
             try:
-                return await retry(send)
+                if isinstance(results := await retry(send), SystemFailureError):
+                    raise results
+                return results
             except NoNodeError as error:
                 if error.path is None or error.path not in folders:
                     raise
@@ -410,7 +470,7 @@ class ItemSearch:
         return transaction.delete(path, version=version)
 
     async def move_to_dead(self, found: FreeItem, version: int, error_text: str) -> None:
-        """Move an item to the dead items."""
+        """Move an item to the dead items. That takes room, so without any it must not hold up the other items."""
         queue, folders, name = self._queue, self._queue_paths, found.name
         while True:
             dead, note = child_of(folders.dead, name), child_of(folders.errors, name)
@@ -418,7 +478,13 @@ class ItemSearch:
             transaction.create(note, error_text.encode(errors="backslashreplace"), acl=queue._acl)
             self._sends = 0
             try:
-                await self.commit(transaction, {dead: folders.dead, note: folders.errors})
+                await self.commit(transaction, found, {dead: folders.dead, note: folders.errors}, waits_for_room=False)
+            except (QuotaExceededError, SystemFailureError) as error:
+                self._consumer.postponed[found.name] = now_ms()
+                _log.warning(
+                    "%s of the queue %s is dead (%s), but cannot be moved: %s", name, queue.path, error_text, error
+                )
+                return
             except NodeExistsError as refusal:
                 if refusal.path == note:  # The error znode is left over from an earlier item.
                     await delete_if_exists(self._ops, note)

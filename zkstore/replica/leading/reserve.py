@@ -2,7 +2,8 @@
 
 A client that fills the tree must not break other clients' locks and registrations. So each session may draw a small
 share of the remaining reserve, which is refunded when the znode is deleted. Replacing a small value with one of the
-same length is free.
+same length is free. So is writing a value of any size back unchanged beside the create of an ephemeral: that is how a
+queue's consumer claims an item, and only consumers can make room.
 
 Reconnecting gains a client little. Sessions created after the tree filled up share a separate half of the reserve, and
 get smaller shares of it. No single address can use up either half. Only persistent znodes outlive a session, so
@@ -18,7 +19,7 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.errors import SystemFailureError
 from zkstore.model import acl as acls
-from zkstore.model.record import IMAGE_OVERHEAD, image_end
+from zkstore.model.record import IMAGE_OVERHEAD, data_of, image_end
 from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
 from zkstore.protocol.multi import Op
 from zkstore.protocol.opcodes import CHECKS, EPHEMERAL_MODES, Opcode
@@ -97,13 +98,15 @@ class Reserve:
     def check_costs(self, requester: Requester, ops: Sequence[Op], acl_sizes: Sequence[int]) -> list[tuple[int, int]]:
         """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
         deletes = any(type(op.request) in (DeleteRequest, SubtreeRequest) for op in ops)
+        claims = any(_creates_ephemeral(op.request) for op in ops)
         costs, requests = [], []
         for (opcode, request), acl_size in zip(ops, acl_sizes, strict=True):
             is_there = opcode == Opcode.CREATE_IF_NOT_EXISTS and self._replica.outstanding.get(request.path or b"")
             if opcode in CHECKS or (is_there and not deletes):
                 costs.append((0, 0))
             else:
-                costs.append(self._cost(request, acls.MEMORY_PER_BYTE * acl_size))
+                is_free = claims and self._keeps_value(request)
+                costs.append((0, 0) if is_free else self._cost(request, acls.MEMORY_PER_BYTE * acl_size))
                 requests.append(request)
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
             raise SystemFailureError  # The server is over its limit, and a checkpoint may keep the old value in memory.
@@ -148,6 +151,12 @@ class Reserve:
 
     def _pool_of(self, requester: Requester) -> _Pool:
         return self._new if requester.is_local or requester.session_id in self._new_sessions else self._old
+
+    def _keeps_value(self, request: object) -> bool:
+        if type(request) is not SetDataRequest:
+            return False
+        record = self._replica.tree.records.get(request.path or b"")
+        return record is not None and data_of(record) == request.data
 
     def _cost(self, request: object, acl_bytes: int) -> tuple[int, int]:
         """Return the memory that an operation adds to the tree, and the length of the value that it writes."""
