@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Callable
 from typing import Any
 
@@ -48,6 +49,25 @@ async def test_a_new_znode_has_the_default_acl_unless_it_is_given_one(
     assert CreateRequest.decode(body).acl == (mine if own is None else READ_ACL)
     with pytest.raises(SessionLostError):
         await client.get("/a")
+
+
+@pytest.mark.trio
+async def test_an_awaited_client_may_be_entered_and_a_dropped_one_is_logged(
+    server: FakeServer, connect: Connect, caplog: pytest.LogCaptureFixture
+) -> None:
+    server.unreachable.add(ONE)
+    async with await connect(wait=False) as client:
+        with pytest.raises(RuntimeError, match="used before"):
+            await client.__aenter__()
+    assert client.state is SessionState.CLOSED
+    del client
+    gc.collect()
+    assert "dropped" not in caplog.text
+    session = (await connect(wait=False))._session
+    await trio.lowlevel.checkpoint()
+    gc.collect()
+    assert "was dropped without close()" in caplog.text
+    await session.shut_down()
 
 
 @pytest.mark.trio

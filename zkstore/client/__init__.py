@@ -100,80 +100,38 @@ if TYPE_CHECKING:
 else:
     # These names are imported on first use, because importing anyio takes longer than a whole request to a server.
     _LAZY_IMPORTS = {
-        "Announcement": "recipes.groups",
-        "Barrier": "recipes.barrier",
-        "BlockingAnnouncement": "threads.objects",
-        "BlockingBarrier": "threads.objects",
-        "BlockingClient": "threads.objects",
-        "BlockingCounter": "threads.objects",
-        "BlockingDoubleBarrier": "threads.objects",
-        "BlockingElection": "threads.objects",
-        "BlockingGroup": "threads.objects",
-        "BlockingHeld": "threads.objects",
-        "BlockingHistory": "threads.objects",
-        "BlockingIterator": "threads.feeds",
-        "BlockingLiveService": "threads.objects",
-        "BlockingLiveSetting": "threads.objects",
-        "BlockingLock": "threads.objects",
-        "BlockingMirror": "threads.objects",
-        "BlockingPartitioner": "threads.objects",
-        "BlockingQueue": "threads.objects",
-        "BlockingQueueItem": "threads.objects",
-        "BlockingRegistration": "threads.objects",
-        "BlockingSemaphore": "threads.objects",
-        "BlockingTransaction": "threads.objects",
-        "BlockingWatch": "threads.feeds",
-        "Change": "recipes.mirror_copy",
-        "ChangeKind": "recipes.mirror_copy",
-        "Changes": "recipes.mirror",
-        "Client": "client",
-        "Contender": "recipes.contenders",
-        "Counter": "recipes.counter",
-        "DeadItem": "recipes.queue",
-        "DoubleBarrier": "recipes.barrier",
-        "Election": "recipes.lock",
-        "Endpoint": "recipes.service_formats",
-        "Group": "recipes.groups",
-        "GuardedTransaction": "recipes.held",
-        "Held": "recipes.held",
-        "History": "history",
-        "HistoryFacts": "history",
-        "Instance": "recipes.service_formats",
-        "LiveService": "recipes.groups",
-        "LiveSetting": "recipes.setting",
-        "Lock": "recipes.lock",
-        "Mailbox": "loops",
-        "MemberChange": "recipes.groups",
-        "MemberChanges": "recipes.groups",
-        "Mirror": "recipes.mirror",
-        "Partitioner": "recipes.partitioner",
-        "PastEvent": "history",
-        "Queue": "recipes.queue",
-        "QueueItem": "recipes.queue",
-        "ReadLock": "recipes.lock",
-        "Registration": "recipes.registration",
-        "Semaphore": "recipes.lock",
-        "SessionLease": "session_lease",
-        "SettingChanges": "recipes.setting",
-        "Slice": "history",
-        "Term": "session_lease",
-        "Watch": "watching",
-        "Znode": "recipes.mirror_copy",
-        "connect": "client",
-        "connect_blocking": "threads.objects",
-        "dial_tcp": "session.connection",
-        "dial_tls": "session.connection",
+        "client": ["Client", "connect"],
+        "history": ["History", "HistoryFacts", "PastEvent", "Slice"],
+        "loops": ["Mailbox"],
+        "recipes.barrier": ["Barrier", "DoubleBarrier"],
+        "recipes.contenders": ["Contender"],
+        "recipes.counter": ["Counter"],
+        "recipes.groups": ["Announcement", "Group", "LiveService", "MemberChange", "MemberChanges"],
+        "recipes.held": ["GuardedTransaction", "Held"],
+        "recipes.lock": ["Election", "Lock", "ReadLock", "Semaphore"],
+        "recipes.mirror": ["Changes", "Mirror"],
+        "recipes.mirror_copy": ["Change", "ChangeKind", "Znode"],
+        "recipes.partitioner": ["Partitioner"],
+        "recipes.queue": ["DeadItem", "Queue", "QueueItem"],
+        "recipes.registration": ["Registration"],
+        "recipes.service_formats": ["Endpoint", "Instance"],
+        "recipes.setting": ["LiveSetting", "SettingChanges"],
+        "session.connection": ["dial_tcp", "dial_tls"],
+        "session_lease": ["SessionLease", "Term"],
+        "threads.feeds": ["BlockingIterator", "BlockingWatch"],
+        "watching": ["Watch"],
     }
 
     def __dir__():
-        return sorted({*globals(), *_LAZY_IMPORTS})
+        return sorted({*globals(), *__all__})
 
     def __getattr__(name):
-        if name not in _LAZY_IMPORTS:
+        if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from importlib import import_module
 
-        return getattr(import_module(f"{__name__}.{_LAZY_IMPORTS[name]}"), name)
+        module = next((each for each, names in _LAZY_IMPORTS.items() if name in names), "threads.objects")
+        return getattr(import_module(f"{__name__}.{module}"), name)
 
 
 __all__ = [

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import random
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+import weakref
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
@@ -27,11 +29,14 @@ from zkstore.client.watch_table import PathWatch, WatchTable
 from zkstore.client.watching import Watch
 from zkstore.errors import ConnectionLossError, NoWatcherError
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.integers import hex_text
 from zkstore.model.watches import WatchKind
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import AddWatchRequest, RemoveWatchesRequest
 
 if TYPE_CHECKING:
+    from typing_extensions import TypeForm
+
     from zkstore.client.recipes.barrier import Barrier, DoubleBarrier
     from zkstore.client.recipes.contenders import Naming
     from zkstore.client.recipes.counter import Counter
@@ -79,6 +84,7 @@ class Client(AsyncOnly, Operations):
         self._session = session
         self._connect_timeout_ms = connect_timeout_ms
         self._lease: tuple[SessionLifetime, SessionLease] | None = None
+        self._is_awaited = False  # `async with await connect(...)` must not open it twice.
 
     def __repr__(self) -> str:
         return f"<Client of {self._servers}, {self.state.value}>"
@@ -91,6 +97,7 @@ class Client(AsyncOnly, Operations):
         client = await connect("127.0.0.1:2181").open()
         """
         await self._session.open(self._connect_timeout_ms)
+        weakref.finalize(self, _warn_if_open, weakref.ref(self._session)).atexit = False
         return self
 
     async def close(self) -> None:
@@ -101,22 +108,26 @@ class Client(AsyncOnly, Operations):
         await self._session.shut_down()
 
     async def __aenter__(self) -> Self:
-        return await self.open()
+        is_awaited, self._is_awaited = self._is_awaited, False
+        return self if is_awaited and not self._session.has_ended else await self.open()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         await self.close()
 
-    if not TYPE_CHECKING:  # A type checker should still find these mistakes.
+    if not TYPE_CHECKING:  # A type checker should still find a wrong name.
         __getattr__ = mistakes.missing_attribute
 
-        def __await__(self):
-            # It must not raise, because frameworks await whatever a factory returns, if that can be awaited.
-            return self._opened().__await__()
+    def __await__(self) -> Generator[Any, None, Self]:
+        # It must not raise, because frameworks await whatever a factory returns, if that can be awaited.
+        return self._opened().__await__()
 
     async def _opened(self) -> Self:
-        return self if self._session.is_started else await self.open()
+        if not self._session.is_started:
+            await self.open()
+            self._is_awaited = True
+        return self
 
     async def session_lease(self, *, is_patient: bool = True) -> SessionLease:
         """Wait for a session, and return its `SessionLease`, which tells you how long the session is certain to last.
@@ -141,7 +152,7 @@ class Client(AsyncOnly, Operations):
         return await self.session_lease(is_patient=is_patient)
 
     async def retry(
-        self, function: Callable[[*Ts], Awaitable[T]], /, *args: *Ts, tries_max: int | None = TRIES_MAX
+        self, function: Callable[[*Ts], Awaitable[T]], /, *args: *Ts, tries_max: int | None = TRIES_MAX, **keywords: Any
     ) -> T:
         """Return the result of `function(*args)`, retrying after a lost connection, a renewed session or a busy server.
 
@@ -149,12 +160,12 @@ class Client(AsyncOnly, Operations):
 
         A write whose reply was lost may have been applied, so `function` must be safe to run twice. The pauses between
         tries grow. The last error is raised after `tries_max` tries (None means no limit), or once the client has
-        ended.
+        ended. Other `keywords` are passed to `function`.
         """
         retries = Retries(function, tries_max)
         while True:
             try:
-                return await function(*args)
+                return await function(*args, **keywords)
             except TRANSIENT_ERRORS as error:
                 pause_s = retries.pause_s(error, has_client_ended=self._session.has_ended)
             await anyio.sleep(pause_s)
@@ -355,7 +366,7 @@ class Client(AsyncOnly, Operations):
     def setting(
         self,
         path: str,
-        type: type[T],
+        type: TypeForm[T],
         *,
         default: T,
         validate: Callable[[T], object] | None = None,
@@ -366,8 +377,8 @@ class Client(AsyncOnly, Operations):
             async with client.setting("/config/limit", int, default=10) as limit:
                 await limit.set(limit.value * 2)
 
-        `type` is int, float, bool, str, bytes, an enum, a dataclass, a pydantic model, a list or a dict. `acl` is for a
-        new znode.
+        `type` is int, float, bool, str, bytes, an enum, a dataclass, a pydantic model, a list, a dict, a Literal, or a
+        union such as `int | None`. `acl` is for a new znode.
         """
         from zkstore.client.recipes.setting import LiveSetting
 
@@ -600,6 +611,13 @@ class Client(AsyncOnly, Operations):
                 forget(0)
         if local and not had_watches:
             raise NoWatcherError(path)
+
+
+def _warn_if_open(reference: weakref.ref[Session]) -> None:
+    if (session := reference()) is not None and not (session.has_ended or session.is_closed or session.is_forked):
+        logging.getLogger("zkstore.client").warning(
+            "the client of session %s was dropped without close(), so the session stays", hex_text(session.session_id)
+        )
 
 
 @mistakes.explains_timeout

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import queue
+import re
 import signal
 import subprocess
 import sys
@@ -30,7 +31,7 @@ from zkstore.client import (
     connect,
     connect_blocking,
 )
-from zkstore.client.threads import feeds, objects
+from zkstore.client.threads import callbacks, feeds, objects
 from zkstore.client.threads.wrappers import BlockingWrapper
 from zkstore.errors import (
     ConfigError,
@@ -236,23 +237,48 @@ def test_a_function_or_an_async_watch_is_refused_with_advice(client: BlockingCli
         client.get("/", watch=Watch() if wrong is Watch else wrong)
 
 
-def test_a_callback_may_wait_fail_and_use_the_client(client: BlockingClient, caplog: pytest.LogCaptureFixture) -> None:
+def test_callbacks_take_turns_and_one_that_holds_up_the_others_is_logged(
+    client: BlockingClient, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(callbacks, "STUCK_S", 0.01)
     may_go_on, seen = threading.Event(), queue.SimpleQueue[Any]()
 
     def slow(event: WatchEvent) -> None:
         may_go_on.wait(DEADLINE_S)
         if event.path == "/a":
-            raise ValueError("the user's mistake")
+            raise BaseException("the user's mistake")
         seen.put(client.get(event.path)[0])
 
     client.add_watch("/", AddWatchMode.PERSISTENT_RECURSIVE, watch=BlockingWatch(slow))
-    client.exists("/b", watch=BlockingWatch(lambda event: seen.put("another watch")))
     client.create("/a")
     client.create("/b", b"data")
-    assert seen.get(timeout=DEADLINE_S) == "another watch"
+    client.setting("/b", str, default="").open().changes().on_each(seen.put)
+    wait_until(lambda: re.search(r"slow .* has kept others waiting", caplog.text))
+    client.states().on_each(seen.put)
+    assert seen.get(timeout=DEADLINE_S) is SessionState.CONNECTED
+    held = client.lock("/b").acquire()
+    held.on_lost(lambda: seen.put("lost"))
+    client.delete(held.znode)
+    assert seen.get(timeout=DEADLINE_S) == "lost"
     may_go_on.set()
-    assert seen.get(timeout=DEADLINE_S) == b"data"
+    assert [seen.get(timeout=DEADLINE_S) for _ in range(2)] == [b"data", "data"]
     assert "the user's mistake" in caplog.text
+
+
+def test_many_watches_that_fire_together_share_one_thread_and_keep_their_order(client: BlockingClient) -> None:
+    paths, seen, may_go_on = [f"/{number}" for number in range(200)], list[tuple[str, int]](), threading.Event()
+
+    def note(event: WatchEvent) -> None:
+        may_go_on.wait(DEADLINE_S)
+        seen.append((event.path, threading.get_ident()))
+
+    with client.transaction() as writes:
+        for path in paths:
+            client.retry(client.exists, path, watch=BlockingWatch(note))
+            writes.create(path)
+    may_go_on.set()
+    wait_until(lambda: len(seen) == len(paths))
+    assert seen == [(path, seen[0][1]) for path in paths]
 
 
 def test_a_lost_session_is_renewed_and_states_report_it(client: BlockingClient, real: Server) -> None:

@@ -4,7 +4,7 @@
         held.transaction().set("/report", b"done").commit()
 
 The async client runs in its own thread (`loop`). `objects` declares a blocking wrapper for each of its classes, with
-the helpers in `wrappers`. `feeds` delivers events and calls callbacks, and `waiting` has the primitives on which
-callers block. `green` and `private_loop` keep all this working under gevent and eventlet. `wording` adapts the async
-docstrings for threads, and `exit_hooks` closes open clients when the process exits.
+the helpers in `wrappers`. `feeds` delivers events, `callbacks` runs the user's functions, and `waiting` has the
+primitives on which callers block. `green` and `private_loop` keep all this working under gevent and eventlet. `wording`
+adapts the async docstrings for threads, and `exit_hooks` closes open clients when the process exits.
 """

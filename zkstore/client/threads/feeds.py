@@ -8,24 +8,21 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import AsyncIterable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final, Generic, Self, TypeVar
 
+from zkstore.client.loops import Mailbox
+from zkstore.client.threads.callbacks import CallbackQueue, call_back, check_callback
 from zkstore.client.threads.loop import CLEAN_UP_S_MAX, KeepAlive, LoopJob, LoopThread
-from zkstore.client.threads.waiting import (
-    Mutex,
-    ThreadNotifier,
-    call_back,
-    check_callback,
-    deadline_in,
-    in_thread,
-    time_limit,
-)
+from zkstore.client.threads.waiting import Mutex, ThreadNotifier, deadline_in, time_limit
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError, SessionLostError, WatchOverflowError
 from zkstore.limits import WATCH_EVENTS_MAX
 
 _TIMED_OUT: Final = "no item arrived within the timeout"
 _ENDED: Final = "no more items will arrive"
+_AHEAD_MAX: Final = 64
+"""`on_each` takes only this many items ahead of its callback, so that a slow callback holds its source back."""
 
 T = TypeVar("T")
 
@@ -70,8 +67,9 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         client.get("/config", watch=watch)
         event = watch.receive(timeout_ms=5000)
 
-    With a `callback`, a background thread calls it for each event in turn. The callback may use the client, and its
-    errors are logged. A watch ends with its session; `client.states()` tells you when to set it again.
+    With a `callback`, a background thread calls it for each event. All callbacks of a client's watches run one at a
+    time, in the order of the events. A callback may use the client, and its errors are logged. A watch ends with its
+    session; `client.states()` tells you when to set it again.
     """
 
     def __init__(self, callback: Callable[[WatchEvent], object] | None = None) -> None:
@@ -82,7 +80,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self._events: deque[WatchEvent] = deque()
         self._arrival = ThreadNotifier()
         self._end: ClientError | None = None
-        self._calling = Mutex()
+        self._calls = CallbackQueue()  # until it has a client
         self._loop: LoopThread | None = None
         self._reference: KeepAlive | None = None
 
@@ -93,8 +91,8 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
         # The parent's thread may have been in the callback at the fork.
         if watch._loop is not None and watch._loop.is_inherited:
-            watch._events, watch._arrival, watch._calling = deque(), ThreadNotifier(), Mutex()
-        watch._loop, watch._reference = loop, loop.reference()
+            watch._events, watch._arrival = deque(), ThreadNotifier()
+        watch._loop, watch._reference, watch._calls = loop, loop.reference(), loop.callbacks
         loop.watches.add(watch)
 
     def receive(self, timeout_ms: float | None = None) -> WatchEvent:
@@ -125,13 +123,8 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             return
         self._events.append(event)
         self._arrival.notify()
-        # The thread lives only while events are pending, so a watch that has fired leaves no thread behind.
-        if self._callback is not None and self._calling.try_acquire():
-            try:
-                in_thread(self._call_back)
-            except RuntimeError:
-                self._calling.release()
-                log.exception("no thread could be started for %r; the next event tries again", self._callback)
+        if (callback := self._callback) is not None:
+            self._calls.add(callback, lambda: call_back(callback, self._events.popleft()))
 
     def fail(self, error: ClientError) -> None:
         """For the client: end the watch with `error`."""
@@ -141,15 +134,6 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             if self._callback is not None and not (self._loop is not None and self._loop.is_closing):
                 level = logging.WARNING if isinstance(error, SessionLostError) else logging.ERROR
                 log.log(level, "the callback %r gets no more events: %s", self._callback, error)
-
-    def _call_back(self) -> None:
-        assert self._callback is not None
-        while True:
-            while self._events:
-                call_back(self._callback, self._events.popleft())
-            self._calling.release()
-            if not self._events or not self._calling.try_acquire():
-                return
 
 
 class BlockingIterator(BlockingFeed[T]):
@@ -224,23 +208,41 @@ class BlockingIterator(BlockingFeed[T]):
 
             client.states().on_each(print)
 
-        The callback may use the client, and its errors are logged.
+        It takes turns with the client's other callbacks, but those of `states()` have a thread of their own. The
+        callback may use the client, and its errors are logged.
         """
-        self._loop.check_process()
+        loop, earlier, room = self._loop, self._next, asyncio.Semaphore(_AHEAD_MAX)
+        loop.check_process()
         check_callback(callback)
+        calls = loop.state_callbacks if isinstance(self._items, Mailbox) else loop.callbacks
 
-        def follow() -> None:
+        def deliver(item: T) -> None:
+            if not self._is_closed:
+                call_back(callback, item)
+            loop.soon(room.release)
+
+        async def follow() -> list[T]:
             try:
-                for item in self:
-                    call_back(callback, item)
+                if earlier is not None and earlier.task is not None:  # A `receive` has timed out.
+                    await earlier.task
+                    self._taken.extend(earlier.result())
+                while not self._is_closed:
+                    while self._taken:
+                        await room.acquire()
+                        calls.add(callback, partial(deliver, self._taken.popleft()))
+                    self._taken.extend(await self._next_items())
+            except StopAsyncIteration:
+                pass
             except SessionLostError as error:
-                if not self._loop.is_closing:
+                if not loop.is_closing:
                     log.warning("the callback %r gets no more items: %s", callback, error)
             except Exception:
                 log.exception("the callback %r gets no more items", callback)
             finally:
-                self._loop.followers.remove(callback)
+                loop.followers.remove(callback)
+            raise StopAsyncIteration
 
-        self._loop.followers.append(callback)
-        in_thread(follow)
+        loop.followers.append(callback)
+        self._next = LoopJob(follow)
+        loop.start(self._next)
         return self

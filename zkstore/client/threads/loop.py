@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context
 from functools import partial
-from time import monotonic
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
@@ -21,9 +20,11 @@ import anyio
 
 from zkstore.client.session.frames import CLOSE_S_MAX
 from zkstore.client.threads import exit_hooks, green
+from zkstore.client.threads.callbacks import CallbackQueue
 from zkstore.client.threads.private_loop import PrivateLoop
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
 from zkstore.client.threads.wording import error_for_threads
+from zkstore.common.system import clock_s
 from zkstore.errors import LockLostError, SessionLostError
 from zkstore.model.integers import hex_text
 
@@ -51,7 +52,7 @@ _running: set[LoopThread] = set()
 
 
 def _clean_up_deadline() -> float:
-    return max(deadline_in(CLEAN_UP_S_MAX * 1000) or 0.0, monotonic() + _GRACE_S)
+    return max(deadline_in(CLEAN_UP_S_MAX * 1000) or 0.0, clock_s() + _GRACE_S)
 
 
 class ParentsLockError(LockLostError, RuntimeError):
@@ -107,7 +108,9 @@ class LoopThread:
         end: the error message for calls that are made after the thread has ended.
         watches: the watches to fail if the thread dies.
         followers: the callbacks of `on_each` that still receive items.
-        opened_at_s: the `monotonic` time at which it began to connect.
+        callbacks: runs the callbacks of watches and changes.
+        state_callbacks: runs those of `states`, since the others may be in a call that waits for a connection.
+        opened_at_s: the `clock_s` time at which it began to connect.
     """
 
     def __init__(self, client: Client) -> None:
@@ -115,6 +118,7 @@ class LoopThread:
         self.end = _CLOSED
         self.watches: weakref.WeakSet[EventReceiver] = weakref.WeakSet()
         self.followers: list[Callable[..., object]] = []
+        self.callbacks, self.state_callbacks = CallbackQueue(), CallbackQueue()
         self.opened_at_s = 0.0
         self._pid = 0  # set while the thread runs
         self._loop: PrivateLoop | None = None
@@ -153,7 +157,7 @@ class LoopThread:
         if self._root is not None:
             raise RuntimeError("this client was opened before; call connect_blocking() again for a new session")
         self._root = OpenBlock(self, manager, keeps_client=False)
-        self._loop, self._pid, self.opened_at_s = PrivateLoop(), os.getpid(), monotonic()
+        self._loop, self._pid, self.opened_at_s = PrivateLoop(), os.getpid(), clock_s()
         exit_hooks.call_at_exit_of_worker(_close_all, self._pid)
         _running.add(self)
         try:
@@ -174,7 +178,7 @@ class LoopThread:
         if self._root is not None:
             self._root.ask_to_leave(is_failed=not self._root.is_entered)
             if not self.is_own_thread and not self.is_inherited:
-                self._join(monotonic() + CLEAN_UP_S_MAX)
+                self._join(clock_s() + CLEAN_UP_S_MAX)
 
     def _join(self, deadline: float) -> None:
         if self._gone.wait(deadline) and self._thread is not None and not green.is_patched("_thread"):
@@ -235,7 +239,7 @@ class LoopThread:
         self.check_process()
         if self._loop is not None and not self._is_ended and not self.is_own_thread:
             deadline = deadline_in(None)
-            job = self._run_job(LoopJob(in_loop), deadline and max(deadline, monotonic() + _LOCAL_CALL_S_MIN))
+            job = self._run_job(LoopJob(in_loop), deadline and max(deadline, clock_s() + _LOCAL_CALL_S_MIN))
             if job.task is not None:
                 return job.result()
         try:
@@ -374,7 +378,7 @@ class OpenBlock(Generic[T]):
                 raise ParentsLockError
             return
         self.ask_to_leave(is_failed=is_failed)
-        self._job.done.wait(monotonic() + CLEAN_UP_S_MAX if is_failed else None)
+        self._job.done.wait(clock_s() + CLEAN_UP_S_MAX if is_failed else None)
         self._reference = None
         if not is_failed:
             self._job.result()
@@ -426,7 +430,7 @@ class OpenBlock(Generic[T]):
 
 def _close_all() -> None:
     """Close the sessions that are still open, so that others need not wait for them to expire."""
-    deadline = monotonic() + CLEAN_UP_S_MAX
+    deadline = clock_s() + CLEAN_UP_S_MAX
     loops = [loop for loop in list(_running) if not loop.is_inherited]
     for loop in loops:
         assert loop._root is not None

@@ -45,9 +45,10 @@ from zkstore.client.retrying import TRANSIENT_ERRORS, TRIES_MAX, Retries
 from zkstore.client.session.connection import StreamDialler, dial_tcp
 from zkstore.client.session.state import SessionState
 from zkstore.client.threads import green
+from zkstore.client.threads.callbacks import call_back, check_callback
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
 from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
-from zkstore.client.threads.waiting import ThreadLatch, call_back, check_callback, deadline_in, in_thread, time_limit
+from zkstore.client.threads.waiting import ThreadLatch, deadline_in, in_thread, time_limit
 from zkstore.client.threads.wrappers import (
     BlockingWrapper,
     ContextWrapper,
@@ -66,6 +67,9 @@ from zkstore.errors import ConnectionLossError, InvalidSettingError, LockLostErr
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
 from zkstore.protocol.opcodes import AddWatchMode
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -170,9 +174,11 @@ class BlockingHeld(BlockingWrapper[Held]):
         return False
 
     def on_lost(self, callback: Callable[[], object]) -> None:
-        """Call `callback` in a background thread when the lock is lost, or now if it is. An exception is logged.
+        """Call `callback` when the lock is lost, or now if it is. An exception is logged.
 
-        held.on_lost(process.terminate)
+            held.on_lost(process.terminate)
+
+        It has a thread of its own, so no other callback can delay it.
         """
         check_callback(callback)
 
@@ -656,12 +662,14 @@ class BlockingClient(BlockingWrapper[Client]):
     time_limit = staticmethod(time_limit)
 
     @documented_as(Client.retry)
-    def retry(self, function: Callable[[*Ts], T], /, *args: *Ts, tries_max: int | None = TRIES_MAX) -> T:
+    def retry(
+        self, function: Callable[[*Ts], T], /, *args: *Ts, tries_max: int | None = TRIES_MAX, **keywords: Any
+    ) -> T:
         retries = Retries(function, tries_max)
         check_callback(function)
         while True:
             try:
-                return function(*args)
+                return function(*args, **keywords)
             except TRANSIENT_ERRORS as error:
                 pause_s = retries.pause_s(error, has_client_ended=self._inner._session.has_ended)
             # Sleep in the loop, so that a time limit or `close` interrupts it.
@@ -721,7 +729,7 @@ class BlockingClient(BlockingWrapper[Client]):
     def setting(
         self,
         path: str,
-        type: type[T],
+        type: TypeForm[T],
         *,
         default: T,
         validate: Callable[[T], object] | None = None,

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from zkstore.client.threads import green
+from zkstore.common.system import clock_s
 
 T = TypeVar("T")
 
@@ -71,6 +72,10 @@ class PrivateLoop(asyncio.SelectorEventLoop):
         except AttributeError:  # Windows has no poll.
             selector = selectors.SelectSelector()
         super().__init__(selector)
+
+    def time(self) -> float:
+        """Read a clock that freezegun leaves alone. Otherwise a program's test would stop the client's pings."""
+        return clock_s()
 
     def use_hub(self, hub: green.Hub) -> None:
         self.hub = hub

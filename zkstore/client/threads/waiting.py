@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import inspect
-import logging
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from time import monotonic
 from typing import Final
 
 from zkstore.client.threads import green
 from zkstore.client.threads.private_loop import hub_of_running_loop
+from zkstore.common.system import clock_s
 from zkstore.errors import ConfigError
 
 _GREEN_WAIT_S_MAX: Final = 3600.0
 """A greenlet always waits with a timeout. Without one, gevent would see nothing that could wake it, and raise."""
-
-log = logging.getLogger("zkstore.client")
 
 _deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
 _native_lock: Final[Callable[[], threading.Lock]] = green.original("_thread", "allocate_lock")
@@ -32,13 +28,13 @@ def deadline_in(timeout_ms: float | None) -> float | None:
         return outer
     if not timeout_ms >= 0:
         raise ConfigError(f"timeout_ms={timeout_ms}: give 0 or more, or None to wait without a limit")
-    own = monotonic() + timeout_ms / 1000
+    own = clock_s() + timeout_ms / 1000
     return own if outer is None else min(own, outer)
 
 
 def seconds_until(deadline: float) -> float:
     """Return the time until `deadline`, clamped to the range that locks and threads accept."""
-    return min(max(0.0, deadline - monotonic()), threading.TIMEOUT_MAX)
+    return min(max(0.0, deadline - clock_s()), threading.TIMEOUT_MAX)
 
 
 @contextmanager
@@ -94,7 +90,7 @@ class ThreadLatch:
         wake = partial(hub.soon, event.set)
         try:
             self._greenlets.append(wake)
-            while not self.is_set and monotonic() < deadline:
+            while not self.is_set and clock_s() < deadline:
                 event.wait(min(seconds_until(deadline), _GREEN_WAIT_S_MAX))
         finally:
             self._greenlets.remove(wake)
@@ -143,17 +139,3 @@ def in_thread(function: Callable[[], object]) -> None:
         hub.spawn(function)
     else:
         green.start_native_thread(function, "zkstore callback")
-
-
-def check_callback(given: object) -> None:
-    """Raise TypeError unless `given` is a plain function. Nothing would await an async one."""
-    if not callable(given) or inspect.iscoroutinefunction(given):
-        raise TypeError(f"give a plain function, without calling it; not {given!r}")
-
-
-def call_back(callback: Callable[..., object], *arguments: object) -> None:
-    """Call the user's function, and log its error, since no caller is there to catch it."""
-    try:
-        callback(*arguments)
-    except (Exception, SystemExit):
-        log.exception("the callback %r failed", callback)

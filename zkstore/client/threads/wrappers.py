@@ -23,7 +23,6 @@ import sys
 import threading
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from time import monotonic
 from types import FrameType
 from typing import Any, ClassVar, Concatenate, Final, Generic, NamedTuple, ParamSpec, Self, TypeVar, cast, get_args
 
@@ -32,6 +31,7 @@ from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
 from zkstore.client.threads.loop import LoopThread, OpenBlock
 from zkstore.client.threads.waiting import Mutex, deadline_in
 from zkstore.client.threads.wording import doc_for_threads, error_for_threads
+from zkstore.common.system import clock_s
 from zkstore.errors import SessionLostError
 
 A = TypeVar("A")
@@ -232,7 +232,7 @@ class OpenableWrapper(BlockingWrapper[A]):
         client, limit = self._loop_thread.client, deadline_in(None)
         timeout_s = client._connect_timeout_ms / 1000 if client._session.waits else FIRST_CONNECTION_S
         while not block.settled.is_set:
-            now_s = monotonic()
+            now_s = clock_s()
             if limit is not None and now_s >= limit:
                 return
             if not client.state.is_connected and now_s >= self._loop_thread.opened_at_s + timeout_s:
