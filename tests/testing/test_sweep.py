@@ -159,6 +159,50 @@ class Old(unittest.TestCase):
 def test_last():
     pass
 """
+_ORDINARY_TESTS = """
+import os, threading, pytest
+
+pytestmark = pytest.mark.zk_sweep(faults="request-lost")
+
+@pytest.fixture(scope="module")
+def seen():
+    yield (found := [])
+    assert found == ["capsys", "capfd", "first", "second"]
+
+@pytest.fixture
+def client(zk_proxy, monkeypatch):
+    monkeypatch.setenv("ZK", zk_proxy.address)
+    from app import coordination
+    coordination.client.retry(coordination.client.exists, "/")
+
+def test_capsys(client, seen, capsys):
+    print("mine")
+    seen.append("capsys")
+    assert capsys.readouterr().out == "mine\\n"
+
+def test_capfd(client, seen, capfd):
+    os.write(1, b"mine")
+    seen.append("capfd")
+    assert capfd.readouterr().out == "mine"
+
+@pytest.mark.parametrize("name", ["first", "second"])
+def test_module(client, seen, name):
+    seen.append(name)
+
+def test_thread(client, seen):
+    threading.Thread(target=threading.Event().wait, name="the service").start()
+
+@pytest.mark.parametrize("name", ["first", "second"])
+def test_without_shared_fixtures_only_forks_run(client, tmp_path, name):
+    assert os.getpid() != PID
+
+PID = os.getpid()
+"""
+_COORDINATION = """
+import os
+from zkstore.client import connect_blocking
+client = connect_blocking(os.environ["ZK"]).open()
+"""
 _PLUGIN = """
 import pytest
 
@@ -353,6 +397,16 @@ def test_a_shared_fixture_judges_one_run_of_a_swept_test(tmp_path: Path) -> None
     output = python(tmp_path, "pytest", "--basetemp=tmp", "-rN").stdout
     assert "3 passed, 2 errors" in output, output
     assert "assert not ['in a fixture']" in output and "assert not ['in a class']" in output, output
+
+
+@pytest.mark.heavy
+def test_the_run_for_shared_fixtures_breaks_no_ordinary_test(tmp_path: Path) -> None:
+    (tmp_path / "test_app.py").write_text(_ORDINARY_TESTS)
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "coordination.py").write_text(_COORDINATION)
+    done = python(tmp_path, "pytest", "--basetemp=tmp")
+    assert done.returncode == 0 and "7 passed" in done.stdout, done.stdout
+    assert "its shared fixtures saw no run, because it leaves the service running" in done.stdout
 
 
 @pytest.mark.thorough

@@ -1,12 +1,14 @@
-"""The environment for a server process that a test or a tool starts, without variables that would configure it."""
+"""The environment of a server that a test or a tool starts: no variables that configure it, and no harmful patches."""
 
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 import zkstore
 from zkstore import native
+from zkstore.client.threads import green
 
 _SERVER_PREFIXES = ("ZKSTORE_", "ZOO_", "NOTIFY_")
 
@@ -14,6 +16,19 @@ _SERVER_PREFIXES = ("ZKSTORE_", "ZOO_", "NOTIFY_")
 def inherited() -> dict[str, str]:
     """Return ZKSTORE_COMPILED if set. Test servers inherit only this, so that a suite can run in pure Python."""
     return {name: value for name, value in os.environ.items() if name == native.VARIABLE}
+
+
+def harmful_patch() -> str:
+    """Return why no server can run inside this process, and what to do; or "" if one can."""
+    if type(os).__module__.startswith("pyfakefs"):
+        return "pyfakefs has replaced the files that a test server needs; start the server before the fixture `fs`"
+    if any(map(green.is_patched, ("select", "socket", "_thread"))):
+        name = "gevent" if getattr(sys.modules.get("gevent.monkey"), "saved", None) else "eventlet"
+        return (
+            f"{name} has monkey-patched the threads and sockets that a test server needs; run `zkstore serve` in a"
+            " process of its own, as `zkstore manual test-servers` shows"
+        )
+    return ""
 
 
 def for_servers() -> dict[str, str]:

@@ -7,11 +7,11 @@ short timeouts itself. So lasting faults work with any server, and a test's dire
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final, NamedTuple, Protocol
 
+from zkstore.common.system import clock_s
 from zkstore.errors import ZkStoreError
 from zkstore.testing.relay import Relay, renew_session
 from zkstore.testing.requests import IDLE_FAULTS, LASTING_FAULTS, Fault, Note, Request
@@ -68,7 +68,7 @@ class Injector:
         session_id, is_late = relay.asked.session_id, False
         while found := [each for each in self._blockades if not session_id or each.session_id in (0, session_id)]:
             is_refused = any(
-                not each.session_id and (not session_id or time.monotonic() < each.refuses_until_s) for each in found
+                not each.session_id and (not session_id or clock_s() < each.refuses_until_s) for each in found
             )
             if is_refused or self._closed.wait(_POLL_S):
                 relay.cut()
@@ -122,7 +122,7 @@ class Injector:
     def _outage(self, relay: Relay, request: Request) -> dict[Session, Relay]:
         absent = self._cut_off_all()
         length_s = _LASTS * max((each.timeout_s for each in absent), default=0)
-        end_s = time.monotonic() + length_s
+        end_s = clock_s() + length_s
         # In its second half a session waits, as at a server that loads its data. A client's back-off then stays short.
         with self._blocked(_Blockade(0, end_s - length_s / 2), "", f"an outage of {length_s:g} s"):
             for other in self._relays.copy() - {relay}:
@@ -130,7 +130,7 @@ class Injector:
             if request.relies_on_session:
                 _reply(relay)
             relay.cut()
-            while (left_s := end_s - time.monotonic()) > 0:
+            while (left_s := end_s - clock_s()) > 0:
                 self._sleep(min(left_s, *(each.granted.timeout_ms / 4000 for each in absent)))
                 for each in absent:
                     if not each.has_ended:
@@ -164,9 +164,7 @@ class Injector:
             self._sleep((length_s + session.timeout_s) / 2)
             with self.lock:
                 for each in self._sessions:  # The process may have other sessions.
-                    if each is session or (
-                        not each.has_ended and time.monotonic() - each.relay.heard_s > each.timeout_s
-                    ):
+                    if each is session or (not each.has_ended and clock_s() - each.relay.heard_s > each.timeout_s):
                         self._sessions.expire(each)
             self._sleep((length_s - session.timeout_s) / 2)
             self._sessions.note(Note(session.client, "its process goes on"))
@@ -179,9 +177,9 @@ class Injector:
         return absent
 
     def _wait_for_return(self, absent: dict[Session, Relay], *, expires: bool) -> None:
-        began_s = time.monotonic()
+        began_s = clock_s()
         while absent := {each: relay for each, relay in absent.items() if each.relay is relay and not each.has_ended}:
-            for session in [each for each in absent if time.monotonic() - began_s > each.timeout_s]:
+            for session in [each for each in absent if clock_s() - began_s > each.timeout_s]:
                 with self.lock:
                     if absent.pop(session) is session.relay and expires:
                         self._sessions.expire(session)

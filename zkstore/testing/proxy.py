@@ -21,6 +21,7 @@ from zkstore.model.integers import hex_text
 from zkstore.model.watches import EventType
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.records import ConnectResponse
+from zkstore.testing import forks
 from zkstore.testing.chroot import Chroot
 from zkstore.testing.injector import Injector, Program
 from zkstore.testing.ports import free_ports
@@ -129,6 +130,8 @@ class Proxy:
         """Listen, on one port for each server."""
         self._closed.clear()
         with ExitStack() as stack:
+            forks.running[self] = forks.Owned(self._ports)
+            stack.callback(forks.running.pop, self, None)
             selector = stack.enter_context(selectors.DefaultSelector())
             for port, upstream in zip(self._ports, self._upstreams, strict=True):
                 listener = stack.enter_context(socket.create_server((_HOST, port)))

@@ -28,9 +28,18 @@ _CAN_SWEEP = getattr(pytest, "version_tuple", ()) >= (8,)
 _proxies: dict[pytest.Item, Proxy] = {}
 
 
+def _refuse_patches() -> None:
+    """Call this before importing the server, since even that can fail under a patch."""
+    from zkstore.testing.environment import harmful_patch
+
+    if reason := harmful_patch():
+        pytest.fail(reason, pytrace=False)
+
+
 @pytest.fixture
 def zk_server(tmp_path: Path) -> Iterator[Server]:
     """A standalone server for this test."""
+    _refuse_patches()
     from zkstore.testing.servers import Server
 
     with Server(tmp_path / "zkstore") as server:
@@ -40,6 +49,7 @@ def zk_server(tmp_path: Path) -> Iterator[Server]:
 @pytest.fixture
 def zk_ensemble(tmp_path: Path) -> Iterator[Ensemble]:
     """An ensemble of three servers for this test."""
+    _refuse_patches()
     from zkstore.testing.servers import Ensemble
 
     with Ensemble(3, tmp_path / "zkstore") as ensemble:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import select
 import socket
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,6 +12,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from zkstore.client.session.deadline import PROBE_BODY
+from zkstore.common.system import clock_s
 from zkstore.errors import AuthRequiredError, ProtocolError
 from zkstore.protocol import jute, keeper_handshake
 from zkstore.protocol.jute import Reader
@@ -92,7 +92,7 @@ class Relay:
         self.asked = ConnectRequest(0, 0, 0, 0, None, None)
         self.session: ConnectResponse | None = None
         self.is_broken = self.is_detached = False
-        self.heard_s = time.monotonic()
+        self.heard_s = clock_s()
         self.ports: tuple[int, int] = client.getpeername()[1], client.getsockname()[1]
         self._client, self._server, self._hooks = client, server, hooks
         self._requests = _Input(client, lambda: hooks.on_chunk(self, REQUESTS))
@@ -110,7 +110,7 @@ class Relay:
     @property
     def longest_silence_s(self) -> float:
         """The longest time in which the server has heard nothing of the client, up to now."""
-        return max(self._longest_silence_s, time.monotonic() - self.heard_s)
+        return max(self._longest_silence_s, clock_s() - self.heard_s)
 
     def pass_requests(self) -> tuple[Request, Callable[[], None]]:
         """Forward requests until one gets a fault. Return it, and a function that sends it. Raises OSError."""
@@ -125,10 +125,10 @@ class Relay:
         with suppress(ProtocolError):
             self.asked = ConnectRequest.decode(Reader(options.record_of(handshake)))
         self._server.sendall(self._hooks.on_handshake(self, handshake))
-        self.heard_s = time.monotonic()
+        self.heard_s = clock_s()
         while True:
             frame = self._requests.frame()
-            self._longest_silence_s, self.heard_s = self.longest_silence_s, time.monotonic()
+            self._longest_silence_s, self.heard_s = self.longest_silence_s, clock_s()
             opcode, body = self._split(frame)
             if opcode == Opcode.PING or (opcode == Opcode.MULTI and body == PROBE_BODY):  # Timers send these.
                 self._server.sendall(frame)

@@ -287,8 +287,8 @@ class ClientPort:
         if self._sleeps_left:
             self._sleeps_left -= 1
         else:
-            until_s = time.perf_counter() + _BUSY_POLL_S
-            while time.perf_counter() < until_s:
+            until_s = system.clock_s() + _BUSY_POLL_S  # Inside a test's process, `perf_counter` may be frozen.
+            while system.clock_s() < until_s:
                 if events := self._epoll.poll(0, self._events_max):
                     self._sleeps = 0
                     return events

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import shutil
 import tempfile
 import threading
@@ -23,6 +24,7 @@ from zkstore import native
 from zkstore.admin import side_services
 from zkstore.common import failpoints
 from zkstore.common.failpoints import FAILPOINTS, InjectedCrash, Injection
+from zkstore.common.system import clock_s
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.integers import hex_text
 from zkstore.replica.leading.leader import LeaderRole
@@ -34,7 +36,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.config.settings import BY_NAME
 from zkstore.server.host import boot
 from zkstore.server.service import Service
-from zkstore.testing import environment
+from zkstore.testing import environment, forks
 from zkstore.testing.ports import HeldPort
 
 logger = logging.getLogger(__name__)
@@ -44,6 +46,7 @@ T = TypeVar("T")
 START_S_MAX: Final = 30.0
 _HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.01
+_PEER_PORTS: Final = re.compile(r"^server\.[^;|]*:(\d+):(\d+)")
 
 
 class ServerFailedError(ZkStoreError):
@@ -58,9 +61,9 @@ def refuse_unknown(settings: Mapping[str, object]) -> None:
 
 def wait_for(poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
     """Return the first true result of `poll`. Raises ServerFailedError."""
-    deadline_s = time.monotonic() + timeout_s
+    deadline_s = clock_s() + timeout_s
     while not (reply := poll()):
-        if time.monotonic() > deadline_s:
+        if clock_s() > deadline_s:
             raise ServerFailedError(f"{message} after {timeout_s:g} s")
         time.sleep(_POLL_S)
     return reply
@@ -124,6 +127,8 @@ class Server:
 
         If a member of an `Ensemble` cannot reach a quorum, the call waits only until the member listens.
         """
+        if reason := environment.harmful_patch():
+            raise ServerFailedError(reason)
         if self._runner is not None and not self.is_running:
             self.crash()
         if self._runner is not None:
@@ -131,7 +136,12 @@ class Server:
         if not self._port:
             self._held_port = HeldPort()
             self._port = self._held_port.number
-        self._runner = _ServerThread(self._config(), self._shunned, self._failpoints)
+        config = self._config()
+        self._runner = _ServerThread(config, self._shunned, self._failpoints)
+        peer_ports = [int(port) for line in self._lines for ports in _PEER_PORTS.findall(line) for port in ports]
+        ports = [self._port, config.secure_client_port, config.metrics_port, config.metrics_secure_port, *peer_ports]
+        ports += [config.admin_port] * config.admin_enabled
+        forks.running[self] = forks.Owned(ports, peer_ports, self.data_dir / "lock")
         try:
             self._runner.start()
             self._port = self._runner.service.address[1]  # This is the TLS port if there is no plain one.
@@ -170,6 +180,7 @@ class Server:
     def _end(self, *, is_crash: bool) -> None:
         self._running().end(is_crash=is_crash)
         self._runner = None
+        forks.running.pop(self, None)
         self._failpoints.forget_crash()
 
     # --- queries and faults -----------------------------------------------------------------------
@@ -336,6 +347,19 @@ class Server:
         return config
 
 
+class _RealClock(trio.abc.Clock):
+    """A clock for the server's timers that a test does not freeze or mock, as it may trio's own."""
+
+    def start_clock(self) -> None:
+        pass
+
+    def current_time(self) -> float:
+        return clock_s()
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        return deadline - clock_s()
+
+
 class _ServerThread:
     """The thread of one server run, from start to stop."""
 
@@ -371,10 +395,10 @@ class _ServerThread:
 
     def wait_until_serving(self, timeout_s: float) -> None:
         """Wait until clients are served, even if the server has served before and has since lost its leader."""
-        deadline_s = time.monotonic() + timeout_s
+        deadline_s = clock_s() + timeout_s
         self._wait(self._serves, timeout_s, "serve clients")
         while not self.run(lambda service: service.replica.role.is_serving):
-            if time.monotonic() > deadline_s:
+            if clock_s() > deadline_s:
                 raise self._timeout_error("serve clients")
             time.sleep(_POLL_S)
 
@@ -429,7 +453,7 @@ class _ServerThread:
 
     def _run(self) -> None:
         self._failpoints.enter()
-        ended = outcome.capture(trio.run, self._main)
+        ended = outcome.capture(trio.run, self._main, clock=_RealClock())
         if isinstance(ended, outcome.Error):
             self._failure = ended.error  # The next caller raises it in its own thread.
         self._listens.set()

@@ -2,18 +2,23 @@
 
 For pytest and its plugins it stays one test. Its setup makes only the fixtures that it shares with other tests. The
 sweep comes before its call. Each forked run goes through pytest's own setup, call and teardown with all their hooks,
-and fails if any report of theirs does. If one has failed, the call only raises that verdict. Otherwise the test runs
-once more in this process, because the shared fixtures have seen none of the forked runs.
+and fails if any report of theirs does. If one has failed, the call only raises that verdict. Shared fixtures have seen
+none of the forked runs, so a test that has any runs once more in this process. That must not spoil the later tests.
 """
 
 from __future__ import annotations
 
+import gc
 import logging
+import multiprocessing
 import sys
 import tempfile
+import threading
 from collections.abc import Callable, Generator
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
+from types import FunctionType, ModuleType
 from typing import Any, Final
 
 import pytest
@@ -33,6 +38,12 @@ _ARGUMENTS: Final = (
 _JOBS: Final = 6  # A run mostly waits for its client to reconnect.
 _ATTACH: Final = pytest.StashKey[Callable[[Proxy], None]]()
 _PLAN: Final = pytest.StashKey[Plan]()
+_PORTS: Final = pytest.StashKey[list[int]]()
+_IS_JUDGED: Final = pytest.StashKey[bool]()
+_RUNNERS: Final = ("_pytest.tmpdir", "_pytest.cacheprovider", "_pytest.fixtures", "anyio", "pytest_asyncio", "xdist")
+"""The shared fixtures of these modules judge nothing."""
+_ENDING_S: Final = 1.0
+_DEPTH_MAX: Final = 8
 _WORDING: Final = report.Wording(
     "--zk-fault",
     "zk_proxy.address",
@@ -64,16 +75,44 @@ def sweep_before_call(item: pytest.Function) -> None:
     plan = item.stash[_PLAN]
     with tempfile.TemporaryDirectory(prefix="zkstore-coverage-") as folder:
         coverage = _Coverage(Path(folder))
-        results = sweep(partial(_run, item, coverage), plan)
+        leftover = Path(folder, "leftover")
+        results = sweep(partial(_run, item, coverage, leftover), plan)
         coverage.merge()
+        left = leftover.read_text() if leftover.exists() else ""
     if results.is_interrupted:
         raise KeyboardInterrupt
-    if (verdict := _verdict(item, plan, results)) or plan.only is not None:
+    remark = f"; its shared fixtures saw no run, because it leaves {left} running" if left else ""
+    verdict = _verdict(item, plan, results, remark)
+    if verdict or plan.only is not None or left or _IS_JUDGED not in item.stash:
         vars(item).update(runtest=verdict or (lambda: None))
         return
     _restore_methods(item)
+    item.addfinalizer(partial(_forget_modules, item, set(sys.modules)))
     item.addfinalizer(item.teardown)
-    item.setup()
+    capture = item.config.pluginmanager.getplugin("capturemanager")
+    with capture.item_capture("setup", item) if capture else nullcontext():
+        item.setup()
+
+
+def _forget_modules(item: pytest.Function, before: set[str]) -> None:
+    """Make later tests import the user's new modules again, if one of them has kept an address of this run."""
+    new = {
+        name: vars(module)
+        for name, module in sys.modules.copy().items()
+        if name not in before and name.partition(".")[0] not in {"zkstore", *sys.stdlib_module_names}
+        if "-packages" not in (getattr(module, "__dict__", {}).get("__file__") or "-packages")
+    }
+    found: list[object] = [each for names in new.values() for key, each in names.items() if key != "__builtins__"]
+    ports = item.stash.get(_PORTS, [])
+    for _ in range(_DEPTH_MAX):
+        if any(type(each) in (int, str) and str(port) in str(each) for each in found for port in ports):
+            for name in new:
+                parent, _, child = name.rpartition(".")
+                getattr(sys.modules.get(parent), "__dict__", {}).pop(child, None)
+                sys.modules.pop(name, None)
+            return
+        inner = [each for each in found if not issubclass(type(each), ModuleType | FunctionType | logging.Logger)]
+        found = list({id(each): each for each in gc.get_referents(*inner)}.values())
 
 
 def attach(item: pytest.Item, proxy: Proxy) -> None:
@@ -81,6 +120,7 @@ def attach(item: pytest.Item, proxy: Proxy) -> None:
     if _ATTACH in item.stash:
         item.stash[_ATTACH](proxy)
     else:
+        item.stash[_PORTS] = [*proxy._ports, *(each.address[1] for each in proxy._upstreams)]
         _inject(item.stash[_PLAN], proxy)
 
 
@@ -124,13 +164,15 @@ def _set_up_shared(item: pytest.Function) -> None:
             pytest.fail(f"zk_sweep: each run needs its own {name}, so give it the scope function", pytrace=False)
         else:
             item._request.getfixturevalue(name)
+            if not definitions[-1].func.__module__.startswith(_RUNNERS):
+                item.stash[_IS_JUDGED] = True
 
 
-def _verdict(item: pytest.Function, plan: Plan, results: Results) -> Callable[[], object] | None:
+def _verdict(item: pytest.Function, plan: Plan, results: Results, remark: str) -> Callable[[], object] | None:
     """Return a call that skips or fails the test, or None if the sweep has passed."""
     if results.runs and results.runs[0].skip_reason and not results.failed:
         return partial(pytest.skip, results.runs[0].skip_reason)
-    item.user_properties.append(("zk_sweep", report.summary(results)))
+    item.user_properties.append(("zk_sweep", report.summary(results) + remark))
     if problem := report.failures(results, _WORDING) or report.why_void(results, plan, _WORDING):
         if plan.jobs > 1 and any(not run.is_reached for run in results.failed):
             problem += "\n\nRuns overlap. If they share files, ports or a database, use zk_sweep(jobs=1)."
@@ -138,7 +180,7 @@ def _verdict(item: pytest.Function, plan: Plan, results: Results) -> Callable[[]
     return None
 
 
-def _run(item: pytest.Function, coverage: _Coverage, trial: Trial) -> None:
+def _run(item: pytest.Function, coverage: _Coverage, leftover: Path, trial: Trial) -> None:
     """Run the item afresh. All that this changes in pytest stays in the forked process."""
     config = item.config
     coverage.divert(trial)
@@ -163,6 +205,19 @@ def _run(item: pytest.Function, coverage: _Coverage, trial: Trial) -> None:
     config.pluginmanager.register(_Reports(trial))
     runtestprotocol(item, nextitem=item.parent)  # type: ignore[arg-type]
     state.teardown_exact(None)  # fixtures of a wider scope that only this run has asked for
+    if not trial.has_faults and _IS_JUDGED in item.stash and (left := _left_running()):
+        leftover.write_text(left)
+
+
+def _left_running() -> str:
+    """Name a thread or process for which Python would wait at its exit. An idle thread of a pool ends by itself."""
+    for each in (*threading.enumerate(), *multiprocessing.active_children()):
+        if not each.daemon and each not in (threading.main_thread(), threading.current_thread()):
+            each.join(_ENDING_S)
+            frame = sys._current_frames().get(each.ident or 0)
+            if each.is_alive() and (frame is None or frame.f_globals["__name__"] != "concurrent.futures.thread"):
+                return each.name
+    return ""
 
 
 class _Reports:

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple, NoReturn
 
 from zkstore.common import system
 from zkstore.common.descendants import Descendants
+from zkstore.common.system import clock_s
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.requests import WRITE_KINDS, Request, split_point
 from zkstore.testing.sweep import leftovers
@@ -143,11 +144,11 @@ class Trial:
 
     def _watch(self, thread: int, parent: int) -> None:
         timeout_s = self._limits.timeout_s
-        deadline_s = time.monotonic() + timeout_s
-        while (now_s := time.monotonic()) < deadline_s and os.getppid() == parent:
+        deadline_s = clock_s() + timeout_s
+        while (now_s := clock_s()) < deadline_s and os.getppid() == parent:
             time.sleep(_WATCH_S)
             if (proxy := self._proxy) is not None and not proxy.is_healed:
-                deadline_s += time.monotonic() - now_s
+                deadline_s += clock_s() - now_s
         if self.overdue:
             self.fail(*self.overdue)
         stack = traceback.extract_stack(sys._current_frames().get(thread))
@@ -177,7 +178,7 @@ class _Child:
         self.case = case
         self.limits = limits
         self._folder = Path(tempfile.mkdtemp(dir=root))
-        self._began_s = time.monotonic()
+        self._began_s = clock_s()
         parent = os.getpid()
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", DeprecationWarning)  # of other threads, which every xdist worker has
@@ -188,10 +189,10 @@ class _Child:
     @property
     def waits(self) -> bool:
         """Whether it has had the time to reach a lasting fault."""
-        return lasts(self.case) and time.monotonic() - self._began_s > 1 + self.limits.usual_s
+        return lasts(self.case) and clock_s() - self._began_s > 1 + self.limits.usual_s
 
     def poll(self) -> Run | None:
-        took_s = time.monotonic() - self._began_s
+        took_s = clock_s() - self._began_s
         has_ended, status = os.waitpid(self._pid, os.WNOHANG)
         healing_s = len(self.case) * (_HEALING_S_MAX + 3 * (self.limits.session_timeout_s or 0))
         if not has_ended and took_s < self.limits.timeout_s + healing_s + _REPORT_S_MAX:
@@ -270,11 +271,11 @@ class _Sweep:
 
 def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], None] = lambda _: None) -> Results:
     """Run `body` without a fault, and then for each case. After Ctrl-C, return the runs that have finished."""
-    began_s, state, is_interrupted = time.monotonic(), _Sweep(plan), False
+    began_s, state, is_interrupted = clock_s(), _Sweep(plan), False
     running: list[_Child] = []
     with tempfile.TemporaryDirectory(prefix="zkstore-sweep-", ignore_cleanup_errors=True) as root:
         try:
-            while (state.waiting or running) and time.monotonic() - began_s < (plan.duration_s or math.inf):
+            while (state.waiting or running) and clock_s() - began_s < (plan.duration_s or math.inf):
                 while state.waiting and state.has_room(running):
                     running.append(_Child(body, *state.waiting.popleft(), root))
                 time.sleep(_POLL_S)
@@ -292,7 +293,7 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
     runs = [state.runs[case] for case in state.cases if case in state.runs]
     is_second_left = len(state.cases) == 1 and runs and (running or state.waiting)
     left = plan.cases_after(runs[0]) if is_second_left else [case for case in state.cases if case not in state.runs]
-    return Results(runs, left, time.monotonic() - began_s, is_interrupted)
+    return Results(runs, left, clock_s() - began_s, is_interrupted)
 
 
 def _asks_for_root(request: Request) -> bool:

@@ -1,0 +1,72 @@
+"""Takes the test servers' and proxies' descriptors away from a forked child, such as a `multiprocessing` worker.
+
+The child has none of their threads. Its copies would only keep the ports, connections and directory locks of a server
+alive after the test has crashed it.
+"""
+
+from __future__ import annotations
+
+import _socket
+import os
+import stat
+import threading
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+
+class Owned(NamedTuple):
+    """What a server or proxy has open: sockets on `ports`, links to other members' `peer_ports`, and a lock file."""
+
+    ports: Collection[int | None]
+    peer_ports: Collection[int] = ()
+    lock: Path | None = None
+
+
+running: Final[dict[object, Owned]] = {}
+
+_forking: Final = threading.RLock()
+_pipe: Final[list[int]] = []
+
+
+def _is_owned(descriptor: int, owned: Owned) -> bool:
+    found = os.fstat(descriptor)
+    if not stat.S_ISSOCK(found.st_mode):
+        return owned.lock is not None and os.path.samestat(found, owned.lock.stat())
+    # With this flag, Python leaves the blocking mode alone, which the parent shares.
+    view = _socket.socket(type=_socket.SOCK_STREAM | getattr(_socket, "SOCK_NONBLOCK", 0), fileno=descriptor)
+    try:
+        is_tcp = view.family in (_socket.AF_INET, _socket.AF_INET6)
+        return is_tcp and (view.getsockname()[1] in owned.ports or view.getpeername()[1] in owned.peer_ports)
+    finally:
+        view.detach()
+
+
+def _before() -> None:
+    _forking.acquire()
+    if running:
+        _pipe.extend(os.pipe())
+
+
+def _after(*, is_child: bool) -> None:
+    try:
+        if _pipe and is_child:
+            for descriptor in [int(each.name) for each in Path("/dev/fd").iterdir()]:
+                for owned in running.values():
+                    with suppress(OSError):
+                        if _is_owned(descriptor, owned):  # Its object may still close it, so the number stays in use.
+                            os.dup2(_pipe[0], descriptor, inheritable=False)
+            running.clear()
+    finally:
+        if _pipe:
+            os.close(_pipe.pop())
+            if not is_child:
+                os.read(_pipe[0], 1)  # Wait for the child, since the test may crash its server right away.
+            os.close(_pipe.pop())
+        _forking.release()
+
+
+os.register_at_fork(
+    before=_before, after_in_parent=lambda: _after(is_child=False), after_in_child=lambda: _after(is_child=True)
+)
