@@ -16,7 +16,15 @@ from typing import Final
 
 import trio
 
-from tools.sim.recipes.program import TRANSIENT_ERRORS, Program, ProgramContext, frames_of, opcodes_of
+from tools.sim.recipes.program import (
+    TRANSIENT_ERRORS,
+    Interrupt,
+    Program,
+    ProgramContext,
+    ProgramError,
+    frames_of,
+    opcodes_of,
+)
 from zkstore.client import Client
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election, Lock
@@ -29,6 +37,7 @@ from zkstore.protocol.records import ReplyHeader
 from zkstore.protocol.responses import WatcherEvent
 
 _GUARDED: Final = "/guarded"
+_FAILED: Final = b"failed"
 _LEASES: Final = 2
 _SHIELDED_S: Final = 5.0
 
@@ -126,6 +135,8 @@ class LockWorkload:
                 self.context.counts["negative sequence numbers"] += b"_-" in part.path
                 self._live_znodes[part.path], self._sessions[zxid] = zxid, part.session_id
                 self._owners[part.path.decode()] = (part.data or b"").decode()
+            elif isinstance(part, SetDataTxn) and part.data == _FAILED:
+                self.context.check("guarded writes", False, "the pending write of a body that raised is committed")
             elif isinstance(part, SetDataTxn) and part.path == _GUARDED.encode():
                 fence = int(part.data or b"")
                 text = f"the holder of the fence {fence:#x} has written, and its znode is gone"
@@ -204,7 +215,7 @@ class ContendingProgram(Program):
             else:
                 async with lock as held:
                     await self._hold(held, is_shared=is_shared)
-        except (LockLostError, LockTimeoutError, *TRANSIENT_ERRORS) as error:
+        except (LockLostError, LockTimeoutError, ProgramError, Interrupt, *TRANSIENT_ERRORS) as error:
             self.context.counts[type(error).__name__] += 1
             self.context.trace_line(f"{self.name}: {error}")
 
@@ -219,6 +230,7 @@ class ContendingProgram(Program):
                     self.inject_soon()
                 section.is_shielded = section.is_shielded or random.random() < 0.25
                 write = held.transaction().set(_GUARDED, str(held.fence).encode())
+                await self.misbehave()
                 with trio.CancelScope(shield=section.is_shielded) as scope:
                     await self.nap(
                         random.uniform(0.5, 2) * self.timeout_ms / 1000 if is_long else random.uniform(0, 0.1)
@@ -228,6 +240,10 @@ class ContendingProgram(Program):
                     if random.random() < 0.7:  # Otherwise the block's end commits it.
                         scope.relative_deadline = _SHIELDED_S
                         await write.commit()
+        except (ProgramError, Interrupt):
+            if not held.is_lost:
+                held.transaction().set(_GUARDED, _FAILED)
+            raise
         finally:
             self._workload.left(section)
 

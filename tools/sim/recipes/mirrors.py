@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 import trio
 
-from tools.sim.recipes.program import TRANSIENT_ERRORS, Program, ProgramContext
+from tools.sim.recipes.program import TRANSIENT_ERRORS, Interrupt, Program, ProgramContext, ProgramError
 from zkstore.client import Client
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
@@ -112,12 +112,14 @@ class MirrorReader(Program):
     async def work(self, client: Client) -> None:
         """See `Program`."""
         while True:
-            with self.cancelled_at_any_step(0.4):
-                async with client.mirror(_TOP) as mirror, trio.open_nursery() as nursery:
-                    reported: Versions = {}
-                    nursery.start_soon(self._read, mirror, reported)
-                    await self._check_until_caught_up(mirror, reported)
-                    nursery.cancel_scope.cancel()
+            with self.cancelled_at_any_step(0.4), suppress(ProgramError, Interrupt):
+                async with client.mirror(_TOP) as mirror:
+                    await self.misbehave()
+                    async with trio.open_nursery() as nursery:
+                        reported: Versions = {}
+                        nursery.start_soon(self._read, mirror, reported)
+                        await self._check_until_caught_up(mirror, reported)
+                        nursery.cancel_scope.cancel()
                 return
 
     async def _check_until_caught_up(self, mirror: Mirror, reported: Versions) -> None:

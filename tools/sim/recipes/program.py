@@ -7,10 +7,10 @@ import math
 import uuid
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from random import Random
-from typing import Final, Protocol
+from typing import Final, NoReturn, Protocol
 from unittest import mock
 
 import trio
@@ -49,7 +49,13 @@ CUT_OFF: Final = "client cut off"
 SERVER_CUT_OFF: Final = "client's server cut off"
 LOST_REPLY: Final = "lost answer"
 CANCELLATION: Final = "cancellation"
-FAULTS: Final = (STOPPED, ASLEEP, CUT_OFF, SERVER_CUT_OFF, LOST_REPLY, CANCELLATION)
+SWALLOWS: Final = "swallowed cancellation"
+RAISES: Final = "error in a body"
+CALLBACK_RAISES: Final = "error in a callback"
+BLOCKS: Final = "blocked loop"
+INTERRUPTED: Final = "interrupt"
+BAD_HABITS: Final = (SWALLOWS, RAISES, CALLBACK_RAISES, BLOCKS, INTERRUPTED)
+FAULTS: Final = (STOPPED, ASLEEP, CUT_OFF, SERVER_CUT_OFF, LOST_REPLY, CANCELLATION, *BAD_HABITS)
 
 _TIMEOUTS_MS: Final = (1_500, 3_000)
 _CONNECT_MS_MAX: Final = 600_000
@@ -58,7 +64,16 @@ _BETWEEN_FAULTS_US: Final = 6_000_000
 _TIMEOUTS_LONG: Final = (0.2, 0.75, 1.0, 1.8)
 """How long a fault lasts, in session timeouts."""
 _LOST_REPLY_RATES: Final = (0.02, 0.05, 0.15)
+_HABIT_RATE: Final = 0.08
 _WRITES: Final = frozenset({Opcode.CREATE, Opcode.CREATE2, Opcode.DELETE, Opcode.MULTI})
+
+
+class ProgramError(Exception):
+    """A bug in the program's own code."""
+
+
+class Interrupt(BaseException):
+    """Stands for KeyboardInterrupt, which would end the simulator itself."""
 
 
 class ProgramContext(Protocol):
@@ -169,7 +184,8 @@ class Program:
         text = f"{self.name} logs: {logging.Formatter().format(record)}"
         self.context.trace_line(text)
         self._stall_warnings += "stood still" in text
-        self.context.check("no crash", record.levelno < logging.ERROR, text)
+        is_own = isinstance(record.exc_info[1], ProgramError) if record.exc_info else False
+        self.context.check("no crash", record.levelno < logging.ERROR or is_own, text)
 
     def recipe_tasks(self) -> list[str]:
         """Return the names of the tasks that are inside a recipe's code."""
@@ -213,6 +229,34 @@ class Program:
             finally:
                 is_inside = False
 
+    async def misbehave(self) -> None:
+        """Sometimes do what careless code does within a block. Raises ProgramError or Interrupt."""
+
+        def has_habit(habit: str) -> bool:
+            return self._faults.random() < _HABIT_RATE and self._should_inject(habit)
+
+        def fail() -> NoReturn:
+            raise ProgramError
+
+        assert self.client is not None
+        if has_habit(CALLBACK_RAISES):  # It runs before the callbacks of later holders.
+            (await self.client.session_lease()).on_end(fail)
+        if has_habit(BLOCKS):
+            self.process.pause(self._fault_us(), is_sleep=False)
+            await trio.lowlevel.checkpoint()
+        if has_habit(SWALLOWS):
+            self.inject_soon()
+            with suppress(trio.Cancelled):
+                await self.nap(self.timeout_ms / 1000)
+        if has_habit(RAISES):
+            fail()
+        if has_habit(INTERRUPTED):
+            raise Interrupt
+
+    def _fault_us(self) -> int:
+        random = self._faults
+        return math.ceil(self.timeout_ms * 1000 * random.choice(_TIMEOUTS_LONG) * random.uniform(0.8, 1.2))
+
     def _should_inject(self, fault: str) -> bool:
         if self.context.is_calm or fault not in self.context.case.program_faults:
             return False
@@ -232,8 +276,7 @@ class Program:
 
     def inject_soon(self) -> None:
         """Inject a fault into this program within its next few steps."""
-        random = self._faults
-        for_us = math.ceil(self.timeout_ms * 1000 * random.choice(_TIMEOUTS_LONG) * random.uniform(0.8, 1.2))
+        random, for_us = self._faults, self._fault_us()
         faults = {
             STOPPED: partial(self._pause, for_us, is_sleep=False),
             ASLEEP: partial(self._pause, for_us, is_sleep=True),
