@@ -109,6 +109,15 @@ def test_the_service_writes_its_report(zk_proxy: Proxy, run: Run) -> None:
         asyncio.run(serve())
 
 
+def test_a_fastapi_worker_leads(zk_proxy: Proxy, run: Run) -> None:
+    async def serve() -> None:
+        service = run("frameworks/leader.py")["lifespan"](None)
+        async with connect(zk_proxy.direct) as client, client.setting("/shop/leader", int, default=0) as pid, service:
+            await until(lambda: pid.value)
+
+    asyncio.run(serve())
+
+
 @pytest.mark.parametrize(("name", "call"), [("web", "order(None)"), ("tasks", "restock()"), ("api", "list(stock())")])
 def test_a_handler_of_a_framework_gives_its_lock_back(zk_proxy: Proxy, run: Run, name: str, call: str) -> None:
     with documented_errors(zk_proxy):

@@ -18,11 +18,14 @@ from typing import Any
 
 import anyio
 import pytest
+from fastapi.testclient import TestClient
 
 from tests.offline.backup.apache_server import ApacheServer, require_apache
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.servers.under_test import CHECKOUT
 from zkstore import manual
 from zkstore.client import Address, connect, connect_blocking, dial_tcp
+from zkstore.model.acl import ALL, CREATE, WRITE, Acl
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
 
@@ -78,6 +81,86 @@ def test_the_first_example_runs_as_it_stands(port: int, backend: str) -> None:
         assert other.lock("/locks/report").contenders() == []
     assert (written, paths) == (data, ["/services", "/services/web"])
     assert 0 < fences[0] < stat.mzxid
+
+
+def example(page: str, name: str) -> dict[str, Any]:
+    names: dict[str, Any] = {"__name__": name}
+    (code,) = re.findall(f"(?ms)^# {name}.py\n(.*?)^```", manual.source(page))
+    exec(compile(code, name, "exec", dont_inherit=True), names)
+    return names
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(("page", "name"), [("recipes", "service"), ("frameworks", "leader")])
+def test_a_leaders_job_goes_on_after_it_has_raised_and_after_its_server_was_away(
+    zk_server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, page: str, name: str
+) -> None:
+    def erase_its_work() -> None:
+        admin.retry(admin.set, "/shop/leader", b"")
+        for report in set(admin.retry(admin.children, "/shop")) - {"leader", "nightly", "settings"}:
+            admin.delete(f"/shop/{report}")
+
+    def has_worked() -> bool:
+        reports = [each for each in admin.retry(admin.children, "/shop") if each.startswith("report-")]
+        return bool(reports or admin.retry(admin.get, "/shop/leader")[0])
+
+    def allow(perms: int) -> None:
+        for path in ("/shop", "/shop/leader"):
+            admin.set_acl(path, [Acl(perms, "world", "anyone")])
+
+    monkeypatch.setenv("ZK", zk_server.address)
+    with connect_blocking(zk_server.address) as admin:
+        admin.ensure_path("/shop/leader")
+        with TestClient(example(page, name)["app"]) as web:
+            wait_until(has_worked)
+            allow(ALL & ~CREATE & ~WRITE)
+            for report in [each for each in admin.children("/shop") if each.startswith("report-")]:
+                admin.delete(f"/shop/{report}")
+            wait_until(lambda: "joining the election again" in caplog.text)
+            allow(ALL)
+            for fault in (lambda: None, zk_server.crash, lambda: [*map(zk_server.expire, zk_server.sessions)]):
+                fault()
+                if not zk_server.is_running:
+                    zk_server.start()
+                erase_its_work()
+                wait_until(has_worked)
+            if name == "service":
+                admin.create("/shop/settings", b"new")
+                wait_until(lambda: web.get("/settings").content == b"new")
+            caplog.clear()
+    assert not [each for each in caplog.records if each.levelname == "ERROR"]
+
+
+@pytest.mark.heavy
+def test_the_shop_goes_on_after_an_order_has_raised_and_after_its_server_was_away(
+    zk_server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ZK", zk_server.address)
+    with TestClient(example("frameworks", "shop")["app"], raise_server_exceptions=False) as web:
+        with connect_blocking(zk_server.address) as admin:
+            admin.create("/shop/locks/stock", makepath=True)
+            for perms, status in ((ALL & ~CREATE, 500), (ALL, 200)):
+                admin.set_acl("/shop/locks/stock", [Acl(perms, "world", "anyone")])
+                assert web.post("/order").status_code == status
+        zk_server.expire(*zk_server.sessions)
+        zk_server.restart()
+        web.put("/config", json={"page_size": 7})
+        assert web.post("/order").json()["page_size"] == 7
+
+
+@pytest.mark.heavy
+def test_the_readmes_worker_goes_on_after_a_bad_value_and_after_its_server_was_away(zk_server: Server) -> None:
+    code = re.findall(r"(?ms)^# worker.py\n(.*?)^```", (CHECKOUT / "README.md").read_text())[0]
+    command = [sys.executable, "-c", code.replace("127.0.0.1:2181", zk_server.address)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as worker, ExitStack() as stack:
+        stack.callback(worker.kill)
+        assert worker.stdout.readline() == "threads: 4\n"
+        zk_server.expire(*zk_server.sessions)
+        zk_server.restart()
+        with connect_blocking(zk_server.address) as admin:
+            admin.create("/threads", b"many")
+            admin.set("/threads", b"8")
+        assert worker.stdout.readline() == "threads: 8\n"
 
 
 def test_the_web_service_has_at_most_40_lines() -> None:
