@@ -98,11 +98,16 @@ stage_debian() {
     test_part debian -n0
 }
 
-# power cuts, and a crash at each failpoint
-stage_power-cuts() {
+# the disk images that power cuts can leave
+stage_power-cuts() { prepare; tool test-power-cuts --seed $first_seed --jobs "$(nproc)" --output build/failures; }
+
+# a crash at each failpoint
+stage_crashes() { prepare; tool test-failpoints --action crash --output build/failures; }
+
+# a delay and an error at each failpoint
+stage_failpoints() {
     prepare
-    tool test-power-cuts --seed $first_seed --jobs "$(nproc)" --output build/failures
-    tool test-failpoints --output build/failures
+    for action in delay fail; do tool test-failpoints --action $action --output build/failures; done
 }
 
 # damaged files at a start, and under a running server

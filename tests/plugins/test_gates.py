@@ -7,6 +7,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,14 @@ def test_marked(): pass
 def test_for_another_user(): pytest.skip("root may write everywhere")
 @pytest.mark.xfail
 def test_expected_to_fail(): assert False
+"""
+
+EXITS_WITH_0_AT_CTRL_C = """
+import contextlib, pathlib, time
+with contextlib.suppress(KeyboardInterrupt):
+    pathlib.Path("build/asleep").touch()
+    while True:
+        time.sleep(0.1)
 """
 
 STAGES = """
@@ -141,7 +150,9 @@ def test_a_failed_stage_stays_failed_until_the_commit_changes(clone: Clone, plan
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_stage_has_not_run_and_a_call_beside_it_is_refused(clone: Clone, number: signal.Signals) -> None:
-    gate = clone.start(planted="flock build/asleep sleep 1000")
+    (clone.folder / "build").mkdir()
+    (clone.folder / "build/calm.py").write_text(EXITS_WITH_0_AT_CTRL_C)
+    gate = clone.start(planted=f"{sys.executable} build/calm.py")
     wait_until((clone.folder / "build/asleep").exists)
     assert clone.release("three")[1].startswith("failed, because another call is running in this clone.")
     gate.send_signal(number)

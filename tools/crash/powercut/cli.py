@@ -10,7 +10,7 @@ cut can leave, starts the store on each, and compares the result with what had b
 `tools.crash.powercut` describes the disk model. A seed determines the load, but not a server's thread scheduling or a
 log's keys. So a failed case is saved whole, with its recording and its image, for `--replay`.
 
-Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
+Exits with 0 on success, 1 on failure, and 2 if it cannot be run or is interrupted.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _FRUITLESS_MAX: Final = 3
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Try the images or replay a case. Return 1 on failure, and 2 if it cannot be run."""
+    """Try the images or replay a case. Return 1 on failure, and 2 if too few images were tried."""
     options = _parser().parse_args(arguments)
     unknown = set(options.loads) - set(run.NAMES)
     if unknown or not options.loads:
@@ -88,7 +88,6 @@ def _run(options: argparse.Namespace, scratch: Path) -> int:
     work = run.batches(options.loads, options.seed, each, options.servers, scratch, options.output)
     done: list[BatchOutcome] = []
     images = fruitless = 0
-    gave_up = False
     results = run.outcomes(work, options.jobs)
     try:
         for outcome in results:
@@ -114,7 +113,7 @@ def _run(options: argparse.Namespace, scratch: Path) -> int:
         options.json.write_text(json.dumps(report) + "\n")
     if report["findings"]:
         return 1
-    return 2 if gave_up else 0
+    return 0 if images >= options.images else 2
 
 
 def _progress(text: str) -> None:

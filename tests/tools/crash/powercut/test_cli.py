@@ -54,6 +54,15 @@ def test_a_run_that_makes_no_image_gives_up(
     assert f"giving up: {len(run.NAMES)} recordings in a row produced no image" in capsys.readouterr().err
 
 
+def test_an_interrupted_run_does_not_report_success(monkeypatch: pytest.MonkeyPatch) -> None:
+    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
+        yield BatchOutcome(next(work))
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(run, "outcomes", outcomes)
+    assert cli.main(["--images", "1"]) == 2
+
+
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
