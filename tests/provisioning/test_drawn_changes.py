@@ -224,6 +224,7 @@ class Life:
             story.append(interruption.strip())
         self.note(f"STEP from {' '.join(before)}: {'; '.join(story)}")
         self.deploy(chance, interruption, before, serves=has_quorum)
+        members = re.findall(r"server\.(\d+)=(\w+)", self.attempt("zkstore shell --timeout 1m config")[1])
 
         retired = [host for host in HOSTS if host not in self.servers and host not in self.spare]
         for host in sorted(self.down - self.dead):
@@ -234,6 +235,7 @@ class Life:
         self.run("zkstore status --wait 2m")
         self.await_writes()
         self.check_that_no_write_is_lost()
+        assert {host: int(number) for number, host in members} == self.servers, "deploy.sh has succeeded too early"
         times = sorted(at_s for at_s in self.acknowledged().values() if at_s > began_s)
         pause_s = max(later - earlier for earlier, later in pairwise([began_s, *times]))
         if has_quorum:
@@ -283,8 +285,6 @@ class Life:
             for name in ("zoo.cfg", "secret", "server.pem", "crl.pem", "quorum-crl.pem", "key-changes"):
                 installed = self.machines[host].run(f"cat /etc/zkstore/{name}", "root")
                 assert installed == (self.home / f"ensemble/server-{host}/{name}").read_text(), f"{name} on {host}"
-        members = re.findall(r"server\.(\d+)=(\w+)", self.run("zkstore shell --timeout 2m config"))
-        assert {host: int(number) for number, host in members} == self.servers, "the members have not committed"
 
     def check_that_no_write_is_lost(self) -> None:
         acknowledged = self.acknowledged()
