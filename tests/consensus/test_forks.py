@@ -253,3 +253,12 @@ def test_an_ensemble_that_began_empty_is_foreign_to_data_even_before_its_first_c
     standalone = Lineage((EpochStart(0, 0, 0, False),), 5, 5, 0, 0, 0, is_outsider=True)
     assert forks.find(member, standalone) == Fork(ForkKind.RESTORED)
     assert forks.find(EMPTY._replace(promised_epoch=1), standalone) is None
+
+
+def test_a_vote_on_an_old_connection_does_not_turn_another_ensemble_into_a_forced_one() -> None:
+    first, other_first = EpochStart(1, 0, 5, sets_members=True), EpochStart(1, 0, 9, sets_members=True)
+    own = Lineage((first,), make(1, 2), make(1, 2), 1, 1, make(1, 0))
+    other, forked = own._replace(starts=(other_first,), has_leader=True), ForkedPeers()
+    forked.compare(2, own, other, 0, leads=False, is_foreign=True)
+    forked.compare(2, own, other, 1, leads=True)
+    assert forks.find(own, other) is not None and forked.by_id[2].fork.kind is ForkKind.FOREIGN

@@ -188,6 +188,8 @@ class ForkedPeers:
             if known is None or known.lineage is not None or not other.last_zxid:
                 self.by_id.pop(server_id, None)
             return
+        if known is not None and known.fork.kind is ForkKind.FOREIGN:
+            fork = known.fork  # Votes may still come on a connection from before the ids differed, and show no id.
         shared_zxid, theirs, is_committing = lineage.shared_zxid(own, other), other.writes, False
         if other.has_leader is None:  # Release 0.5.0 does not count, so each of its txns may be a write.
             theirs = Writes(0, lineage.txns_after(other, shared_zxid), 0)

@@ -113,7 +113,7 @@ def spelling_is_a_fork(patches: Patches) -> None:
     "empty voters give way to an observer",
     origin="zkstore 0.7.0",
     violates={"F6", "I21"},
-    seeds_max=60,
+    seeds_max=150,
     is_bare=False,
     bias=starts.random_steps,
 )
@@ -133,7 +133,7 @@ def voters_yield_to_observer(patches: Patches) -> None:
     "a server forces its lines on voters that it refuses",
     origin="zkstore 0.7.0",
     violates={"F5"},
-    seeds_max=100,
+    seeds_max=250,
     is_bare=False,
     bias=starts.random_steps,
 )

@@ -262,6 +262,7 @@ class StartWorld(OperatorWorld):
         self._given_way.clear()
         nodes = list(self.nodes.values())
         able = [node for node in nodes if node.host and node.host.peer.state.has_weight(node.server_id)]
+        able = [node for node in able if self.config_of(node).weight(node.server_id)]
         chosen = max(
             able, key=lambda node: (node.leads, node.disk.log.enrolment != LOST, node.disk.log.end), default=None
         )
