@@ -61,12 +61,13 @@ def main(arguments: list[str]) -> int:
 
 def _verify(options: argparse.Namespace, report: Report) -> Result:
     progress, advice, apache = progress_to_stderr("zkstore verify", VERIFY_STEPS), "", {}
+    words = source_words(options.directory, options)
     if is_own := any_source.is_own(options.directory, options.log_directory):
         try:
             checked = verify(options.directory, log_directory=options.log_directory, progress=progress)
         except StorageError as error:
             if isinstance(error.__cause__, OSError) and os.access(options.directory, os.R_OK | os.X_OK):
-                error.add_note(f"`zkstore inspect {_source_words(options)} verify` checks it while its server runs")
+                error.add_note(f"`zkstore inspect {words} verify` checks it while its server runs")
             raise
     else:
         with any_source.open_any(options.directory, options.log_directory, progress) as (source, _):
@@ -75,7 +76,7 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     report.include(checked.report)
     walked = _walked_text(checked)
     if checked.findings and is_own:
-        command = f"zkstore verify {_source_words(options)} --repair-to NEWDIR"
+        command = f"zkstore verify {words} --repair-to NEWDIR"
         advice = _advice(options, f"to save the intact data into a new directory: {command}")
     value = {name: getattr(checked, name) for name in ("segments", "txns", "images", "awaiting")} | apache
     value["last_write_ms"] = checked.last_write and checked.last_write.time_ms
@@ -84,10 +85,6 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     if apache:
         claim += "; Apache's settings and machine were not checked"
     return Result(advice, value if options.json else None, claim, done=f"checked {walked}", lists_findings=True)
-
-
-def _source_words(options: argparse.Namespace) -> str:
-    return source_words(options.directory, options.log_directory)
 
 
 def _advice(options: argparse.Namespace, for_standalone: str) -> str:
@@ -110,7 +107,7 @@ def _repair(options: argparse.Namespace, report: Report) -> Result:
     with any_source.open_any(options.directory, options.log_directory, progress) as (source, _):
         if isinstance(source, ApacheSource):
             report.include(source.report)
-            return apache_repair_result(source, options, _source_words(options), progress)
+            return apache_repair_result(source, options, progress)
         if source.info.holder:
             raise DirectoryUnusableError(
                 f"in use by {source.info.holder}",
@@ -146,7 +143,7 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
         if left.paths:
             lines += ["they would have changed:", *(f"  {path_text(path)}" for path in left.paths)]
         if left.paths_more:
-            command = f"zkstore inspect {_source_words(options)} log --from {landed.zxid + 1:#x}"
+            command = f"zkstore inspect {source_words(options.directory, options)} log --from {landed.zxid + 1:#x}"
             lines.append(f"  and {left.paths_more:,} more; see them with: {command}")
     lines.append(f"the history and any limits on clients are not copied; keep {options.directory} to look at them")
     lines.append(

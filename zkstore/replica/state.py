@@ -324,7 +324,7 @@ class ReplicaState:
             self.limiter.drop(connection)
         self.pending_connections.pop(connection, None)
         if (login := self.failed_logins.pop(connection, None)) is not None:  # Leaving early must not hide the attempt.
-            self.notice(f"connection from {connection.peer[0]}:{connection.peer[1]} closed: {login.reason}")
+            self.client_log.on_refused(connection, "a login", f"AuthFailed: {login.reason}")
         if self.by_session.get(connection.session_id) is connection:
             del self.by_session[connection.session_id]
             if connection.is_local or connection.session_id in self.tree.sessions:

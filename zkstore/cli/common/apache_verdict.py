@@ -25,9 +25,9 @@ _MEMBER_ADVICE: Final = (
 )
 
 
-def source_words(path: Path, log_directory: Path | None) -> str:
+def source_words(path: Path, options: argparse.Namespace) -> str:
     """Return the arguments that name a source, for a command that the user can paste."""
-    return shlex.join([str(path), *(["--log-directory", str(log_directory)] if log_directory else [])])
+    return shlex.join([str(path), *(["--log-directory", str(options.log_directory)] if options.log_directory else [])])
 
 
 def startup_text(source: Source, options: argparse.Namespace) -> str:
@@ -51,7 +51,7 @@ def startup_text(source: Source, options: argparse.Namespace) -> str:
 def _cure(problem: Problem, source: Source, options: argparse.Namespace) -> str:
     """Make the command of a repair complete. Without the dataLogDir, it would leave out the newest writes."""
     limit = f" --jute-maxbuffer {size}" if (size := getattr(options, "jute_maxbuffer", None)) else ""
-    return problem.cure.replace("SOURCE", source_words(source.info.path, options.log_directory) + limit)
+    return problem.cure.replace("SOURCE", source_words(source.info.path, options) + limit)
 
 
 def startup_fields(source: Source, options: argparse.Namespace) -> dict[str, Any]:
@@ -94,9 +94,9 @@ def _verdict(startup: Startup) -> str:
     return f"No obstacle to Apache ZooKeeper's start is known. It {reached}."
 
 
-def apache_repair_result(source: ApacheSource, options: argparse.Namespace, words: str, progress: Progress) -> Result:
-    """Repair the source, which `words` name on a command line, into `options.repair_to`."""
-    out = options.repair_to
+def apache_repair_result(source: ApacheSource, options: argparse.Namespace, progress: Progress) -> Result:
+    """Repair the source into `options.repair_to`."""
+    out, words = options.repair_to, source_words(options.directory, options)
     maxbuffer_bytes = options.jute_maxbuffer or JUTE_MAXBUFFER
     done = repair(source, out, progress, skips_damage=options.skip_damage, maxbuffer_bytes=maxbuffer_bytes)
     counts = f"{counted(done.written.znodes, 'znode')}, {counted(done.written.sessions, 'session')}"

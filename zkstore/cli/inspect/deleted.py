@@ -6,6 +6,7 @@ import argparse
 import shlex
 from typing import Final
 
+from zkstore.cli.common.apache_verdict import source_words
 from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import PATH_HELP, path_of
@@ -66,6 +67,5 @@ def server_of(source: Source) -> str:
 
 def restore_command(source: Source, options: argparse.Namespace, deletion: deletions.Deletion, server: str) -> str:
     """Return the command that restores a whole subtree. It overwrites nothing, so it refuses if the path is in use."""
-    log = ["--log-directory", str(options.log_directory)] if options.log_directory else []
     what = ["--at", zxids.text(deletion.whole_zxid), "--subtree", text_of(deletion.path), "--to", server]
-    return shlex.join(["zkstore", "restore", str(source.info.path), *log, *what])
+    return f"zkstore restore {source_words(source.info.path, options)} {shlex.join(what)}"

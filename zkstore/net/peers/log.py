@@ -7,6 +7,7 @@ contrast, the client port's `log_throttle` reports the count on a timer, because
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Set
 from typing import Final
 
@@ -29,6 +30,7 @@ class PeerLog:
         self._logger = logger
         self._clock = clock
         self._seen: dict[str, tuple[float, int]] = {}
+        self._said: deque[str] = deque(maxlen=_ENTRIES_MAX)
         self._replaced_s: dict[int, list[float]] = {}
 
     def log(self, sentence: str, *, about: str | None = None, level: int = logging.WARNING) -> None:
@@ -46,6 +48,16 @@ class PeerLog:
         # Evict the oldest entry, so that a flood from many addresses cannot exhaust memory.
         if len(self._seen) > _ENTRIES_MAX:
             del self._seen[next(iter(self._seen))]
+
+    def info_once(self, text: str) -> None:
+        """Log an event of an attempt to find a leader. Its repeats would bury the reason why the attempts fail."""
+        if text not in self._said:
+            self._said.append(text)
+            self._logger.info("%s", text)
+
+    def on_serving(self) -> None:
+        """Let `info_once` report the same events again, for the next search."""
+        self._said.clear()
 
     def replaced(self, before: PeerConnection, now: PeerConnection) -> None:
         """Record that a server connected while its previous connection was still open.

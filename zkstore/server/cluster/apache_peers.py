@@ -36,6 +36,7 @@ from zkstore.model.txns import Txn, paths_of
 from zkstore.model.zxid import counter_of
 from zkstore.net.apache_link import ApacheLink, break_reason
 from zkstore.net.peer_stream import PeerStream
+from zkstore.net.peers.log import PeerLog
 from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol.messages import ENSEMBLE_ID_BYTES, FOLLOWING, LEADING, LOOKING, VOTE, Vote
 from zkstore.replica.member import Member
@@ -45,7 +46,6 @@ from zkstore.server.config.observed_ensemble import unused_id
 from zkstore.server.events import Events
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.disk_tasks import Task
-from zkstore.server.host.peers import AttemptLog
 from zkstore.server.host.role_metrics import RoleMetrics
 from zkstore.storage import history_archive
 from zkstore.storage.store import Store
@@ -129,8 +129,8 @@ class ApachePeers:
         self._digest_check = member.replica.apply_hook = DigestCheck(member.replica, self._on_digest_mismatch)
         self._dispatch = dispatch
         self._record = record
-        self._attempts = AttemptLog(logger)
-        self._search = LeaderSearch(config, member.replica, certificates, self._attempts.warn)
+        self._attempts = PeerLog(logger)
+        self._search = LeaderSearch(config, member.replica, certificates, self._attempts.log)
         self._fresh_id = secrets.token_bytes(ENSEMBLE_ID_BYTES)
         self._interpreter: LeaderAdapter | None = None
         self._link: int | None = None
@@ -150,7 +150,7 @@ class ApachePeers:
             Dial: self._dial,
             Send: self._send,
             CloseLink: self._hang_up,
-            LogLine: lambda effect: self._attempts.info(effect.text),
+            LogLine: lambda effect: self._attempts.info_once(effect.text),
             SendSnapshot: self._unexpected,
             Lead: self._unexpected,
             Follow: self._follow,
@@ -226,7 +226,7 @@ class ApachePeers:
             self._interpreter, self._scope = None, None
             self._store.expect_incoming(None)
             if self._reason:
-                self._attempts.info(f"{link.name}: {self._reason}")
+                self._attempts.info_once(f"{link.name}: {self._reason}")
             self._lose_link()
 
     def _lose_link(self) -> None:
@@ -246,7 +246,7 @@ class ApachePeers:
     def _fail(self, error: ProtocolError) -> None:
         """Handle a message from the leader that conflicts with this server's state."""
         if isinstance(error, ForeignEnsembleError):
-            self._attempts.warn(f"{self._leader}: {error}. {_WRONG_ENSEMBLE_ADVICE}")
+            self._attempts.log(f"{self._leader}: {error}. {_WRONG_ENSEMBLE_ADVICE}")
             self._end("")  # No reason, so that it is not logged again on every attempt.
             return
         self._end(str(error))
@@ -369,7 +369,7 @@ class ApachePeers:
             await self._save_history()
         except PeerMessageError as error:
             self._snapshot_failed = True
-            self._attempts.warn(f"{self._leader}: {error}")
+            self._attempts.log(f"{self._leader}: {error}")
             self._end("its tree cannot be used")
             return
         except ProtocolError as error:
@@ -379,7 +379,7 @@ class ApachePeers:
         except StorageError as error:
             self._snapshot_failed = True
             text = "the leader sent a snapshot, but the existing history cannot be saved first"
-            self._attempts.warn(f"{text}. {error}")
+            self._attempts.log(f"{text}. {error}")
             self._end("the existing history cannot be saved")
             return
         self._digest_check.arrives(arriving.zxid, arriving.tree.wrapped_digest)
@@ -415,7 +415,7 @@ class ApachePeers:
         self._events.on_caught_up(logger, effect.epoch, str(self._leader), self._member.peer.state.caught_up())
         text = f"this server {how} {self._leader}, which leads epoch {effect.epoch}"
         self._events.on_serving(logger, effect.epoch, text)
-        self._attempts.reset()
+        self._attempts.on_serving()
         self._in_sync_since_s = trio.current_time()
         if self._takeover is not None:
             self._takeover.on_synced(self._leader, effect.epoch)
@@ -427,7 +427,7 @@ class ApachePeers:
         self.serving.set()
 
     def _on_looking(self, effect: Look) -> None:
-        self._attempts.info(f"no clients are served until there is a leader: {effect.reason}")
+        self._attempts.info_once(f"no clients are served until there is a leader: {effect.reason}")
         self._events.on_looking(effect.reason)
         self.role_metrics.on_looking(self._replica.now_ms)
 

@@ -24,6 +24,7 @@ from zkstore.consensus.peer import Peer
 from zkstore.model import zxid as zxids
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
+from zkstore.net.peers.log import PeerLog
 from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol.messages import LOOKING
 from zkstore.replica.member import Member
@@ -40,7 +41,7 @@ from zkstore.server.host import startup
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.ensemble import EnsembleHost
 from zkstore.server.host.machine import RealMachine
-from zkstore.server.host.peers import MODES, AttemptLog
+from zkstore.server.host.peers import MODES
 
 logger = logging.getLogger(__name__)
 
@@ -109,7 +110,7 @@ class EnsemblePeers:
         )
         self._nursery: trio.Nursery | None = None
         self._is_resigning = False
-        self._attempts = AttemptLog(logger)
+        self._attempts = PeerLog(logger)
         self._warn_at_ms: int | None = None
         self._has_served = True
         self._last_failure = ""
@@ -221,9 +222,9 @@ class EnsemblePeers:
         if effect.event:
             self._events.add(logger, effect.event, self._peer.state.epoch, effect.text, logging.WARNING)
         elif effect.is_warning:
-            self._attempts.warn(effect.text)
+            self._attempts.log(effect.text)
         elif self._peer.state.role == LOOKING:
-            self._attempts.info(effect.text)
+            self._attempts.info_once(effect.text)
         else:
             logger.info("%s", effect.text)
 
@@ -240,7 +241,7 @@ class EnsemblePeers:
 
     def _serve(self, epoch: int, text: str, *, leads: bool = False, votes: bool = True) -> None:
         self._events.on_serving(logger, epoch, text, leads=leads)
-        self._attempts.reset()
+        self._attempts.on_serving()
         self._warn_at_ms = None
         self._has_served = True
         self.role_metrics.on_serving(self._replica.now_ms, leads=leads, votes=votes)
@@ -259,7 +260,7 @@ class EnsemblePeers:
         failpoints.hit("election.look")
         how_long = "any more" if self._is_resigning else "until there is a leader"
         held = "" if self._replica.failover is None or self._is_resigning else " (they stay connected)"
-        self._attempts.info(f"{self._service_status} {how_long}{held}: {effect.reason}")
+        self._attempts.info_once(f"{self._service_status} {how_long}{held}: {effect.reason}")
         if self._has_served and self.serving.is_set():
             self._lost_roles.append((self._replica.now_ms, effect.reason))
         # Start the timer only once, so that repeated failures neither repeat nor delay the warning.

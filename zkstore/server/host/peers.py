@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import logging
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
@@ -17,9 +15,6 @@ from zkstore.server.host.role_metrics import RoleMetrics
 
 MODES: Final = {LOOKING: "looking", LEADING: "leader", FOLLOWING: "follower", OBSERVING: "observer"}
 """ZooKeeper's names for the roles."""
-
-_REMEMBERED_MESSAGES_MAX: Final = 100
-_WARN_INTERVAL_S: Final = 30.0
 
 
 class Peers(HostPeers, Protocol):
@@ -77,33 +72,3 @@ class NoPeers:
 
     def close(self) -> None:
         pass
-
-
-class AttemptLog:
-    """Logs a server's repeated attempts to find a leader, suppressing duplicates.
-
-    A leader that rejects this server does so on every attempt, and the reason must not get lost among repeated lines.
-    """
-
-    def __init__(self, logger: logging.Logger) -> None:
-        self._logger = logger
-        self._logged: deque[str] = deque(maxlen=_REMEMBERED_MESSAGES_MAX)
-        self._next_warning_s: dict[str, float] = {}
-
-    def info(self, text: str) -> None:
-        """Log an event of an attempt, unless it was already logged."""
-        if text not in self._logged:
-            self._logged.append(text)
-            self._logger.info("%s", text)
-
-    def warn(self, text: str) -> None:
-        """Log a warning that needs the operator, at most once every 30 s."""
-        now_s = trio.current_time()
-        if now_s >= self._next_warning_s.get(text, now_s):
-            self._next_warning_s = {each: due_s for each, due_s in self._next_warning_s.items() if due_s > now_s}
-            self._next_warning_s[text] = now_s + _WARN_INTERVAL_S
-            self._logger.warning("%s", text)
-
-    def reset(self) -> None:
-        """Stop suppressing earlier messages, because the server is serving again."""
-        self._logged.clear()
