@@ -155,7 +155,7 @@ def test_a_scheme_of_a_megabyte_makes_one_short_line_in_the_log(follower: Server
         assert client.call(request(XID_AUTH, Opcode.AUTH, packet.encode())).code == -115
         (line,) = wait_until(lambda: follower.logged(client.name, "authentication by scheme"))
     assert len(line) < 400
-    assert line.endswith("DigestAuthenticationProvider.enabled)")
+    assert line.endswith("(authProvider)")
 
 
 # --- fields ---------------------------------------------------------------------------------------

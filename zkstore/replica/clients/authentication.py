@@ -30,9 +30,7 @@ FAILURE_DELAY_MS: Final = 100
 
 _JAAS: Final = "(java.security.auth.login.config)"
 _NO_USER: Final = f"the user, password or ticket is not accepted {_JAAS}"
-_NO_SCHEME: Final = (
-    "that scheme is off or takes no such credential (authProvider, DigestAuthenticationProvider.enabled)"
-)
+_NO_SCHEME: Final = "a bad credential, or a scheme that is off (authProvider)"
 
 # --- credentials, from any interface -----------------------------------------------------------------
 
