@@ -35,6 +35,7 @@ class FakeLinks:
 
     def __init__(self) -> None:
         self.admission = SimpleNamespace(ensemble_id=b"", addresses=(), lines={}, learn_line=None, foreign_ids={})
+        self.foreign_ids = self.admission.foreign_ids
         self.missing = frozenset()
         self.elders = self.heard = frozenset({3})
         self.members: dict[int, Any] = {}
@@ -71,6 +72,9 @@ class FakePeer:
 
     def set_peers(self, *, possible, established, heard):
         self.established_peers, self.heard_peers = established, heard
+
+    def set_foreign_peers(self, server_ids):
+        self.foreign_peers = server_ids
 
 
 def make(
