@@ -120,6 +120,13 @@ async def test_a_server_with_a_revoked_certificate_is_heard(
         assert (first.port.heard, first.port.reaches(2)) == ({2}, False)
 
 
+async def test_servers_that_disagree_on_tls_hear_each_other(authority: Authority, mock_clock: MockClock) -> None:
+    first, second = server(1, certificates(authority)), Server(2)
+    first.port.admission.lines, second.port.admission.lines = {2: ()}, {1: ()}
+    async with ensemble_of(first, second):
+        assert (first.port.heard, second.port.heard) == ({2}, {1})
+
+
 async def test_a_revocation_breaks_the_open_links_of_that_server_only(
     authority: Authority, mock_clock: MockClock
 ) -> None:

@@ -124,7 +124,7 @@ class Connector:
         """Record which server has shown that it runs, although either side has broken off the handshake."""
         if connection.is_dialled and "answers there" not in reason:
             admission.note_heard(connection.server_id)
-        elif not connection.is_dialled and "certificate" in reason:  # It has sent no id, so its address must tell.
+        elif not connection.is_dialled and "TLS" in reason:  # It has sent no id, so its address must tell.
             caller = address_of(unmapped(connection.host))
             for server_id in admission.lines:
                 dialler = self._gossip().member_dialler(server_id)
