@@ -12,6 +12,7 @@ import pytest
 
 from tests.waiting import DEADLINE_S
 from zkstore.cli.init import main
+from zkstore.consensus import membership
 from zkstore.provisioning.inventory import PROGRAM
 
 RUNS = "invocation:zkstore.service"
@@ -30,7 +31,7 @@ def ensemble(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, script in STAND_INS.items():
         Path(name).write_text(f"#!/bin/sh\n{script}\n")
         Path(name).chmod(0o755)
-    for number in "1234":
+    for number in "12345":
         Path(f"zk{number}").mkdir()
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv("HOSTS", str(tmp_path))
@@ -137,6 +138,43 @@ def test_a_folder_that_keeps_no_old_server_changes_no_host_while_one_runs() -> N
     change("--remove zk1 zk2 zk3")
     Path("zk2", RUNS).symlink_to("its id")
     assert deploy(says="the data is on zk2, which this folder drops") == (1, "")
+
+
+@pytest.mark.parametrize(
+    ("before", "also", "is_stopped"), [("--renew", "--remove zk2", False), ("--remove zk2", "--add zk5", True)]
+)
+def test_a_replaced_server_stops_without_a_spare_one_only_if_two_servers_run(
+    before: str, also: str, is_stopped: bool
+) -> None:
+    change(before)
+    deploy()
+    Path("zk3/zkstore").unlink()
+    shutil.copytree("ensemble/server-zk3", "zk3/zkstore")
+    Path("zk3", RUNS).symlink_to("its id")
+    stand_ins = {"zkstore": '[ "$1" = lead ]', "systemctl": "touch stopped"}
+    for name, script in (stand_ins | {"sudo": f'[ "$2" != -c ] || exec "$@"\n{STAND_INS["sudo"]}'}).items():
+        Path(name).write_text(f"#!/bin/sh\n{script}\n")
+        Path(name).chmod(0o755)
+    change(also)
+    change("--replace zk3 zk4")
+    assert (deploy()[0] == 0) == Path("zk3/stopped").exists() == is_stopped
+
+
+def test_an_installer_recognises_its_lines_in_the_spelling_of_the_ensemble() -> None:
+    script = Path("ensemble/server-zk1/install.sh").read_text()
+    functions = script[script.index("server_lines()") : script.index("read_members()")]
+
+    def spelled(text: str) -> str:
+        command = ["sh", "-c", f"cd ensemble/server-zk1; id=1\n{functions}as_members"]
+        return subprocess.run(command, input=text, capture_output=True, text=True, check=True).stdout
+
+    hosts = ["ZK1", "10.0.0.1", "[fd00::1:5]", "[fd00:1::5]", "[::1]", "[fd00::]", "[FD00:0db8:1:2:3:4::06]"]
+    specs = [f"{host}:2888:3888" for host in hosts]
+    specs += [f"{specs[0]}:observer;2181", f"{specs[2]}|{specs[1]}", f"{specs[0]}|{specs[1]}:observer"]
+    lines = [f"server.1=first:2888:3888\nserver.2={spec}\n" for spec in specs]
+    own = [*map(spelled, lines)]
+    assert own == [spelled(membership.parse(each).format()) for each in lines]
+    assert len({*own}) == len(own)
 
 
 def test_the_former_password_is_kept_and_named_until_all_servers_have_the_new_one() -> None:

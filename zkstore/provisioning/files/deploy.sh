@@ -95,8 +95,10 @@ survey() {
 stop_replaced() {
     set -- $installed
     lead="zkstore lead $(cat "server-$1/myid")"
-    check="{ $lead; zkstore status --ok-to-stop $(cat "server-$host/myid") --wait 1m; }"
-    [ "$(count $all)" -gt 2 ] || check="$lead && echo writes pause until $host has joined"
+    # The servers that run now count, and not this folder's. Of two, the one that stays has all writes, and needs no third.
+    check="if [ \$(grep -ci \"^[[:space:]]*server[.][0-9]\" /etc/zkstore/zoo.cfg) = 2 ]; then $lead &&"
+    check="$check echo writes pause until $host has joined; else $lead;"
+    check="$check zkstore status --ok-to-stop $(cat "server-$host/myid") --wait 1m; fi"
     for old in $(still_running "$host"); do
         ssh $terminal $patience "$old" "sudo sh -c '$check && $disable'" ||
             fail "$old still runs, and the others could not go on without it, so $host does not replace it yet. Run this" \

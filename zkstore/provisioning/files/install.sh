@@ -82,11 +82,19 @@ server_lines() { cat "$1" | tr -d ' \t\r' | grep '^server\.[0-9]' || true; }
 
 ids() { sed 's/^server\.\([0-9]*\).*/\1/'; }
 
-# Spells server lines alike, whether they come from a zoo.cfg or from the ensemble. A wildcard stands for any address.
+# Spells server lines alike, whether they come from a zoo.cfg or from the ensemble, which sorts a server's addresses and
+# writes those of IPv6 in full. Each address gets a line. A wildcard stands for any address.
 as_members() {
     own=$(server_lines zoo.cfg | grep -E "^server\.$id[^0-9].?(0\.0\.0\.0|\[::\])" | ids)
-    server_lines - | tr -d "\"'" | tr A-Z a-z | sed "s/[;#].*//; s/:participant//; s/^server\.\([0-9]*\)[=:]*/server.\1=/" |
-        sed "s/^server\.$own=.*/server.$own=/" | sort
+    server_lines - | tr -d "\"'" | tr A-Z a-z | sed "s/[;#].*//; s/:participant//g; s/^server\.\([0-9]*\)[=:]*/server.\1=/" |
+        sed "s/^server\.$own=.*/server.$own=/"'; s/\[:/[0:/g; s/:]/:0]/g; s/\([:[]\)0*\([0-9a-f]\)/\1\2/g' | awk -F '[=|]' '{
+            role = gsub(/:observer/, "") ? ":observer" : ""
+            for (n = 2; n <= NF; n++) {
+                while (split($n, parts, ":") <= 10 && sub(/::/, ":0::", $n)) continue
+                sub(/::/, ":", $n)
+                print $1 "=" $n role
+            }
+        }' | sort
 }
 
 # Sets $members to those that the ensemble has committed. Fails unless this server has a leader.
@@ -292,7 +300,7 @@ check_removal() {
     [ -e $conf/zoo.cfg ] && [ -n "$(server_lines $conf/zoo.cfg | ids | grep -vxF "$(echo "$wanted" | ids)")" ] || return 0
     is_removing=yes has_leader=yes
     read_members || has_leader= members=$(as_members < $conf/zoo.cfg)
-    voters=$(echo "$members" | grep -v :observer | ids)
+    voters=$(echo "$members" | grep -v :observer | ids | uniq)
     [ $((2 * $(echo "$voters" | grep -cxF "$(echo "$wanted" | ids)"))) -le "$(echo "$voters" | wc -l)" ] || return 0
     if [ -z "$has_leader" ]; then
         [ "$round" != --first ] || [ -n "$removed_are_stopped" ] || exit 7
