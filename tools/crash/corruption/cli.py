@@ -17,7 +17,7 @@ For each file and each kind of damage, the sweep draws `--each` cases from these
 Each is tried on a stopped server, a running one, and three that have crashed. A start, `backup`, `export` and
 `verify --repair-to` must then have every write, or fail and say why. `verify` must report what a start has noticed.
 A command, or a start that refuses, must change no file, and a start must keep every checkpoint that it does not use.
-Exits with 0 if all trials passed, and 1 otherwise.
+Exits with 1 if a trial failed, with 2 if it had to skip some or tried none, and otherwise with 0.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import chain
 from pathlib import Path
 from random import Random
@@ -51,11 +51,15 @@ def main(arguments: Sequence[str]) -> int:
     options = _parser().parse_args(arguments)
     counts: Counter[tuple[str, str, str]] = Counter()
     wrong: list[tuple[DirectoryDamage, TrialResult, str]] = []
+    skipped = 0
     began_s = told_s = time.monotonic()
     for state in options.state or STATES:
         with tempfile.TemporaryDirectory(prefix="zkstore-damage-", dir=options.directory or _memory()) as text:
             sample = Sample(Path(text), state)
-            chosen = _chosen(sample, Path(text), options)
+            chosen = _chosen(sample, options)
+            if not bad_page.is_available(Path(text, "page")):
+                skipped += sum(damage.unreadable is not None for damage in chosen)
+                chosen = [damage for damage in chosen if damage.unreadable is None]
             for damage, found in attempts(sample, chosen, Path(text), run=zkstore, parallel=options.parallel):
                 counts[kind_of_file(damage), damage.kind, found.outcome] += 1
                 if found.outcome not in RIGHT:
@@ -67,21 +71,18 @@ def main(arguments: Sequence[str]) -> int:
                     print(f"{told_s - began_s:.0f} s: {counts.total()} corruptions", file=sys.stderr, flush=True)
     if options.json:
         rows = [[*key, count] for key, count in sorted(counts.items())]
-        print(json.dumps({"counts": rows, "wrong": [_line(*one) for one in wrong]}, indent=1))
+        print(json.dumps({"counts": rows, "wrong": [_line(*one) for one in wrong], "skipped": skipped}, indent=1))
     else:
         print("\n".join(_table(counts)))
-        print(f"{counts.total()} corruptions in {time.monotonic() - began_s:.0f} s; {len(wrong)} of them failed")
-    return 1 if wrong else 0
+        note = f"; {skipped} unreadable pages were skipped, because no file system can be mounted" if skipped else ""
+        print(f"{counts.total()} corruptions in {time.monotonic() - began_s:.0f} s; {len(wrong)} of them failed{note}")
+    return 1 if wrong else 2 if skipped or not counts else 0
 
 
-def _chosen(sample: Sample, scratch: Path, options: argparse.Namespace) -> Iterator[DirectoryDamage]:
-    every = damages(sample, Random(options.seed), options.flips)
-    if bad_page.is_available(scratch / "page"):
-        every = chain(unreadable(sample), every)
-    else:
-        print("no file system can be mounted here: skipping unreadable pages", file=sys.stderr)
+def _chosen(sample: Sample, options: argparse.Namespace) -> list[DirectoryDamage]:
+    every = chain(unreadable(sample), damages(sample, Random(options.seed), options.flips))
     wanted = (damage for damage in every if options.only in damage.file and options.kind in damage.kind)
-    yield from some_of_each(wanted, options.each, Random(options.seed))[:: options.every]
+    return some_of_each(wanted, options.each, Random(options.seed))[:: options.every]
 
 
 def _memory() -> Path | None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.crash.corruption import cli
+from tools.crash.corruption import bad_page, cli
 from tools.crash.corruption.damage import DirectoryDamage
 from tools.crash.corruption.sample_store import Sample
 from tools.crash.corruption.trial import HEALED, RIGHT, WRONG, Run, TrialResult
@@ -41,5 +41,15 @@ def test_failed_trials_are_reported(
     report = json.loads(captured.out)
     assert ["tree/data.mdb", "missing", "wrong", 2] in report["counts"]
     assert report["wrong"][0] == "tree/data.mdb, missing, stopped: wrong: a znode is not there"
-    told = [line for line in captured.err.splitlines() if "file system" not in line]
-    assert told == report["wrong"]
+    assert captured.err.splitlines() == report["wrong"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "end"), [("unreadable", "no file system can be mounted"), ("none", "0 of them failed")]
+)
+def test_a_sweep_that_skips_trials_or_has_none_does_not_pass(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, kind: str, end: str
+) -> None:
+    monkeypatch.setattr(bad_page, "is_available", lambda _: False)
+    assert cli.main(["--kind", kind, "--flips", "0", "--state", "stopped", "--directory", str(tmp_path)]) == 2
+    assert capsys.readouterr().out.splitlines()[-1].endswith(end)
