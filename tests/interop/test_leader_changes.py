@@ -25,7 +25,7 @@ from tests.waiting import DEADLINE_MS, wait_until
 from tools.bench.delays import Delays
 from tools.crash.comparison import libraries
 from tools.crash.comparison.cli import run_all
-from tools.crash.comparison.clients import DEAD, LATE, LOST, OVERLAP, RELEASE, WAIT
+from tools.crash.comparison.clients import DEAD, LATE, LOST, OVERLAP, RELEASE, STRANDED, WAIT
 from tools.crash.comparison.run import Timing
 from tools.crash.nemesis.network import Namespaces
 from tools.harness.servers import under_test
@@ -150,10 +150,11 @@ def test_after_a_frozen_leader_the_living_keep_their_locks_and_the_dead_leave_no
     (results,) = run_all([under_test.zkstore()], ["leader-frozen"], Timing(1000, (20_000,)), 1, tmp_path)
     assert results.failures == {}
     suffered = results.suffered["leader-frozen"]
-    live = {client: values for client, values in suffered.items() if client.library != DEAD}
+    live = {client: values for client, values in suffered.items() if client.library in libraries.NAMES}
     dead = {client: values for client, values in suffered.items() if client.library == DEAD}
     assert {client.library for client in live} == set(libraries.NAMES)
     assert [client for client, values in live.items() if values[LOST] or values[OVERLAP]] == []
     assert max(values[WAIT] for values in live.values()) > 1, "no client has felt the fault"
+    assert [client for client, values in suffered.items() if values.get(STRANDED)] == []
     assert [client for client, values in dead.items() if values[LATE] and not client.place] == []
     assert max(values[RELEASE] for values in dead.values()) < 40, "a dead client has kept its lock"

@@ -1,7 +1,7 @@
 """Runs the same faults and real clients on this code, on Apache ZooKeeper and on the last release, and compares them.
 
-It exits with 1 if this code is worse in a cell, with 2 if it had to skip something, and otherwise with 0.
-The manual's page on verification explains the faults and the columns.
+It exits with 1 if this code is worse in a cell that `table.KNOWN_TICKS` does not allow, with 2 if it had to skip
+something, and otherwise with 0. The manual's page on verification explains the faults and the columns.
 """
 
 from __future__ import annotations
@@ -105,7 +105,10 @@ def main(arguments: Sequence[str]) -> int:
             for client, values in suffered.items()
         ]
         options.json.write_text(json.dumps(figures) + "\n")
-    count = len({(name, mark.column) for name, found in marked.items() for mark in found})
+    every = [(name, mark) for name, found in marked.items() for mark in found]
+    worse = {(name, mark.column) for name, mark in every if not mark.is_known(name, timing.tick_ms / 1000)}
+    known = sorted(f"{name}, {column}" for name, column in {(name, mark.column) for name, mark in every} - worse)
     cells = f"{len(rows) * len(table.MARGINS_TICKS)} cells of {len(rows)} of the {len(FAULTS)} faults"
-    print(f"zkstore is worse in {count} of {cells}. Skipped: {'; '.join(skipped) or 'nothing'}.")
-    return 1 if count else 2 if skipped else 0
+    aside = f", apart from documented differences ({'; '.join(known)})" if known else ""
+    print(f"zkstore is worse in {len(worse)} of {cells}{aside}. Skipped: {'; '.join(skipped) or 'nothing'}.")
+    return 1 if worse else 2 if skipped else 0

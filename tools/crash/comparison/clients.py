@@ -21,16 +21,20 @@ import trio
 from tools.crash.comparison.libraries import CONNECTED, EXPIRED, SessionLog
 from tools.harness import load
 from tools.harness.load import Address
-from tools.harness.load_requests import GET_CHILDREN2, read_request
+from tools.harness.load_requests import GET_CHILDREN2, read_request, text
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.records import ConnectRequest, ConnectResponse
 
 LOST, OVERLAP, LATE, WAIT, RELEASE = "sessions lost", "two holders", "late writes", "longest wait", "dead lock goes"
-DEAD, BUSY, ONE_ADDRESS = "dead", "busy", "one address"
+STRANDED: Final = "not resumed"
+DEAD, MOVING, BUSY, ONE_ADDRESS = "dead", "moving", "busy", "one address"
 POLL_S: Final = 0.25
 
 _PLACES: Final = (0, 0, 0, 1)
 """Each kind of live client starts at these servers: the fault's target, where most happens, and one of the others."""
 
 _DEAD_PLACES: Final = (0, 1) * 6
+_MOVERS: Final = 18
 
 
 class ClientId(NamedTuple):
@@ -65,6 +69,29 @@ def everybody(libraries: Iterable[str], timeouts_ms: Sequence[int]) -> list[Clie
     dead = product([DEAD], [""], [""], timeouts_ms, _DEAD_PLACES)
     found = [ClientId(*traits, number) for number, traits in enumerate([*live, *dead])]
     return [client._replace(place=client.place * Random(client.number).choice((1, 2))) for client in found]
+
+
+def movers(timeout_ms: int, places: Sequence[int]) -> list[ClientId]:
+    """Return the clients that only move their session during the fault, each to its `place`."""
+    return [ClientId(MOVING, "", "", timeout_ms, places[number % len(places)], number) for number in range(_MOVERS)]
+
+
+def handshake(address: Address, request: ConnectRequest, wait_s: float) -> ConnectResponse:
+    """Open or resume a session, and close the connection. Raise OSError or LoadError if no reply comes in time."""
+    with socket.create_connection(address, wait_s) as sock:
+        sock.sendall(text(request.encode()))
+        return ConnectResponse.decode(Reader(load.receive_exactly(sock, int.from_bytes(load.receive_exactly(sock, 4)))))
+
+
+def resumes(address: Address, session: ConnectResponse) -> bool:
+    """Return whether a server lets a client in within a third of its timeout, if it tries again when it is refused."""
+    request = ConnectRequest(0, 0, session.timeout_ms, session.session_id, session.password, False)
+    give_up_s = time.monotonic() + session.timeout_ms / 3000
+    while (left_s := give_up_s - time.monotonic()) > 0:
+        with suppress(OSError, load.LoadError):
+            return handshake(address, request, left_s).timeout_ms > 0
+        time.sleep(POLL_S)
+    return False
 
 
 async def balance(listener: trio.SocketListener, first: Address, ready: Sequence[Address], random: Random) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import shutil
 import signal
 import socket
@@ -20,9 +21,9 @@ import trio
 
 from tools.bench.delays import Delays
 from tools.bench.measures.plan import progress
-from tools.crash.comparison import clients, libraries
+from tools.crash.comparison import clients, distance, libraries
 from tools.crash.comparison.clients import BUSY, DEAD, ONE_ADDRESS, POLL_S, ClientId, Rivals, Suffered
-from tools.crash.comparison.faults import DISKS, FAULTS, NETWORK, SYNC_LIMIT, Scene
+from tools.crash.comparison.faults import DEVICES, DISKS, FAULTS, NETWORK, SYNC_LIMIT, Scene
 from tools.crash.comparison.libraries import CONNECTED, EXPIRED, Create, Library, SessionLog
 from tools.crash.nemesis.network import Namespaces
 from tools.harness import load
@@ -33,6 +34,7 @@ from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, EnsembleUnd
 from tools.harness.servers.process import ENDS_WITH_PARENT
 from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError
 from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.records import ConnectRequest, ConnectResponse
 from zkstore.testing.ports import free_ports
 
 _IDS: Final = (1, 2, 3)
@@ -42,6 +44,7 @@ _UNREADY_TICKS: Final = 5
 """How long the load balancer still sends clients to a server that has failed."""
 
 _DEATH_S: Final = 0.1
+_MOVE_TICKS: Final = 0.5, 3.5
 _RECOVERY_S_MAX: Final = 60
 _CTIME_MS: Final = struct.Struct(">16xq")
 
@@ -68,12 +71,12 @@ def lacking() -> set[str]:
     try:
         Namespaces(_IDS).close()
     except OSError:
-        absent.add(NETWORK)
-    return absent
+        absent |= {NETWORK, DEVICES}
+    return absent if os.access(distance.TUN, os.W_OK) else absent | {DEVICES}
 
 
 def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, seed: int, home: Path) -> Results:
-    """Run the faults in order, and replace the ensemble if one fails. This needs a process of its own."""
+    """Run the faults in order, on one ensemble where that can be. This needs a process of its own."""
     clean_up_on_sigterm()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent handles Ctrl-C, and then sends SIGTERM.
     load.raise_open_files_limit(4096)
@@ -93,14 +96,16 @@ def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, s
                 run = _FaultRun(name, scene._replace(ids=ids), everybody, seed)
                 results.suffered[name] = run.run(installed, ports)
             except (ServerUnderTestError, load.LoadError, OSError) as error:
-                results.failures[name], scene = str(error), None
+                results.failures[name] = str(error)
+            if name in results.failures or FAULTS[name].slows:
+                scene = None
                 servers.close()
     return results
 
 
 def _start(stack: ExitStack, program: ServerUnderTest, names: Sequence[str], timing: Timing, home: Path) -> Scene:
     needs = {FAULTS[name].needs for name in names}
-    network = stack.enter_context(closing(Namespaces(_IDS))) if NETWORK in needs else None
+    network = stack.enter_context(closing(Namespaces(_IDS))) if needs & {NETWORK, DEVICES} else None
     settings = {"tickTime": str(timing.tick_ms), "syncLimit": str(SYNC_LIMIT), "admin.enableServer": "false"}
     settings["maxSessionTimeout"] = str(max(20 * timing.tick_ms, *timing.timeouts_ms))
     program = replace(program, command=[*ENDS_WITH_PARENT, *program.command], settings={})
@@ -132,6 +137,7 @@ class _FaultRun:
         self._live = [client for client in everybody if client.library != DEAD]
         self._dead = [client for client in everybody if client.library == DEAD]
         self._holders: dict[ClientId, Create] = {}
+        self._moved: Suffered = {}
         self._connecting = trio.Semaphore(_CONNECTING_MAX)
         self._is_over = trio.Event()
 
@@ -207,13 +213,18 @@ class _FaultRun:
             rivals = Rivals(self._addresses, self._locks, [client.name for client in self._logs])
             stack.callback(rivals.stop)
             await _until(lambda: rivals.are_ready, "a server lists no locks")
+            # Nobody can be asked to get in at a server that a load balancer would drop.
+            movers = clients.movers(max(each.timeout_ms for each in self._dead), range(self._fault.hides, len(_IDS)))
+            sessions = [await trio.to_thread.run_sync(self._open, each) for each in movers]
             await call(request(XID_PING, Opcode.PING) for _ in socks)
             if rivals.gone:
                 raise ServerUnderTestError(
                     f"{len(rivals.gone)} locks went before the fault; is the machine overloaded?"
                 )
             began_s = time.time()
-            async with trio.open_nursery() as tasks:
+            async with trio.open_nursery() as moves, trio.open_nursery() as tasks:
+                for client, session in zip(movers, sessions, strict=True):
+                    moves.start_soon(self._move, client, session)
                 tasks.start_soon(self._meanwhile, socks)
                 await self._fault.do(self._scene)
                 tasks.cancel_scope.cancel()
@@ -223,7 +234,16 @@ class _FaultRun:
             await trio.sleep(self._scene.tick_s)
             with trio.move_on_after(_RECOVERY_S_MAX):  # Who has not recovered by then has waited until the end.
                 await _until(lambda: all(self._has_recovered(each, rivals, healed_s) for each in self._logs), "")
-            return self._judge(dict(rivals.gone), began_s, time.time())
+            return self._judge(dict(rivals.gone), began_s, time.time()) | self._moved
+
+    def _open(self, client: ClientId) -> ConnectResponse:
+        request = ConnectRequest(0, 0, client.timeout_ms, 0, bytes(16), False)
+        return clients.handshake(self._addresses[client.place - 1], request, load.REPLY_TIMEOUT_S)
+
+    async def _move(self, client: ClientId, session: ConnectResponse) -> None:
+        await trio.sleep(self._scene.tick_s * Random(f"{self._seed} {client.number}").uniform(*_MOVE_TICKS))
+        has_resumed = await trio.to_thread.run_sync(clients.resumes, self._addresses[client.place], session)
+        self._moved[client] = {clients.STRANDED: int(not has_resumed)}
 
     async def _meanwhile(self, socks: Sequence[socket.socket]) -> None:
         """Let the dead clients die once the fault has begun, and the load balancer notice it later."""

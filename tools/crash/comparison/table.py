@@ -14,14 +14,23 @@ from itertools import combinations
 from statistics import fmean
 from typing import Final, NamedTuple
 
-from tools.crash.comparison.clients import LATE, LOST, OVERLAP, RELEASE, WAIT, ClientId, Suffered
+from tools.crash.comparison.clients import LATE, LOST, OVERLAP, RELEASE, STRANDED, WAIT, ClientId, Suffered
 from tools.harness import report
 
-MARGINS_TICKS: Final = {LOST: 0, OVERLAP: 0.5, LATE: 0, WAIT: 0.5, RELEASE: 1}
+MARGINS_TICKS: Final = {LOST: 0, OVERLAP: 0.5, LATE: 0, WAIT: 0.5, RELEASE: 1, STRANDED: 0}
 """The columns, with the difference up to which twins count as equal. Counts have none. Sessions expire once a tick."""
 
 _CHANCE_MAX: Final = 1 / 32
 """In each run. It takes five clients that are worse off, if none is better off."""
+
+KNOWN_TICKS: Final = {
+    ("leader-paused", RELEASE): 2.5,
+    ("leader-always-late", RELEASE): 2.5,
+    ("all-stall-in-turn", RELEASE): 3,
+    ("leader-distant", RELEASE): 2,
+    ("leader-link-narrow", RELEASE): 2,
+}
+"""By how much these cells may be worse than on Apache. "Elections and sessions" in `differences.md` says why."""
 
 Runs = Mapping[str, Sequence[Suffered]]
 """The runs of one fault, by program. This code is the first."""
@@ -36,6 +45,11 @@ class Mark(NamedTuple):
     size: int
     ours: float
     theirs: float
+
+    def is_known(self, fault: str, tick_s: float) -> bool:
+        """Return whether this is a documented difference from Apache, and no larger than it should be."""
+        ticks = KNOWN_TICKS.get((fault, self.column))
+        return self.other == "Apache" and ticks is not None and self.ours - self.theirs <= ticks * tick_s
 
     def __str__(self) -> str:
         group = f"{self.size} clients ({', '.join(self.traits) or 'all'})"

@@ -49,7 +49,7 @@ class Namespaces(ServerNetwork):
         run_command("ip", "addr", "add", f"{self.address(CLIENTS)}/24", "dev", bridge)
         run_command("ip", "link", "set", bridge, "up")
         for server_id in self._servers:
-            name, end = self._name(server_id), f"{self._tag}v{server_id}"
+            name, end = self.name(server_id), f"{self._tag}v{server_id}"
             run_command("ip", "netns", "add", name)
             run_command("ip", "link", "add", end, "type", "veth", "peer", "name", "eth0", "netns", name)
             run_command("ip", "link", "set", end, "master", bridge, "up")
@@ -57,7 +57,8 @@ class Namespaces(ServerNetwork):
             run_command("ip", "-n", name, "link", "set", "lo", "up")
             run_command("ip", "-n", name, "link", "set", "eth0", "up")
 
-    def _name(self, server_id: int) -> str:
+    def name(self, server_id: int) -> str:
+        """Return the name of a server's namespace."""
         return f"{self._tag}-{server_id}"
 
     def address(self, server_id: int) -> str:
@@ -66,7 +67,7 @@ class Namespaces(ServerNetwork):
 
     def prefix(self, server_id: int) -> list[str]:
         # `ip netns exec` would also create a mount namespace, which would prevent power cuts.
-        return ["nsenter", f"--net=/run/netns/{self._name(server_id)}"]
+        return ["nsenter", f"--net=/run/netns/{self.name(server_id)}"]
 
     def block(self, sender: int, receiver: int) -> None:
         """Drop all packets in this direction. Blocks are counted, and each needs its own `unblock`."""
@@ -90,7 +91,7 @@ class Namespaces(ServerNetwork):
             run_command(*self._neighbour(sender, "del", receiver), "dev", self._device(sender))
 
     def _neighbour(self, sender: int, action: str, receiver: int) -> tuple[str, ...]:
-        at = () if sender == CLIENTS else ("-n", self._name(sender))
+        at = () if sender == CLIENTS else ("-n", self.name(sender))
         return ("ip", *at, "neigh", action, self.address(receiver))
 
     def _device(self, sender: int) -> str:
@@ -122,6 +123,6 @@ class Namespaces(ServerNetwork):
         """Remove the namespaces and the bridge, also after a setup that failed halfway."""
         for server_id in self._servers:
             with suppress(OSError):
-                run_command("ip", "netns", "del", self._name(server_id))
+                run_command("ip", "netns", "del", self.name(server_id))
         with suppress(OSError):
             run_command("ip", "link", "del", f"{self._tag}b")

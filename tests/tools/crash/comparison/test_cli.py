@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.crash.comparison import cli, libraries
+from tools.crash.comparison import cli, libraries, table
 from tools.crash.comparison.clients import ClientId, everybody
 from tools.crash.comparison.faults import NETWORK
 from tools.crash.comparison.run import Results
@@ -57,7 +57,7 @@ def test_the_sign_test_ignores_twins_within_the_margin() -> None:
 def test_equal_programs_get_no_mark(compare: Compare, tmp_path: Path) -> None:
     code, lines = compare(lambda _, __, client: client.number % 3, "--json", str(tmp_path / "figures"))
     assert lines[0].startswith("Each cell shows zkstore / Apache 3.9.3 / old.")
-    assert (code, lines[-1]) == (0, "zkstore is worse in 0 of 5 cells of 1 of the 21 faults. Skipped: nothing.")
+    assert (code, lines[-1]) == (0, "zkstore is worse in 0 of 6 cells of 1 of the 28 faults. Skipped: nothing.")
     assert len(json.loads((tmp_path / "figures").read_text())) == 3 * len(CLIENTS)
 
 
@@ -67,7 +67,7 @@ def test_one_kind_of_client_is_marked_even_if_all_others_are_better_off(compare:
     assert "* 6 / 146 / 146 |" in lines[4]
     group = "6 clients (6 s, at the target, busy, kazoo)"
     assert f"* leader-unplugged, sessions lost: 1.00 against 0.00 on old, as the mean of {group}" in lines
-    assert lines[-1].startswith("zkstore is worse in 2 of 5 cells")  # One second is within the margins of the times.
+    assert lines[-1].startswith("zkstore is worse in 3 of 6 cells")  # One second is within the margins of the times.
 
 
 @pytest.mark.parametrize(
@@ -79,6 +79,15 @@ def test_one_kind_of_client_is_marked_even_if_all_others_are_better_off(compare:
 )
 def test_bad_luck_gets_no_mark(compare: Compare, is_harmed: Callable[[int, ClientId], bool]) -> None:
     assert compare(lambda program, seed, client: 9 * (program == "zkstore" and is_harmed(seed, client)))[0] == 0
+
+
+@pytest.mark.parametrize(("better", "by_s", "code"), [("Apache", 3, 0), ("Apache", 9, 1), ("old", 3, 1)])
+def test_a_documented_difference_passes_within_its_bound_and_shows_in_the_last_line(
+    compare: Compare, monkeypatch: pytest.MonkeyPatch, better: str, by_s: int, code: int
+) -> None:
+    monkeypatch.setattr(table, "KNOWN_TICKS", {("leader-unplugged", column): 2 for column in MARGINS_TICKS})
+    found, lines = compare(lambda program, *_: by_s * (program != better))
+    assert found == code and ("leader-unplugged, dead lock goes" in lines[-1]) is (not code)
 
 
 def test_a_run_that_fails_confirms_no_mark_and_is_no_success(compare: Compare) -> None:
