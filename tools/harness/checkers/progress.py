@@ -12,7 +12,7 @@ from itertools import groupby, pairwise
 from typing import Final
 
 from tools.harness.checkers.failover import Period, last_word_us
-from tools.harness.checkers.history import RunHistory
+from tools.harness.checkers.history import WRITES, RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.checkers.outages import is_served
 from tools.harness.plans.case import Case
@@ -20,7 +20,7 @@ from zkstore.consensus.settings import USUAL_PAUSE_MS
 from zkstore.limits import EPOCH_COUNTER_MAX
 
 _WRITES_PER_CONNECT: Final = 6  # A write takes one round trip at least, and resuming a session three at most.
-_DELAYS_PER_EXPIRY: Final = 8  # The last report, two checks, and the txn's way to a quorum and back
+_DELAYS_MAX: Final = 8  # An expiry takes the last report, two checks, and the txn's way to a quorum and back.
 _ELECTIONS_MAX: Final = 2  # Patience begins only once a replaced leader is back, and another may stall first.
 
 
@@ -38,6 +38,7 @@ class ProgressChecker:
         self._sync_us = case.sync_limit * self._tick_us
         self._delay_us = delay_us + case.disk_us
         self._stall_us = sum(1000 * each.for_ms for each in case.slowness if each.every_ms)
+        self._late_us = _DELAYS_MAX * self._delay_us + 4 * self._stall_us
 
     def check_connects(self) -> None:
         """Check S7: count the writes that a server has answered, one after another, while a client waited to get in."""
@@ -56,12 +57,37 @@ class ProgressChecker:
                 text = f"has answered {count} writes in a row while a client waited, from {began_us} to {ended_us} us"
                 self._observer.violate("S7", server_id, 0, text)
 
+    def check_lone_connects(self) -> None:
+        """Check S7 by the clock, between faults. Once nobody gets in at a server, it has few writes to count."""
+        for since_us, until_us, elections_us in self._undisturbed() if self._is_tolerable else ():
+            since_us = max([since_us, *(each + self._sync_us for each in elections_us)])
+            for server_id, began_us, ended_us in self._history.connects:
+                due_us = max(began_us, since_us) + 2 * self._tick_us + self._late_us
+                if due_us < min(ended_us, until_us) and self._serves(server_id, began_us, ended_us):
+                    due_us += 3 * self._slowest_write_us(server_id, began_us, ended_us)
+                    if due_us < min(ended_us, until_us):
+                        self._observer.violate("S7", server_id, 0, f"keeps a client from {began_us} to {ended_us} us")
+
+    def _serves(self, server_id: int, since_us: int, until_us: int) -> bool:
+        periods = (
+            each for each, later in pairwise(self._periods) if since_us < later.since_us and each.since_us < until_us
+        )
+        return all(server_id in each.config.by_id and (server_id, "looking") not in each.absent for each in periods)
+
+    def _slowest_write_us(self, server_id: int, since_us: int, until_us: int) -> int:
+        spans = (
+            (call.called_us, call.returned_us if call.returned_us >= 0 else channel.closed_us)
+            for channel in self._history.connections
+            for call in channel.calls
+            if channel.server_id == server_id and call.opcode in WRITES
+        )
+        return max((ended - began for began, ended in spans if since_us < ended and began < until_us), default=0)
+
     def check_dead_sessions(self) -> None:
         """Check S8. The time begins again only with an election, and S9 limits those."""
         case, history = self._case, self._history
         ends_us = {closing.session_id: closing.applied_us for closing in reversed(history.closings)}
-        late_us = _DELAYS_PER_EXPIRY * self._delay_us + 4 * self._stall_us
-        late_us += 2 * self._tick_us + 1000 * max(case.tick_ms, USUAL_PAUSE_MS)
+        late_us = self._late_us + 2 * self._tick_us + 1000 * max(case.tick_ms, USUAL_PAUSE_MS)
         drift = 1 + max(map(abs, case.drifts_ppm)) / 1e6
         dead = [each for each in history.sessions.values() if each.silent_us >= 0 and not each.is_local]
         for since_us, until_us, elections_us in self._undisturbed():

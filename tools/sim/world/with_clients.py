@@ -375,6 +375,7 @@ class ServingWorld(World):
             self.case, self.history, self._health.periods, self.observer, self.network.delay_us_max
         )
         progress.check_connects()
+        progress.check_lone_connects()
         progress.check_dead_sessions()
         progress.check_elections()
         if self._keeps_connections:

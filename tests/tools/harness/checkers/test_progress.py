@@ -24,6 +24,7 @@ def violated(history: RunHistory, *periods: Period, stall_ms: int = 200) -> set[
     history.ended(60_000_000)
     checker = ProgressChecker(case, history, periods, observer, 0)
     checker.check_connects()
+    checker.check_lone_connects()
     checker.check_dead_sessions()
     checker.check_elections()
     return {violation.invariant for violation in observer.violations}
@@ -37,6 +38,17 @@ def test_a_connect_may_take_as_long_as_a_few_writes_at_its_server(server_id: int
         history.called(channel, xid, Opcode.SET_DATA, None, at_ms * 1000).returned_us = (at_ms + write_ms) * 1000
     history.connects.append((server_id, 0, 3_000_000))
     assert violated(history, QUIET) == expected
+
+
+@pytest.mark.parametrize(
+    ("wait_ms", "quiet_since_us", "expected"), [(1_700, 0, set()), (1_900, 0, {"S7"}), (9_000, -1, set())]
+)
+def test_between_faults_a_connect_takes_two_ticks_and_a_few_stalls(
+    wait_ms: int, quiet_since_us: int, expected: set
+) -> None:
+    history = RunHistory(report_us=0)
+    history.connects.append((1, 5_000_000, 5_000_000 + wait_ms * 1000))
+    assert violated(history, QUIET._replace(quiet_since_us=quiet_since_us)) == expected
 
 
 @pytest.mark.parametrize(
