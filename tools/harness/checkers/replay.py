@@ -168,7 +168,7 @@ class Replay:
             # A follower that rejoins its leader during a long close forwards it again, and the leader refuses the copy.
             if code == SESSION_EXPIRED and not self.applied[key][1]:
                 return None
-            if isinstance(txn, CloseSessionTxn) and self.applied[key][1] == SESSION_MOVED:
+            if self.applied[key][1] == SESSION_MOVED:  # It has changed nothing, and the next leader may refuse too.
                 del self.applied[key]
         if key in self.applied:
             verdict.violate("at most once", zxid, f"{txn!r} was applied at {self.applied[key][0]:#x} already")

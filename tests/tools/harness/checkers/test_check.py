@@ -130,8 +130,11 @@ def test_a_write_that_failed_on_a_full_disk_is_not_applied() -> None:
     assert story.verdict().violations == []
 
 
-@pytest.mark.parametrize(("codes", "rules"), [((-118, 0), set()), ((0, -112), set()), ((0, 0), {"at most once"})])
-def test_the_copy_of_a_close_may_be_refused_but_not_applied(codes: tuple[int, int], rules: set[str]) -> None:
+@pytest.mark.parametrize(
+    ("codes", "rules"),
+    [((-118, 0), set()), ((-118, -118, 0), set()), ((0, -112), set()), ((0, 0), {"at most once"})],
+)
+def test_the_copy_of_a_close_may_be_refused_but_not_applied(codes: tuple[int, ...], rules: set[str]) -> None:
     story = Story()
     client = story.session()
     header = client.session_id, client.ask(Opcode.CLOSE_SESSION, None).xid, 0
