@@ -453,7 +453,7 @@ class _ServerThread:
 
     def _run(self) -> None:
         self._failpoints.enter()
-        ended = outcome.capture(trio.run, self._main, clock=_RealClock())
+        ended = outcome.capture(lambda: trio.run(self._main, clock=_RealClock()))
         if isinstance(ended, outcome.Error):
             self._failure = ended.error  # The next caller raises it in its own thread.
         self._listens.set()

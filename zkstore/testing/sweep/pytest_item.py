@@ -17,6 +17,7 @@ import threading
 from collections.abc import Callable, Generator
 from contextlib import nullcontext
 from functools import partial
+from multiprocessing.process import BaseProcess
 from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
@@ -211,7 +212,8 @@ def _run(item: pytest.Function, coverage: _Coverage, leftover: Path, trial: Tria
 
 def _left_running() -> str:
     """Name a thread or process for which Python would wait at its exit. An idle thread of a pool ends by itself."""
-    for each in (*threading.enumerate(), *multiprocessing.active_children()):
+    workers: list[threading.Thread | BaseProcess] = [*threading.enumerate(), *multiprocessing.active_children()]
+    for each in workers:
         if not each.daemon and each not in (threading.main_thread(), threading.current_thread()):
             each.join(_ENDING_S)
             frame = sys._current_frames().get(each.ident or 0)
