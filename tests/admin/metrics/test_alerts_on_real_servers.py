@@ -26,8 +26,7 @@ import pytest
 
 from tests.authority import Authority
 from tests.interop.processes import ServerProcess
-from tests.server.cluster.apache_voter import Voter, records, voter  # noqa: F401
-from tests.server.cluster.test_apache_peers import forget_stat
+from tests.server.cluster.apache_voter import Voter, forget_stat, records, voter  # noqa: F401
 from tests.small_disk import fill, small_disk
 from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.consensus import harness
-from tests.replica.client import Client, Reply
 from tests.replica.ensemble import Ensemble, Host
+from tests.replica.reconfiguring import line, reconfig, request
 from tests.replica.world import World
 from zkstore.errors import ConfigError
 from zkstore.model.paths import CONFIG
@@ -16,7 +16,6 @@ from zkstore.protocol import segment
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import Ack
 from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import ReconfigRequest
 from zkstore.protocol.responses import DataResponse
 from zkstore.replica.leading.reconfig import members_in
 
@@ -28,23 +27,6 @@ BAD_VERSION = -103
 NO_AUTH = -102
 BAD_ARGUMENTS = -8
 MARSHALLING = -5
-
-
-def request(
-    joining: str | None = None, leaving: str | None = None, members: str | None = None, version: int = -1
-) -> bytes:
-    return ReconfigRequest(joining, leaving, members, version).encode()
-
-
-def reconfig(client: Client, *arguments: str | None, **named: object) -> Reply:
-    client.request(Opcode.RECONFIG, request(*arguments, **named))  # type: ignore[arg-type]
-    client.world.run_disk()
-    (reply,) = client.replies()
-    return reply
-
-
-def line(server_id: int, role: str = "participant") -> str:
-    return f"server.{server_id}=h{server_id}:2888:3888:{role};2181"
 
 
 def join(ensemble: Ensemble, server_id: int) -> Host:

@@ -12,6 +12,7 @@ import pytest
 
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
+from zkstore.server.service import Service
 from zkstore.testing.servers.server import Server
 
 _PING_EVERY_S = 0.5
@@ -93,3 +94,9 @@ def voter() -> Iterator[Voter]:
 
 def records(server: Server) -> dict[bytes, bytes]:
     return server.run(lambda service: dict(service.replica.tree.records))
+
+
+def forget_stat(service: Service, path: bytes) -> None:
+    """Corrupt a znode's stat, as a memory fault might."""
+    records = service.replica.tree.records
+    records[path] = records[path][:4] + bytes(len(records[path]) - 4)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.server.cluster.apache_voter import Voter, records, voter  # noqa: F401
+from tests.server.cluster.apache_voter import Voter, forget_stat, records, voter  # noqa: F401
 from tests.waiting import wait_until
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
@@ -21,19 +21,12 @@ from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.errors import DiskFullError
 from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import apache_peers
-from zkstore.server.service import Service
 from zkstore.storage.store import Store
 from zkstore.testing.servers.server import Server
 
 
 def is_same(server: Server, ensemble: Ensemble) -> bool:
     return records(server) == dict(conversion.records(copy_tree(ensemble.trees[-1]), lambda _: None))
-
-
-def forget_stat(service: Service, path: bytes) -> None:
-    """Corrupt a znode's stat, as a memory fault might."""
-    records = service.replica.tree.records
-    records[path] = records[path][:4] + bytes(len(records[path]) - 4)
 
 
 def test_a_diverged_tree_is_reported_and_repaired(

@@ -2,25 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from random import Random
-
 import pytest
 
+from tests.tools.harness.checkers.periods import CASE, CONFIG, CUT_OFF, NO_QUORUM, WELL
 from tools.harness.checkers.failover import FailoverChecker, Period
 from tools.harness.checkers.history import RunHistory, SessionClose
 from tools.harness.checkers.invariants import InvariantChecker
-from tools.harness.plans import plan as planning
-from tools.harness.plans.failover import clean_changes
-from zkstore.consensus import membership
 from zkstore.protocol.opcodes import Opcode
-
-CONFIG = membership.parse("\n".join(f"server.{one}=h{one}:2888:3888" for one in (1, 2, 3)))
-ALL = frozenset(CONFIG.voters)
-WELL = Period(0, CONFIG, ALL, True, 1, ALL, frozenset(), False)
-CUT_OFF = WELL._replace(sound=ALL - {1})
-CASE = replace(clean_changes(planning.make(0), Random(0)), latency_us=300, jitter_us=50, disk_us=100, far_server=0)
-NO_QUORUM = WELL._replace(sound=frozenset({2}))
 
 
 def violated(

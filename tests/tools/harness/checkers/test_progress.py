@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.tools.harness.checkers.test_failover import CASE, CONFIG, WELL
+from tests.tools.harness.checkers.periods import CASE, CONFIG, WELL
 from tools.harness.checkers.failover import Period
 from tools.harness.checkers.history import RunHistory, SessionClose
 from tools.harness.checkers.invariants import InvariantChecker
