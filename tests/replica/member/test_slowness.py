@@ -110,6 +110,23 @@ def test_clients_that_wait_for_a_late_leader_hold_up_no_other_clients_lease() ->
     assert len(ensemble[FOLLOWER].replica.by_session) == 9
 
 
+def test_many_clients_that_wait_for_a_late_leader_share_few_reports() -> None:
+    """Each report is repeated to all voters until the leader replies, which would make it later still."""
+    ensemble = LateEnsemble(1, 2, 3)
+    moving, messages = [ensemble[OTHER].client(timeout_ms=30_000) for _ in range(100)], count()
+
+    def delay_ms(sender: int, *_: object) -> int:
+        next(messages)
+        return 1_500 * (sender == LEADER)
+
+    ensemble.delay_ms = delay_ms
+    for client in moving:
+        ensemble[FOLLOWER].raw_client().send_connect(session_id=client.session_id, password=client.password)
+        ensemble.turn()
+    ensemble.pass_time(2 * 1_500 + TICK_MS // 4)
+    assert len(ensemble[FOLLOWER].replica.by_session) == len(moving) and next(messages) < 15 * len(moving)
+
+
 def test_a_server_whose_round_trips_take_over_a_tick_does_not_count_as_cut_off() -> None:
     ensemble = LateEnsemble(1, 2, 3)
     client = ensemble[OTHER].client(timeout_ms=40_000)

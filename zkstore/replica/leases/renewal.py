@@ -142,7 +142,6 @@ class Leases:
         """
         connection.state = ConnectionState.CONNECTING
         self._newcomers.append(_Newcomer(connection, session_id, timeout_ms, proceed))
-        self._due_ms = self._replica.now_ms
 
     def take_newcomers(self) -> list[_Newcomer]:
         """Remove and return the connections that wait to resume a session."""
@@ -228,7 +227,9 @@ class Leases:
     @compiled
     def send(self, voters: Voters, now_ms: i64) -> None:
         """Send the report and the check that are due. Every turn passes here."""
-        is_due = now_ms >= self._due_ms and (self._touched or self._newcomers)
+        # Newcomers need not wait for the next report, unless the leader is late: each report would add to its load.
+        is_urgent = self._newcomers and len(self._confirmed) < _IN_FLIGHT_MAX
+        is_due = is_urgent or (now_ms >= self._due_ms and (self._touched or self._newcomers))
         if is_due and len(self._reports) < _IN_FLIGHT_MAX + self.round_trip_ms // max(1, self._report_ms):
             self._report(voters)
         if self.expiry.overdue:
