@@ -43,10 +43,18 @@ def test_fails():
 TELL_WHEN_SAMPLED = """
 import collections, pathlib
 from tests.plugins import evidence
+samplers, reports = [], []
+def pytest_plugin_registered(plugin):
+    if isinstance(plugin, evidence.Sampler):
+        samplers.append(plugin)
+def pytest_runtest_logreport(report):
+    reports.append(report)
 class Samples(collections.deque):
     def append(self, sample):
         super().append(sample)
-        if "stuck_here (" in sample[1]:
+        # The report of the setup discards the samples that were begun before it.
+        is_kept = reports and any(self is each for each in list(samplers[0]._samples.values()))
+        if is_kept and "stuck_here (" in sample[1]:
             pathlib.Path("sampled").touch()
 evidence.deque, evidence._SAMPLE_S, evidence._SAMPLES_KEPT = Samples, 0.1, None
 """

@@ -175,6 +175,12 @@ def test_a_stage_does_not_count_if_a_file_changes_while_it_runs(clone: Clone) ->
     assert line.endswith("Passed: one. Failed: none. Not run: two-b three.")
 
 
+def test_a_stage_that_fails_and_leaves_a_file_stays_failed(clone: Clone) -> None:
+    assert clone.release(planted="touch core missing/file")[0] == 1
+    (clone.folder / "core").unlink()
+    assert clone.release() == (1, "failed. Passed: one three. Failed: two-b. Not run: none.")
+
+
 def test_a_shallow_clone_fails(clone: Clone, tmp_path: Path) -> None:
     clone.commit()
     clone.git("clone", "-q", "--depth=1", clone.folder.as_uri(), str(tmp_path / "shallow"))
