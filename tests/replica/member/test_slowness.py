@@ -10,8 +10,8 @@ import pytest
 
 from tests.replica.client import Client
 from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble
-from tests.replica.leading.test_reconfig import line, reconfig
-from tests.replica.member.test_leases import is_gone, ms_until
+from tests.replica.member.expiry import is_gone, ms_until
+from tests.replica.reconfiguring import line, reconfig
 from zkstore.consensus import effects as fx
 from zkstore.protocol.messages import TOUCH, Touch
 from zkstore.protocol.opcodes import XID_PING, Opcode
