@@ -60,8 +60,8 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False, may_be
     if not is_bare and servers is None and random.random() < 0.08:
         return failover.clean_changes(case, random)
     case = replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
-    case = with_slowness(case) if may_be_slow and not is_bare else case
-    return case if is_bare else failover.with_idle_phases(case, random)
+    case = case if is_bare else failover.with_idle_phases(case, random)
+    return with_slowness(case) if may_be_slow and not is_bare else case
 
 
 def _ensemble(seed: int, servers: int | None, random: Random) -> Case:

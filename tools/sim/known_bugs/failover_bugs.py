@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -9,8 +10,11 @@ from typing import Any
 
 from tools.harness.plans.case import Case
 from tools.harness.plans.failover import clean_changes
-from tools.harness.plans.faults import LEADER, Crash, Partition, Pause
+from tools.harness.plans.faults import LEADER, Crash, Offer, OneWay, Partition, Pause, Reconfigure
+from tools.harness.plans.slowness import ALWAYS_LATE, DISTANT, STALLS
 from tools.sim.known_bugs.mutant import Patches, mutant
+from zkstore.consensus.state import PeerState
+from zkstore.consensus.suspicion import Suspicion
 from zkstore.replica.clients import pending_connections, sessions
 from zkstore.replica.commit import Committer
 from zkstore.replica.connection import ClientConnection
@@ -18,10 +22,12 @@ from zkstore.replica.failover.writes import HeldWrites
 from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.renewal import Leases
 from zkstore.replica.quorum_contact import QuorumContact
+from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import NEVER_MS
 
 _planted = partial(mutant, origin="planted in zkstore 0.6.0", seeds_max=20, is_bare=False, bias=clean_changes)
 _released = partial(_planted, origin="zkstore 0.6.0")
+_slow = partial(mutant, origin="zkstore 0.7.0", seeds_max=200, is_bare=False)
 
 
 def _follower_away(case: Case, random: Random, *, is_cut: bool = False, is_local: bool = True) -> Case:
@@ -38,6 +44,19 @@ def _busy_leaders_crash(case: Case, random: Random) -> Case:
     faults = tuple(Crash(at_ms, LEADER, 100, 1000, False) for at_ms in range(1_500, 6_000, 400))
     case = replace(clean_changes(case, random), faults=faults, calm_ms=6_000, idle_phases_ms=())
     return replace(case, think_us=20_000, disk_us=4_000, latency_us=2_000)
+
+
+def _has_leases(case: Case) -> bool:
+    return not (case.disconnecting or case.go_over_ms)
+
+
+def _has(kind: str) -> Callable[[Case], bool]:
+    return lambda case: _has_leases(case) and any((each.kind, each.server) == (kind, LEADER) for each in case.slowness)
+
+
+def _misses_change(case: Case) -> bool:
+    is_in_time = case.tick_ms >= 500 and len(case.servers) > len(case.voters)
+    return _has_leases(case) and is_in_time and {Offer, OneWay, Reconfigure} <= set(map(type, case.faults))
 
 
 def _overlook_eof(patches: Patches) -> None:
@@ -114,7 +133,41 @@ def no_time_to_move(patches: Patches) -> None:
     patches.set(Expiry, "restart_timeouts", lambda self, at_ms: None)
 
 
+@_slow("a follower that misses a change of voters renews leases", violates={"S3"}, needs=_misses_change)
+def lease_by_old_voters(patches: Patches) -> None:
+    """A quorum of the old voters renewed the lease, while the new voters agreed to the session's expiry."""
+    patches.set(PeerState, "newest_config_version", 0)
+
+
+@_slow("nobody resumes a session at a late follower", violates={"S7"}, needs=_has(DISTANT))
+def repeat_overtakes_leader(patches: Patches) -> None:
+    """The other voters confirmed a repeated report. The leader's reply then found none, and it all began again."""
+
+    def repeat_and_forget(self: Leases, voters: Any) -> None:
+        repeat(self, voters)
+        for ticket in [ticket for ticket, report in self._confirmed.items() if len(report.tickets) > 1]:
+            self._newcomers += self._confirmed.pop(ticket).newcomers
+
+    repeat = patches.set(Leases, "repeat", repeat_and_forget)
+
+
+@_slow("each stall of the leader brings an election", violates={"S9"}, needs=_has(STALLS))
+def no_patience(patches: Patches) -> None:
+    """Each election restarted all timeouts, so a dead client's lock never went."""
+    patches.set(Suspicion, "_be_patient", lambda self: None)
+
+
+@_slow("a leader that is always late stretches all timeouts", violates={"S8"}, needs=_has(ALWAYS_LATE))
+def pauses_add_up(patches: Patches) -> None:
+    """Sessions were timed by the running clock, which counted only a small part of each pause."""
+
+    def as_if_long(self: Replica, paused_ms: int, *, is_long: bool) -> None:
+        on_paused(self, paused_ms, is_long=True)
+
+    on_paused = patches.set(Replica, "on_paused", as_if_long)
+
+
 FAILOVER_MUTANTS = (
     doubled_write, lost_event, lying_ping, old_write_returns, upgrade_without_lease, abandoned_connect, short_lease,
-    no_time_to_move,
+    no_time_to_move, lease_by_old_voters, repeat_overtakes_leader, no_patience, pauses_add_up,
 )  # fmt: skip

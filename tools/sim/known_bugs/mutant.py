@@ -113,14 +113,15 @@ class Mutant:
 
 def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
     """Return the case for a seed, with the bias applied if there is one."""
+    drawn = planning.make(seed, is_bare=is_bare, may_be_slow=bias is None)
     case = replace(
-        planning.make(seed, is_bare=is_bare, may_be_slow=bias is None),
+        drawn,
         local_sessions=False,
         upgrades_sessions=False,
         historians=0,
         keeper_users=0,
         greedy_clients=0,
-        idle_phases_ms=(),
+        idle_phases_ms=() if bias or drawn.slowness else drawn.idle_phases_ms,  # They would hide a lack of progress.
         socket_bytes=0,
     )
     return case if bias is None else bias(case, Random(f"focus {seed}"))
