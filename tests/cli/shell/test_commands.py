@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 import trio
 
+from zkstore.cli.common import progress
 from zkstore.cli.shell import program
 from zkstore.cli.shell.commands import execute
 from zkstore.cli.shell.live_shell import LiveShell
@@ -267,6 +269,23 @@ async def test_deleteall_asks_for_no_more_than_a_server_takes_at_once(shell: Liv
     assert await execute(shell, ["deleteall", "/a"]) == 0
     assert [len(paths) for paths in client.transactions] == [4, 4, 6]
     assert not [path for path in client.data if path.startswith("/a")]
+
+
+@pytest.mark.trio
+async def test_deleteall_reports_its_progress_on_a_terminal_only(
+    shell: LiveShell, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(progress, "_INITIAL_DELAY_S", 0.0)
+    assert await execute(shell, ["deleteall", "/a/d"]) == 0
+    assert capsys.readouterr() == ("", "")
+    terminal = io.StringIO()
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    monkeypatch.setattr("sys.stderr", terminal)
+    monkeypatch.setenv("TERM", "xterm")
+    assert await execute(shell, ["deleteall", "/a", "-b", "2"]) == 0
+    shown = terminal.getvalue()
+    assert "1 of 1 znodes listed" in shown and "2 of 3 znodes deleted" in shown
+    assert shown.endswith("\x1b[K")
 
 
 @pytest.mark.trio

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import base64
 import binascii
+import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from zkstore.cli.common.terminal import on_a_line
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.cli.common.terminal import can_redraw, clear_status, on_a_line
 from zkstore.cli.shell import formatting, history
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
@@ -151,7 +154,7 @@ async def children_of_each(
 ) -> dict[str, list[str]]:
     """Return the child names of each path that still exists. See `subtree` for `closed`."""
     by_parent: dict[str, list[str]] = {}
-    for some in in_batches(paths, lambda path: len(path.encode()), LISTS_AT_ONCE):
+    for some in _batches(paths, LISTS_AT_ONCE, "listed"):
         for path, names in zip(some, await client.children_of(some, watch=watch), strict=True):
             if isinstance(names, NoAuthError) and closed is not None:
                 closed.append(path)
@@ -160,6 +163,17 @@ async def children_of_each(
             elif not isinstance(names, NoNodeError):
                 raise names
     return by_parent
+
+
+def _batches(paths: list[str], count_max: int, done: str) -> Iterator[list[str]]:
+    """Split the paths into batches. A terminal shows the progress; scripts expect only zkCli.sh's output."""
+    progress, count = progress_to_stderr("zkstore shell"), 0
+    for some in in_batches(paths, lambda path: len(path.encode()), count_max):
+        yield some
+        count += len(some)
+        if can_redraw(sys.stderr):
+            progress(f"{count:,} of {len(paths):,} znodes {done}")
+    clear_status()
 
 
 def _refusals(closed: list[str]) -> str:
@@ -180,7 +194,7 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
         return CommandResult(value=count)
     paths = await subtree(shell.client, top)
     paths.reverse()  # Children now precede their parents.
-    for some in in_batches(paths, lambda path: len(path.encode()), batch):
+    for some in _batches(paths, batch, "deleted"):
         transaction = shell.client.transaction()
         for path in some:
             transaction.delete(path)
