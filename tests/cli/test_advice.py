@@ -11,12 +11,14 @@ from pathlib import Path
 import pytest
 
 from tests.interop.processes import ServerProcess
+from tests.storage.histories import History
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore.cli.main import main
 from zkstore.client import BlockingClient, connect_blocking
 from zkstore.client.restoring import executor
 from zkstore.control import local_servers
-from zkstore.errors import ConnectionLossError
+from zkstore.errors import ConnectionLossError, DamageError
+from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.thorough
 
@@ -138,6 +140,8 @@ def test_an_interrupted_undo_or_restore_says_how_to_finish_the_same_writes(
     client.create(f"{TOP}/order", b"paid")
     run(*command)
     assert tree(client) == before | {"/order": b"paid"}
+    run("restore", server.data_dir, *copy, "--at", hex(zxid))
+    assert (sorted(client.children("/copy")), client.get("/copy/config")[0]) == (["config", "db"], b"spoilt")
 
 
 def test_a_deleted_subtree_comes_back_whole(server: ServerProcess, client: BlockingClient, run: Run) -> None:
@@ -197,3 +201,55 @@ def test_what_apache_has_deleted_comes_back(
     run(*shlex.split(row["command"].replace("HOST:PORT", f"127.0.0.1:{server.port}"))[1:])
     assert client.exists("/gone-3")
     assert "restore --subtree" in run("undo", sample, "--subtree", "/gone-3", code=1)
+
+
+def test_a_refused_restore_names_ways_that_keep_what_others_wrote(
+    server: ServerProcess, client: BlockingClient, run: Run
+) -> None:
+    before = tree(client)
+    delete_one_by_one(client)
+    command = advice(run("inspect", server.data_dir, "deleted"))
+    client.create(TOP, b"another program's")
+    assert "with --as PATH, or replace it with --overwrite (try --dry-run first)" in run(*command, code=1)
+    run(*command, "--overwrite", "--dry-run")
+    run(*command, "--as", "/copy")
+    assert tree(client) == {"": b"another program's"}
+    assert client.get("/copy/db/url")[0] == b"good"
+    run(*command, "--overwrite")
+    assert tree(client) == before
+
+
+def test_an_undo_below_a_deleted_parent_leads_to_the_whole_subtree(
+    server: ServerProcess, client: BlockingClient, run: Run
+) -> None:
+    before = tree(client)
+    client.delete(f"{TOP}/db/url")
+    client.delete(f"{TOP}/db")
+    found = re.search(r"`zkstore (inspect .*)`", run("undo", f"{TOP}/db/url", code=1))
+    assert found
+    client.create(f"{TOP}/order", b"paid")
+    run(*advice(run(*(server.data_dir if word == "SOURCE" else word for word in shlex.split(found[1])))))
+    assert tree(client) == before | {"/order": b"paid"}
+
+
+@pytest.mark.parametrize("command", ["verify", "restore"])
+def test_the_commands_of_a_refused_start_save_a_tree_and_keep_the_damaged_files(
+    run: Run, tmp_path: Path, command: str
+) -> None:
+    old, new, history = tmp_path / "it's old", tmp_path / "new", History()
+    store = Store.open(old)
+    store.recover()
+    store.append(history.fill(20))
+    history.checkpoint(store)
+    store.take_snapshot()
+    store.close()
+    (old / "log" / "data.mdb").unlink()
+    with pytest.raises(DamageError) as refused:
+        Store.open(old)
+    files = {file: file.read_bytes() for file in old.rglob("data.mdb")}
+    found = re.search(rf"`zkstore ({command} [^`]*) NEWDIR`", str(refused.value))
+    assert found
+    run(*shlex.split(found[1]), new, code=int(command == "verify"))  # A repair cannot tell what the lost log had.
+    run("verify", new)
+    run("diff", store.snapshots.all()[-1].path, new)
+    assert {file: file.read_bytes() for file in old.rglob("data.mdb")} == files

@@ -12,6 +12,7 @@ import pytest
 
 from tests.waiting import wait_until
 from zkstore.cli.main import main
+from zkstore.cli.top import layout
 from zkstore.client import SessionState, connect_blocking
 from zkstore.control import admin_ports, local_servers
 from zkstore.errors import ClientError
@@ -85,6 +86,23 @@ def test_an_operator_who_refuses_everybody_has_a_way_back(server: Server, capsys
     run(capsys, server, "lift", "0.0.0.0/0")
     with connect_blocking(server.address) as client:
         assert client.exists("/")
+
+
+def test_the_commands_that_top_and_status_print_work_as_they_stand(
+    server: Server, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    here = [each for each in local_servers.running() if each.data_dir == server.data_dir]
+    monkeypatch.setattr(local_servers, "running", lambda: here)
+    with connect_blocking(server.address) as busy:
+        session = hex(busy.session_id)
+        [line] = layout._advice({"standout": {"kind": "session", "session": session}})
+        assert main(line.text.partition(": zkstore ")[2].partition(";")[0].split()) == 0
+        assert targets(capsys, server) == [(session, 100)]
+    run(capsys, server, "limit", "/hot", "5")
+    run(capsys, server, "refuse", "0.0.0.0/0")
+    assert main(["status", server.address]) == 1
+    assert main(capsys.readouterr().out.partition("Run `zkstore ")[2].partition("`")[0].split()) == 0
+    assert [each for each in targets(capsys, server) if each[0] != session] == [("/hot", 5)]
 
 
 def test_a_terminal_is_asked_before_everybody_is_refused(
