@@ -271,6 +271,8 @@ class StartWorld(OperatorWorld):
         kept += [node for node in nodes if has_leader and chosen and _leader_of(node) == chosen.server_id]
         if self.trace.is_on:
             self.trace.line(self.scheduler.now_us, 0, f"THE OPERATOR KEEPS {sorted({node.server_id for node in kept})}")
+        # A server reads zkstore.founders only at its start.
+        self._take(starts.STOP, [node for node in kept if not node.is_founder and not node.disk.log.end.zxid])
         self._take(starts.FOUNDERS, nodes)
         self._change_directories(starts.WIPE, [node for node in nodes if node not in kept])
 
