@@ -44,6 +44,8 @@ def main(arguments: list[str]) -> int:
     elif hits := manual.search(query.split()):
         text = _results(hits)
     else:
+        if "--" not in arguments:
+            parser.parse(arguments)  # A flag that the manual lacks is a wrong option.
         print(f"zkstore manual: {_unknown(query)}", file=sys.stderr)
         return 2
     _show(text)
