@@ -316,6 +316,7 @@ def secret_file(content: bytes) -> Iterator[str]:
 _ESTABLISHED: Final = 1  # linux/tcp_states.h
 _STATE_AND_SILENCE: Final = struct.Struct("=B51xI")
 """linux/tcp.h, struct tcp_info: tcpi_state, and tcpi_last_data_recv in milliseconds."""
+NONBLOCKING_SOCKET: Final[int] = getattr(socket, "SOCK_NONBLOCK", 0)
 _SO_NWRITE: Final = 0x1024  # macOS, sys/socket.h
 _LINUX_OPTIONS: Final = {"TCP_NOTSENT_LOWAT": 25, "TCP_THIN_LINEAR_TIMEOUTS": 16, "TCP_RTO_MAX_MS": 44}
 """From linux/tcp.h. conda-forge's Python lacks the first name. The second is new in Linux 6.15, and not in Python."""

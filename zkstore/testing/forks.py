@@ -15,6 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common.system import NONBLOCKING_SOCKET
+
 
 class Owned(NamedTuple):
     """What a server or proxy has open: sockets on `ports`, links to other members' `peer_ports`, and a lock file."""
@@ -35,7 +37,7 @@ def _is_owned(descriptor: int, owned: Owned) -> bool:
     if not stat.S_ISSOCK(found.st_mode):
         return owned.lock is not None and os.path.samestat(found, owned.lock.stat())
     # With this flag, Python leaves the blocking mode alone, which the parent shares.
-    view = _socket.socket(type=_socket.SOCK_STREAM | getattr(_socket, "SOCK_NONBLOCK", 0), fileno=descriptor)
+    view = _socket.socket(type=_socket.SOCK_STREAM | NONBLOCKING_SOCKET, fileno=descriptor)
     try:
         is_tcp = view.family in (_socket.AF_INET, _socket.AF_INET6)
         return is_tcp and (view.getsockname()[1] in owned.ports or view.getpeername()[1] in owned.peer_ports)
