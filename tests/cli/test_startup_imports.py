@@ -40,7 +40,7 @@ import os, sys
 from zkstore.cli import main; from zkstore.cli.serve import program as serve
 
 def list_modules(_):
-    print(*sys.modules, flush=True)
+    os.write(1, " ".join(sys.modules).encode())  # The server's own stdout is written by a thread, some time later.
     os._exit(0)
 
 serve._announce = list_modules
