@@ -163,7 +163,8 @@ class _Scenario:
         self._do("wait", 3_000 if self._is_odd() else self._random.choice((1, 1, 7, 300)))
 
     def _upset(self) -> None:
-        steps = [("drop", self._random.choice(self._clients).number), ("extend_sessions", 500), ("wait", 61_000)]
+        # A pause lasts a whole tick, because up to 0.7.0 it also shifted the ticks to which timeouts are rounded.
+        steps = [("drop", self._random.choice(self._clients).number), ("extend_sessions", 2_000), ("wait", 61_000)]
         self._do(*self._random.choice(steps if len(self._servers) > 1 else [*steps, ("fill_disk",)]))
         self._connect()
 

@@ -158,5 +158,5 @@ def test_a_malformed_address_is_refused(address: object) -> None:
 
 
 def test_another_version_is_named_whatever_its_handshake_looks_like() -> None:
-    with pytest.raises(ProtocolError, match=f"version 9 of the servers' protocol, this server {SUPPORTED};"):
-        decode_hello(msgpack.packb(["zkstore peer", 9, {"anything": "else"}]))
+    with pytest.raises(ProtocolError, match=f"version 99 of the servers' protocol, this server {SUPPORTED};"):
+        decode_hello(msgpack.packb(["zkstore peer", 99, {"anything": "else"}]))

@@ -39,7 +39,7 @@ def _hello(sender: int = 2, receiver: int = 1, version: int = VERSION, ensemble_
         pytest.param(_hello(sender=1), "it says that it is server 1, and so is this one", id="own id"),
         pytest.param(_hello(sender=-3), "-3 is not a valid server id", id="no id"),
         pytest.param(_hello(receiver=3), "the caller wants server 3, but this is server 1", id="wrong server"),
-        pytest.param(_hello(version=9), "it speaks version 9 of the servers' protocol", id="version"),
+        pytest.param(_hello(version=99), "it speaks version 99 of the servers' protocol", id="version"),
         pytest.param(_hello(ensemble_id=bytes(16)), "server 2 belongs to ensemble 0000", id="another ensemble"),
         pytest.param(_hello(ensemble_id=bytes(3)), "an ensemble's id of 3 bytes", id="half an ensemble"),
     ],
