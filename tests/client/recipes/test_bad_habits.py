@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
+import anyio
 import pytest
 
 from tests.client.recipes.harness import expire, open_harness
@@ -129,20 +130,21 @@ def test_a_former_holder_stops_whatever_it_swallows(
         assert habit is returns or "cancelling it again" in caplog.text, habit.__name__
 
 
+class Loop(asyncio.SelectorEventLoop):
+    """Its clock jumps to the next timer."""
+
+    now_s = 0.0
+
+    def time(self) -> float:
+        return self.now_s
+
+    def _run_once(self) -> None:
+        if not self._ready and (due := [each.when() for each in self._scheduled if not each.cancelled()]):
+            self.now_s = min(due)
+        super()._run_once()
+
+
 def test_each_cancellation_leaves_the_whole_grace_period_for_clean_up() -> None:
-    class Loop(asyncio.SelectorEventLoop):
-        """Its clock jumps to the next timer."""
-
-        now_s = 0.0
-
-        def time(self) -> float:
-            return self.now_s
-
-        def _run_once(self) -> None:
-            if not self._ready and (due := [each.when() for each in self._scheduled if not each.cancelled()]):
-                self.now_s = min(due)
-            super()._run_once()
-
     async def main() -> tuple[float, int]:
         outer, inner = body.new_body(grace_s=2), body.new_body(grace_s=2)
         with outer, inner:
@@ -158,3 +160,24 @@ def test_each_cancellation_leaves_the_whole_grace_period_for_clean_up() -> None:
 
     with asyncio.Runner(loop_factory=Loop) as runner:
         assert runner.run(main()) == (pytest.approx(3.9), 0)
+
+
+@pytest.mark.parametrize("wrap", [asyncio.gather, asyncio.create_task, lambda work: asyncio.wait_for(work, 60)])
+@pytest.mark.parametrize("is_in_a_group", [False, True])
+def test_a_shielded_clean_up_may_take_long_and_use_tasks(wrap: Callable, is_in_a_group: bool) -> None:
+    async def work() -> None:
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(100)
+        with anyio.CancelScope(shield=True):
+            await wrap(asyncio.sleep(9))
+        await asyncio.sleep(100)
+
+    async def main() -> float:
+        with (block := body.new_body(grace_s=2)):
+            asyncio.get_running_loop().call_later(1, block.cancel)
+            async with asyncio.TaskGroup() as tasks:
+                await (asyncio.wait([tasks.create_task(work())]) if is_in_a_group else work())
+        return asyncio.get_running_loop().time()
+
+    with asyncio.Runner(loop_factory=Loop) as runner:
+        assert runner.run(main()) == pytest.approx(10)

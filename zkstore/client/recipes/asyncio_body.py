@@ -131,7 +131,9 @@ class AsyncioBody:
     def _cancel_again(self) -> None:
         """Cancel the body and the tasks that it has waited for. A task group cancels its tasks only once."""
         task = None if self._task is None or self._task.done() else self._task
-        self._awaited = _unfinished(self._awaited) | (_awaited_by(task) if task else set())
+        self._awaited = _unfinished(self._awaited)
+        if task is not None and not self._must_wait(task):
+            self._awaited |= _awaited_by(task)
         if task is None and not self._awaited:
             return
         self._start_grace(asyncio.get_running_loop())
@@ -139,7 +141,7 @@ class AsyncioBody:
             return  # A cancellation is waiting for the end of a shield.
         _log.warning("%s had to stop, but still runs after %g s; cancelling it again", self._name, self._grace_s)
         for each in self._awaited:
-            each.cancel()
+            _cancel_after_shield(each)
         if task is not None:
             for body in self._self_and_nested(task):
                 body._is_unwinding = False
@@ -172,8 +174,19 @@ def _unfinished(futures: Iterable[object]) -> set[asyncio.Task[Any]]:
         if not isinstance(each, asyncio.Task):
             found |= _unfinished(getattr(each, "_children", ()))
         elif not each.done() and each not in found:
-            found |= {each, *_awaited_by(each)}
+            found |= {each} if _is_shielded(each) else {each, *_awaited_by(each)}
     return found
+
+
+def _is_shielded(task: asyncio.Task[Any]) -> bool:
+    return any(scope.shield for scope in _scopes_of(task))
+
+
+def _cancel_after_shield(task: asyncio.Task[Any]) -> None:
+    if not _is_shielded(task):
+        task.cancel()
+    elif (waiter := getattr(task, "_fut_waiter", None)) is not None:
+        waiter.add_done_callback(lambda _: _cancel_after_shield(task))
 
 
 def _scopes_of(task: asyncio.Task[Any]) -> list[anyio.CancelScope]:
