@@ -15,7 +15,7 @@ import pytest
 from tests.client.recipes.harness import Harness, open_harness
 from tests.client.recipes.running import port  # noqa: F401
 from tests.waiting import DEADLINE_S
-from zkstore.client import Client, connect, dial_tcp
+from zkstore.client import Acl, Client, connect, connect_blocking, dial_tcp
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.requests import Fault
@@ -194,3 +194,16 @@ def test_a_call_that_returns_has_happened_once(port: int, name: str, gap: str) -
     assert cases
     for case in cases:
         asyncio.run(run(case))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("fault", [Fault.REQUEST_LOST, Fault.REPLY_LOST])
+@pytest.mark.parametrize("point", ["create /{}/ticket-* #1", "multi /{}/items/item- #1"])
+def test_a_producer_needs_no_right_to_read(port: int, fault: Fault, point: str) -> None:  # noqa: F811
+    address, name = f"127.0.0.1:{port}", f"unread-{point[0]}-{fault.value}"
+    with connect_blocking(address) as admin, Proxy(address) as proxy:
+        admin.queue(f"/{name}").put(b"theirs")
+        proxy.inject(fault, point.format(name))
+        with connect_blocking(proxy.address, timeout_ms=60_000) as client:
+            client.queue(f"/{name}", acl=[Acl(30, "world", "anyone")]).put(b"mine")
+        assert proxy.has_fired and admin.queue(f"/{name}").size() == 2

@@ -118,15 +118,16 @@ class CommitMarker:
 
     async def create(self, acl: tuple[Acl, ...]) -> bool:
         """Create the marker's znode. Returns False if the parent is missing."""
-        stat: Stat | None
+        stat: Stat | None = None
         try:
             _, stat = await retry(partial(self.ops.create_with_stat, self.path, acl=acl, ephemeral=True))
         except NoNodeError:
             return False
         except NodeExistsError:  # An earlier try created it, and its reply was lost.
-            stat = await retry(partial(self.ops.exists, self.path))
+            with suppress(NoAuthError):
+                stat = await retry(partial(self.ops.exists, self.path))
         self.czxid = stat.czxid if stat else 0
-        return stat is not None
+        return True
 
     async def discard(self, parent: str) -> None:
         try:
@@ -188,10 +189,14 @@ class CommitMarker:
 
     async def _outcome(self, witness: str, agrees: Callable[[Stat | None], object]) -> bool | None:
         """Return whether the transaction without a reply was committed, or None if that is unknown."""
-        with suppress(BadVersionError, NoNodeError):
-            # The new version also makes the earlier request fail, in case it is still in flight.
-            await self.ops.set(self.path, self.kept_with or b"", version=self._version)
-        if (stat := await self.ops.exists(self.path)) is not None:
+        stat, version = None, -1 if self.kept_with is None else self._version
+        try:
+            with suppress(NoNodeError):
+                # The new version also makes the earlier request fail, in case it is still in flight.
+                stat = await self.ops.set(self.path, self.kept_with or b"", version=version)
+        except BadVersionError:
+            stat = await self.ops.exists(self.path)
+        if stat is not None:
             is_committed = self.kept_with is not None and stat.version == self._version + 2
             self._version = stat.version
             return is_committed
