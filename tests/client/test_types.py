@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 import re
@@ -13,6 +14,7 @@ import pytest
 
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore import manual
+from zkstore.client import BlockingClient, Client
 
 _TYPES = """
 from typing import Literal, assert_type
@@ -51,3 +53,10 @@ def test_a_type_checker_accepts_what_the_manual_shows(tmp_path: Path, checker: s
     command, variables = [sys.executable, "-m", checker, *flags[checker]], os.environ | {"MYPYPATH": str(CHECKOUT)}
     done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("client", [Client, BlockingClient])
+def test_a_checker_without_type_forms_first_finds_a_signature_that_it_knows(client: type) -> None:
+    source = inspect.getsource(client).partition("def setting(")[2].partition(") ->")[0]
+    assert "type: type[T]," in source

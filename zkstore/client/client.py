@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, S
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar, TypeVarTuple, overload
 
 import anyio
 
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
+Check: TypeAlias = Callable[[T], object] | None
 
 _IDLE_POLL_S = 0.05
 _IDLE_POLLS_MAX = 200
@@ -363,6 +364,14 @@ class Client(AsyncOnly, Operations):
 
         return Mirror(self, self._session, self._chroot, path)
 
+    @overload  # Older type checkers do not know TypeForm, and would infer T from `default` alone.
+    def setting(
+        self, path: str, type: type[T], *, default: T, validate: Check[T] = ..., acl: Sequence[Acl] | None = ...
+    ) -> LiveSetting[T]: ...
+    @overload
+    def setting(
+        self, path: str, type: TypeForm[T], *, default: T, validate: Check[T] = ..., acl: Sequence[Acl] | None = ...
+    ) -> LiveSetting[T]: ...
     def setting(
         self,
         path: str,

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, ParamSpec, Self
 import anyio
 
 from zkstore.client import loops, mistakes
-from zkstore.client.client import Client, connect
+from zkstore.client.client import Check, Client, connect
 from zkstore.client.connect_string import Address
 from zkstore.client.history import History
 from zkstore.client.recipes.barrier import Barrier, DoubleBarrier
@@ -725,6 +725,14 @@ class BlockingClient(BlockingWrapper[Client]):
     announce = factory_method(Client.announce, BlockingAnnouncement)
     discover = factory_method(Client.discover, BlockingLiveService)
 
+    @overload
+    def setting(
+        self, path: str, type: type[T], *, default: T, validate: Check[T] = ..., acl: Sequence[Acl] | None = ...
+    ) -> BlockingLiveSetting[T]: ...
+    @overload
+    def setting(
+        self, path: str, type: TypeForm[T], *, default: T, validate: Check[T] = ..., acl: Sequence[Acl] | None = ...
+    ) -> BlockingLiveSetting[T]: ...
     @documented_as(Client.setting, "BlockingLiveSetting")
     def setting(
         self,
