@@ -22,7 +22,7 @@ def harmful_patch() -> str:
     """Return why no server can run inside this process, and what to do; or "" if one can."""
     if type(os).__module__.startswith("pyfakefs"):
         return "pyfakefs has replaced the files that a test server needs; start the server before the fixture `fs`"
-    if any(map(green.is_patched, ("select", "socket", "_thread"))):
+    if any(map(green.is_patched, ("select", "_thread"))):  # Patched sockets alone do no harm.
         name = "gevent" if getattr(sys.modules.get("gevent.monkey"), "saved", None) else "eventlet"
         return (
             f"{name} has monkey-patched the threads and sockets that a test server needs; run `zkstore serve` in a"

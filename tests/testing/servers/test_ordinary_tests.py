@@ -118,3 +118,10 @@ def test_a_monkey_patch_is_named_and_the_manuals_cure_works(tmp_path: Path, name
     cure = cure.replace("2182", str(free_ports(1)[0]))
     output = pytest_in(tmp_path, _GREEN, f"from {name} import {patch.partition('.')[0]}\n{patch}()\n{cure}")
     assert f"{name} has monkey-patched" in output and re.search(r"1 passed.* 1 error", output), output
+
+
+@pytest.mark.heavy
+def test_a_server_runs_if_only_sockets_are_patched(tmp_path: Path) -> None:
+    patch = "from gevent import monkey\nmonkey.patch_all(thread=False, select=False)"  # as grequests does
+    tests = _GREEN.replace("zk_address)", "zk_server)", 1).replace("zk_address", "zk_server.address")
+    assert "2 passed" in (output := pytest_in(tmp_path, tests, patch)), output
