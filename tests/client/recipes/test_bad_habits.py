@@ -91,11 +91,12 @@ def test_a_former_holder_stops_whatever_it_swallows(
     async def check(habit: Callable[[Work, Held], Awaitable[object]]) -> None:
         terms: list[Held] = []
         working: set[object] = set()
+        is_over = asyncio.Event()
 
         async def work() -> None:
             working.add(task := asyncio.current_task())
             try:
-                await asyncio.Event().wait()
+                await is_over.wait()
             finally:
                 working.remove(task)
 
@@ -111,7 +112,10 @@ def test_a_former_holder_stops_whatever_it_swallows(
                 holder.cancel()
             else:
                 await (expire(proxy) if fault == "expiry" else harness.admin.delete(terms[0].znode))
-            await until(lambda: not working and (holder.done() or len(terms) == 2), f"{habit.__name__} runs on")
+            try:
+                await until(lambda: not working and (holder.done() or len(terms) == 2), f"{habit.__name__} runs on")
+            finally:
+                is_over.set()  # Otherwise a body that runs on would hang the test instead of failing it.
             holder.cancel()
             with suppress(asyncio.CancelledError):
                 await holder
