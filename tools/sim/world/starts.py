@@ -206,6 +206,9 @@ class StartWorld(OperatorWorld):
         super().role_changed(node, effect)
         if isinstance(effect, Lead):
             self._note_forcing(node)
+            voters = self.config_of(node).voters
+            if self._have_lines_changed and not any(self.nodes[one].disk.log.end.zxid for one in voters):
+                self.may_fork.add(node.disk.log.ensemble_id)  # Its lines name only empty servers, so it begins anew.
             lost = self._owed(node.disk.log.ensemble_id, effect.epoch) - _on_disk(node)
             holds = not lost or node.disk.log.ensemble_id in self.may_fork
             self.check("F5", holds, node.server_id, 0, f"leads without the acknowledged writes {sorted(lost)}")
@@ -249,7 +252,7 @@ class StartWorld(OperatorWorld):
         logs = [node.disk.log for node in self.nodes.values()]
         is_lost = any(node.host is None or node.disk.log.enrolment == LOST for node in self.nodes.values())
         voters = [node for node in self.nodes.values() if self.config_of(node).weight(node.server_id)]
-        has_no_founder = not any(node.is_founder or node.disk.log.end.zxid for node in voters)
+        has_no_founder = not any(map(_may_begin, voters))
         # A log that is purged cannot show that it had no write.
         used = {node.disk.log.ensemble_id for node in self.nodes.values() if _on_disk(node) or node.disk.log.start.zxid}
         is_ahead = any(_on_disk(node) & self._given_up for node in self.nodes.values())
@@ -271,10 +274,14 @@ class StartWorld(OperatorWorld):
         kept += [node for node in nodes if has_leader and chosen and _leader_of(node) == chosen.server_id]
         if self.trace.is_on:
             self.trace.line(self.scheduler.now_us, 0, f"THE OPERATOR KEEPS {sorted({node.server_id for node in kept})}")
-        # A server reads zkstore.founders only at its start.
-        self._take(starts.STOP, [node for node in kept if not node.is_founder and not node.disk.log.end.zxid])
+        self._take(starts.STOP, [node for node in kept if not _may_begin(node)])
         self._take(starts.FOUNDERS, nodes)
         self._change_directories(starts.WIPE, [node for node in nodes if node not in kept])
+
+
+def _may_begin(node: Node) -> bool:
+    """Return whether a server has data, or is a founder. It reads zkstore.founders only at its start."""
+    return bool(node.disk.log.end.zxid) or (node.host.peer.state.settings if node.host else node).is_founder
 
 
 def _leader_of(node: Node) -> int | None:
