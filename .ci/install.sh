@@ -93,8 +93,9 @@ create_conda_environment() {
 
 # Usage: test_part NAME [ARGUMENT...]. The parts are in tests/plugins/gates.py.
 test_part() {
-    echo "+ ${readme_command##* && } --part $*"
-    ${readme_command##* && } --durations=20 --part "$@"
+    echo "+ ${readme_command##* && } --part=$*"
+    # Without `=`, pytest would take the part `tools` for a folder, and not load the plugin that has this option.
+    ${readme_command##* && } --durations=20 --part="$1" "${@:2}"
 }
 
 # Usage: simulate FIRST_SEED SEEDS [ARGUMENT...]

@@ -1,4 +1,4 @@
-"""Divides the tests between the two gates, `.ci/run` and `.ci/release`. `pytest --part NAME` runs one part.
+"""Divides the tests between the two gates, `.ci/run` and `.ci/release`. `pytest --part=NAME` runs one part.
 
 A test belongs to the first part that takes it, and the last two parts take what is left. So only a `long` test can be
 in no gate. A part has either heavy tests or none: a busy core can cost an ensemble with a short tick its leader.
