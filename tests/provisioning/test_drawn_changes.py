@@ -40,6 +40,7 @@ WIPE = """
 systemctl disable --now zkstore zkstore-backup.timer zkstore-backup || true
 rm -rf /etc/zkstore* /var/lib/zkstore* /etc/systemd/system/zkstore* /opt/zkstore/bin /usr/local/bin/zkstore
 systemctl daemon-reload"""
+GIVE_UP = r"Only if you give up those writes, run `(.*?)` on ([\w ]+), and then"
 OWN_PROGRAM = "/opt/.venv/bin/zkstore"
 
 # Each host has a client of its own, so that writes also reach servers that are no members any more.
@@ -271,6 +272,9 @@ class Life:
                     self.run(f"zkstore init --replace {host} {self.spare[0]}")
                 else:
                     self.switch_on(host)
+            elif not serves and self.down == self.dead and (advice := re.search(GIVE_UP, output)):
+                for host in advice[2].split():  # The quorum is dead, so no leader will come.
+                    self.run(f"ssh -t {host} '{advice[1]}'")
             else:
                 assert self.down - self.dead, f"deploy.sh has failed without a cause:\n{output}"
                 for host in sorted(self.down - self.dead):
