@@ -419,3 +419,11 @@ def test_servers_that_know_a_member_in_common_are_one_ensemble() -> None:
 
 def test_a_follower_that_was_found_here_may_have_its_leader_elsewhere() -> None:
     assert compare(trio_of()[1:], may_lack_leader=True) == []
+
+
+def test_a_server_that_starts_during_the_survey_has_its_pid(zk_server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    at = "127.0.0.1", zk_server.port
+    started = local_servers.RunningServer(zk_server.data_dir, frozenset([at]), "", "", ServerAddresses(at), 4711)
+    monkeypatch.setattr(survey.local_servers, "running", partial(next, iter([[]]), [started]))
+    (found,) = survey.survey_all([Address(*at)], Access(None, 60))
+    assert (found.servers[0].pid, found.servers[0].data_dir) == (4711, str(zk_server.data_dir))

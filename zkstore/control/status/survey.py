@@ -59,7 +59,13 @@ def survey_all(named: Sequence[Address], access: Access) -> list[Survey]:
     """Survey the named servers, or else each ensemble and each standalone server on this machine."""
     here, is_secure = local_servers.running(), access.tls is not None
     groups = [{address: server_at(address, here) for address in named}] if named else _local_groups(here, is_secure)
-    return [trio.run(survey, group, access, not named) for group in groups or [{DEFAULT_ADDRESS: None}]]
+    surveys = [trio.run(survey, group, access, not named) for group in groups or [{DEFAULT_ADDRESS: None}]]
+    if named and None in groups[0].values():  # A server that has answered may have started after the search.
+        here = local_servers.running()
+        for server, address in zip(surveys[0].servers, groups[0], strict=False):
+            if server.pid is None and (late := server_at(address, here)):
+                server.data_dir, server.pid = str(late.data_dir), late.pid
+    return surveys
 
 
 def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[Address, RunningServer | None]]:
