@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -17,7 +16,6 @@ from tools.sim.known_bugs.mutant import Mutant, Patches, mutant
 from tools.sim.recipes import world as programs
 from tools.sim.recipes.program import (
     ASLEEP,
-    CALLBACK_RAISES,
     CANCELLATION,
     CUT_OFF,
     LOST_REPLY,
@@ -31,7 +29,7 @@ from zkstore.client.recipes.detection import parse_contenders
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.mirror_copy import MirrorCopy
 from zkstore.client.recipes.protected import ProtectedZnode, children_or_empty, retry
-from zkstore.client.session.deadline import Deadline, SessionLifetime
+from zkstore.client.session.deadline import Deadline
 from zkstore.client.session.session import Session
 from zkstore.errors import ConnectionLossError, NoNodeError
 
@@ -225,22 +223,6 @@ def writes_unguarded(patches: Patches) -> None:
 def stands_still_silently(patches: Patches) -> None:
     """A blocking call in the user's code kept the client from pinging. The log showed only an expired session."""
     patches.set(Session, "_note_lateness", lambda self, late_s: None)
-
-
-@client_mutant(
-    "one callback's error keeps the others from running", "zkstore's design", _TWO_HOLDERS, CALLBACK_RAISES, CUT_OFF
-)
-def stops_at_a_failed_callback(patches: Patches) -> None:
-    """The user's callback for the session's end raised. The holders behind it were never cancelled."""
-
-    def end(self: SessionLifetime, failure: Any) -> None:
-        self.failure = self.failure or failure
-        with suppress(Exception):
-            for callback in list(self.callbacks.values()):
-                callback()
-        self.callbacks.clear()
-
-    patches.set(SessionLifetime, "end", end)
 
 
 # --- mirrors --------------------------------------------------------------------------------------

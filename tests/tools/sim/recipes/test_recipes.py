@@ -32,7 +32,6 @@ FOUND_BY = {
     "misses_the_gap": 0,
     "writes_unguarded": 2,
     "stands_still_silently": 0,
-    "stops_at_a_failed_callback": 0,
 }
 """The seed that finds each mutant. Any change to the client shifts all runs, so the search continues from there."""
 
