@@ -199,12 +199,15 @@ class QuorumContact:
             self._notify(server_id, reply)
 
     def on_link(self, link: int, server_id: int, message: Touch | Touched) -> None:
-        """Handle a report that was repeated on a link, or its reply."""
+        """Handle a report that was repeated on a link, or its reply.
+
+        A leader without leases replies by itself: it alone expires sessions, and an older voter would never answer.
+        """
         state, leases = self.state, self._leases
         if isinstance(message, Touched):
             self._progress_ms = state.running_ms
             leases.on_touched(self, server_id, message, is_of_quorum=server_id == state.leader_id)
-        elif state.role == LEADING:
+        elif state.role == LEADING and state.keeps_connections:
             leases.pass_on(self, server_id, message, partial(self._peer.relay, link))
         else:
             self._peer.relay(link, self._as_understood(server_id, leases.answer(self, message)))
