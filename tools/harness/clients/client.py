@@ -119,6 +119,7 @@ _REQUEST: Final = Struct(">iii")
 _CONNECT_TIMEOUT_US: Final = 1_500_000
 _FAST_RECONNECT_US_MAX: Final = 2_000
 _SAME_SERVER_PROBABILITY: Final = 0.7
+_STICKY_FAILURES_MAX: Final = 6  # No load balancer sends a client to a dead server for ever.
 
 
 class Transport(Protocol):
@@ -349,7 +350,13 @@ class RecordingClient:
             self.stop()
             self._listener.expired()
             return
-        if settings.is_loyal and self.session_id and self._random.random() < _SAME_SERVER_PROBABILITY:
+        is_dropped = settings.one_address and self._failures > _STICKY_FAILURES_MAX
+        if (
+            settings.is_loyal
+            and self.session_id
+            and self._random.random() < _SAME_SERVER_PROBABILITY
+            and not is_dropped
+        ):
             server_id = self.server_id
         else:
             server_id = settings.one_address(self._random) if settings.one_address else self._servers[0]
