@@ -315,9 +315,10 @@ def found_without(old: Machine, pair: list[Machine], lines: tuple[int, ...]) -> 
 def test_servers_without_a_write_give_way_and_their_clients_get_the_data(stopped, lines) -> None:
     old, *pair = stopped
     found_without(old, pair, lines)
-    for _ in range(2):  # The empty ensemble gets the higher epoch.
+    for epochs in (1, 2):  # The empty ensemble gets the higher epoch.
         pair[0].says("serves clients")
         pair[0].process.stop()
+        pair[1].says(rf"(?s)(leads epoch.*no clients are served.*){{{epochs}}}")  # Else the epoch would go on.
         pair[0].start(more="zkstore.closeRoot=true")
     with pair[1].client() as client:
         assert client.exists("/before") is None
