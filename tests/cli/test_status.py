@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import logging
+import socket
 from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
@@ -11,6 +13,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from tests.waiting import wait_until
 from zkstore.cli import status as program
 from zkstore.client.connect_string import Address
 from zkstore.control import local_servers
@@ -427,3 +430,15 @@ def test_a_server_that_starts_during_the_survey_has_its_pid(zk_server: Server, m
     monkeypatch.setattr(survey.local_servers, "running", partial(next, iter([[]]), [started]))
     (found,) = survey.survey_all([Address(*at)], Access(None, 60))
     assert (found.servers[0].pid, found.servers[0].data_dir) == (4711, str(zk_server.data_dir))
+
+
+def test_status_leaves_no_refusal_in_the_log_of_a_healthy_server(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    with Server(tmp_path, lines=["4lw.commands.whitelist=srvr"]) as server:
+        assert program.main([server.address]) == 0
+        with socket.create_connection(("127.0.0.1", server.port)) as monitoring:
+            monitoring.sendall(b"ruok\n")
+            wait_until(lambda: "ruok from" in caplog.text)
+    assert caplog.text.count("is not in 4lw.commands.whitelist") == 1

@@ -15,6 +15,7 @@ from zkstore.errors import ProtocolError
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.server.config.config import Config
 from zkstore.server.config.value_parsers import FOUR_LETTER_WORDS
+from zkstore.server.health.facts import OPTIONAL
 from zkstore.server.service import Service
 from zkstore.server.view import ServerView
 
@@ -77,7 +78,7 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
             yield from pieces
 
     def handle(word: bytes, connection: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
-        if {"*", word.decode()}.isdisjoint(config.four_letter_words):
+        if {"*", word.decode()}.isdisjoint(config.four_letter_words) and following != OPTIONAL.encode():
             view.member.replica.client_log.on_refused(connection, word.decode(), _NOT_LISTED)
         with guarded(word):
             from zkstore.admin.four_letter_words import FourLetterWords  # The first word imports them all.

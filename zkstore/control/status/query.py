@@ -15,7 +15,7 @@ from zkstore.control import connect_errors, local_servers
 from zkstore.control.admin_ports import WRONG_PASSWORD, AdminClient, AdminError, AdminPort, is_local
 from zkstore.control.status.findings import Finding, Kind
 from zkstore.control.status.member_status import WORDS, Fields, MemberStatus, from_report, from_words, parse_word
-from zkstore.server.health.facts import PROBE, PROBE_S_MAX, PUBLIC, WORD
+from zkstore.server.health.facts import OPTIONAL, PROBE, PROBE_S_MAX, PUBLIC, WORD
 from zkstore.server.health.judgement import judge_reports
 
 ONLY_TLS: Final = Finding(Kind.UNREACHABLE, "this port speaks only TLS; add --tls, or --ca and --cert")
@@ -83,11 +83,17 @@ class Query:
             self.server.symptoms.clear()
 
     async def ask_words(self, *words: str) -> None:
-        """Set `server` by four-letter words alone, for which a server waits for no other. One must be `srvr`."""
+        """Set `server` by four-letter words alone, for which a server waits for no other. The first is `srvr`."""
+        suffix = ""
         try:
             with trio.fail_after(self.access.timeout_s):
                 for word in words:
-                    self._responses[word] = parse_word(word, await _send_word(self.address, self.access.tls, word))
+                    text = await _send_word(self.address, self.access.tls, word + suffix)
+                    self._responses[word] = fields = parse_word(word, text)
+                    if word == "srvr" and "error" in (fields or {}):
+                        break
+                    if "-zkstore-" in text:  # Apache resets a connection whose input it has not read.
+                        suffix = OPTIONAL
         except trio.TooSlowError:
             self.port_trouble = Finding(Kind.SILENT, f"no answer within {self.access.timeout_s:g} s")
         except (OSError, UnicodeError, trio.BrokenResourceError) as error:  # UnicodeError: an invalid host name.

@@ -59,13 +59,7 @@ def survey_all(named: Sequence[Address], access: Access) -> list[Survey]:
     """Survey the named servers, or else each ensemble and each standalone server on this machine."""
     here, is_secure = local_servers.running(), access.tls is not None
     groups = [{address: server_at(address, here) for address in named}] if named else _local_groups(here, is_secure)
-    surveys = [trio.run(survey, group, access, not named) for group in groups or [{DEFAULT_ADDRESS: None}]]
-    if named and None in groups[0].values():  # A server that has answered may have started after the search.
-        here = local_servers.running()
-        for server, address in zip(surveys[0].servers, groups[0], strict=False):
-            if server.pid is None and (late := server_at(address, here)):
-                server.data_dir, server.pid = str(late.data_dir), late.pid
-    return surveys
+    return [trio.run(survey, group, access, not named) for group in groups or [{DEFAULT_ADDRESS: None}]]
 
 
 def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[Address, RunningServer | None]]:
@@ -98,9 +92,10 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
     with trio.move_on_after(access.timeout_s):
         await _identify(queries, reports)
     servers = [_completed(each.server, reports) for each in queries]
-    for server, here in zip(servers, group.values(), strict=True):
-        server.data_dir = here and str(here.data_dir)
-        server.pid = here and here.pid
+    late = local_servers.running() if None in group.values() else []  # A server may have started after the search.
+    for server, (at, known) in zip(servers, group.items(), strict=True):
+        if here := known or server_at(at, late):
+            server.data_dir, server.pid = str(here.data_dir), here.pid
     if shows_all and any(each.server_id is not None for each in servers):
         rows, of_upgraded = await _other_members(queries, reports or old_members)
         servers += rows

@@ -16,6 +16,9 @@ WORD: Final = "hlth"
 PROBE: Final = "probe"
 """Has the leader propose an empty txn first. An idle ensemble would not notice a disk that hangs."""
 
+OPTIONAL: Final = " optional\n"
+"""Follows a four-letter word that the caller can do without. If the whitelist lacks that word, nothing is logged."""
+
 PUBLIC: Final = "public"
 """Asks the HTTP port for what `WORD` tells anybody, where the client port needs a certificate. Only on loopback."""
 
