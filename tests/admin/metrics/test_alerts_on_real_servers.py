@@ -202,7 +202,9 @@ def test_no_leader_commits_behind_a_wrong_mtu(job: Job, monkeypatch: pytest.Monk
         client.handshake()
         client.send(create(1, b"/a", bytes(5000)))
         wait_until(has_stalled)
-    assert "WritesFail" in job.fired(), "one scrape with that fault is enough, whoever leads afterwards"
+    assert "WritesFail" not in job.fired(), "a single stall wakes nobody"
+    job.scrapes = [*job.scrapes, {}, {}] * 3
+    assert "WritesFail" in job.fired(), "one scrape in three has that fault, whoever leads in between"
 
 
 def test_a_follower_has_a_slow_disk(job: Job) -> None:

@@ -49,10 +49,12 @@ groups:
       # The next three rest on the servers' own judgement, which `zkstore status` shows too.
       - alert: ZkstoreWritesFail
         # A leader that commits nothing steps down, and so may the next one. So that fault is judged by job, over time.
+        # It must come again, because the ensemble gets over a single stall by itself.
         expr: >-
           zkstore_failures_tolerated < 0
           or (zkstore_faults{kind="memory"} > 0 and on (job, instance) zkstore_leader == 1)
-          or max by (job) (max_over_time(zkstore_faults{kind="no_commits"}[2m])) > 0
+          or (max by (job) (max_over_time(zkstore_faults{kind="no_commits"}[1m])) > 0
+          and max by (job) (max_over_time(zkstore_faults{kind="no_commits"}[3m] offset 1m)) > 0)
         for: 30s
         labels: {severity: critical}
         annotations:
