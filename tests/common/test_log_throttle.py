@@ -47,3 +47,9 @@ def test_lines_and_counts_add_up_and_come_once_a_second(steps: list[tuple[str, i
     assert told == len(steps)
     for times in written.values():
         assert all(later - earlier >= LINE_EVERY_MS for earlier, later in pairwise(times))
+
+
+def test_the_kinds_that_are_remembered_are_bounded() -> None:
+    lines = LogThrottle()
+    assert sum(lines.should_log(f"kind{number}", 0) for number in range(1000)) == 513
+    assert lines.due(LINE_EVERY_MS) == [("lines of other kinds", 487)]

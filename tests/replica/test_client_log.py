@@ -117,9 +117,11 @@ def test_a_sasl_login_that_the_server_cannot_check_is_logged() -> None:
     assert "this server has no SASL users (java.security.auth.login.config)" in line
 
 
-def test_causes_that_clients_make_up_do_not_flood_the_log() -> None:
+@pytest.mark.parametrize("made_up", ["-{}", "0x{:x}", "'name{}'"])
+def test_causes_that_clients_make_up_neither_flood_the_log_nor_hide_another(made_up: str) -> None:
     world = World()
     log = world.replica.client_log
-    admitted = sum(log.admits(f"frames had {size} bytes", size) for size in range(1000))
+    admitted = sum(log.admits(f"frames had {made_up.format(size)} bytes", size) for size in range(1000))
+    assert log.admits("connections refused: there are already 60 connections (maxClientCnxns)", "10.0.0.7")
     world.pass_time(60_000)
-    assert (admitted, log.take_lines()) == (65, ["935 more lines of other kinds"])
+    assert (admitted, log.take_lines()) == (69, ["931 more frames had ... bytes"])

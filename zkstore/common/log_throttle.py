@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Final
 
 LINE_EVERY_MS: Final = 1_000
 _CLIENTS_MAX: Final = 5
-_KINDS_MAX: Final = 64  # A client can make up kinds of line, because some have its numbers or names.
+_EXACT_KINDS_MAX: Final = 64
+_KINDS_MAX: Final = 512
+_MADE_UP: Final = re.compile(r"""-?\b\d\w*|['"].*['"]""")
+"""The numbers and quoted names in a line. With these, a client can make up any number of kinds."""
 
 
 @dataclass(slots=True)
@@ -34,6 +38,8 @@ class LogThrottle:
 
         A few repeats are logged if each is about another `client`. `every_ms` overrides the interval for this line.
         """
+        if what not in self._intervals and len(self._intervals) >= _EXACT_KINDS_MAX:
+            what = _MADE_UP.sub("...", what)  # A flood becomes one kind, and so another cause still gets its line.
         if what not in self._intervals and len(self._intervals) >= _KINDS_MAX:
             what, client = "lines of other kinds", None
         if (interval := self._intervals.get(what)) is None:
