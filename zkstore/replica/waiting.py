@@ -104,8 +104,8 @@ class HistoryRead(Protocol):
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply. Do nothing if the client has disconnected."""
 
-    def refuse(self, what: str, setting: str) -> None:
-        """Reply with Unimplemented, and log the setting that is switched off."""
+    def log_refusal(self, what: str, cause: str) -> None:
+        """Log why the client does not get `what` it has asked for."""
 
 
 class SyncWaiter(Protocol):

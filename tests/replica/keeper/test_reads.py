@@ -134,6 +134,16 @@ def test_each_part_of_a_multi_read_is_what_it_would_be_alone(client: Client) -> 
     assert ask(client, multi_read(*parts)) == b"".join(results) + END
 
 
+def test_the_log_names_each_part_of_a_multi_read_that_an_acl_refuses() -> None:
+    world = World()
+    client = world.client()
+    assert read_flags(client)
+    client.create(b"/secret", acl=UNREADABLE)
+    ask(client, multi_read(read(3, b"/secret"), list_recursive(b"/secret"), read(4, b"/secret"), list_with(b"/none")))
+    refused = [line.split()[:2] for line in world.replica.client_log.take_lines() if "gets NoAuth" in line]
+    assert refused == [["exists", "/secret"], ["getChildrenRecursive", "/secret"], ["getData", "/secret"]]
+
+
 def test_a_multi_read_sets_the_watches_of_its_parts(client: Client) -> None:
     make(client, b"/data", b"/list", b"/unwatched")
     watched = read(4, b"/data", True), read(12, b"/list", True), read(3, b"/awaited", True), read(4, b"/missed", True)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zkstore.errors import UnimplementedError
 from zkstore.model.acl import Identity
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
@@ -64,10 +63,9 @@ class BlockingRead:
             self.unblock()
             self.connection.reply(self.xid, self.replica.tree.zxid, code, body)
 
-    def refuse(self, what: str, setting: str) -> None:
-        """Reply with Unimplemented, and log the setting that is switched off."""
-        self.replica.client_log.on_refused(self.connection, what, f"Unimplemented: that needs {setting}")
-        self.reply(UnimplementedError.code, b"")
+    def log_refusal(self, what: str, cause: str) -> None:
+        """Log why the client does not get `what` it has asked for."""
+        self.replica.client_log.on_refused(self.connection, what, cause)
 
 
 def enqueue(

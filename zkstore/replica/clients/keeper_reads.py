@@ -23,7 +23,7 @@ from zkstore.errors import (
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.integers import pack_int32
-from zkstore.model.paths import ROOT
+from zkstore.model.paths import ROOT, text_of
 from zkstore.model.record import acl_of, image_end, stat_bytes_of
 from zkstore.model.stat import OWNER_FROM_END, STAT_BYTES
 from zkstore.model.watches import WatchKind
@@ -40,6 +40,7 @@ from zkstore.protocol.records import (
     SubtreeRequest,
     decode_operation,
 )
+from zkstore.replica.client_log import CAUSES
 from zkstore.replica.clients import descendants, reads
 from zkstore.replica.clients.frozen_reads import FrozenRead, Pieces
 from zkstore.replica.clients.reads import Response, requested_path, reserve_memory, reserve_watch
@@ -121,6 +122,8 @@ def _result(replica: ReplicaState, connection: ClientConnection, opcode: int, bo
     except MarshallingError:
         raise
     except RequestError as error:
+        if error.code in CAUSES:
+            replica.client_log.on_failed(connection, opcode, error.code, error.path)
         return encode_failed_read(opcode, error.code)
     return encode_failed_read(opcode, NoNodeError.code) if response is None else encode_result(opcode, response)
 
@@ -257,6 +260,8 @@ class FrozenMultiRead(_KeeperRead):
         try:
             response = yield from self._list(opcode, cast("_ListRequest", decode_operation(opcode, body)))
         except (NoNodeError, NoAuthError) as error:
+            if error.code in CAUSES:
+                self._replica.client_log.on_failed(self._connection, opcode, error.code, error.path)
             yield encode_failed_read(opcode, error.code)
         else:
             yield encode_result(opcode, b"")
@@ -300,6 +305,7 @@ def read_values(
         if opcode == _EXISTS and 0 in path:
             result, watch = encode_failed_read(opcode, BadArgumentsError.code), False
         elif stored is not None and not may_read(replica, identities, stored):
+            replica.client_log.on_failed(connection, opcode, NoAuthError.code, text_of(path))
             result, watch = encode_failed_read(opcode, NoAuthError.code), False
         elif record is None:
             result, watch = encode_failed_read(opcode, NoNodeError.code), watch and opcode == _EXISTS

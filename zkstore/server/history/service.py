@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.errors import MarshallingError, SystemFailureError, TruncatedRecordError
+from zkstore import errors
 from zkstore.model.acl import has_super
 from zkstore.protocol.history import BACKUP_KINDS, HistoryRequest
 from zkstore.protocol.jute import Reader
@@ -31,6 +31,13 @@ logger = logging.getLogger(__name__)
 _CLOSE_WHEN_IDLE_S: Final = 30.0
 _READER_MODULES: Final = ("zkstore.history.files", "zkstore.server.history.reader")
 """These are imported only for a request that is allowed."""
+_CAUSES: Final = {
+    errors.UnimplementedError.code: "Unimplemented: that needs zkstore.historyEnabled",
+    errors.MarshallingError.code: "MarshallingError: the request is malformed",
+    errors.NoAuthError.code: "NoAuth: only super may read all of it; others must pass the ACLs, then and now",
+    errors.BadArgumentsError.code: "BadArguments: it is invalid, or outside the history (zkstore.historyBytesMax)",
+    errors.SystemFailureError.code: "SystemError: history cannot be read here; `zkstore inspect` tells why",
+}
 
 
 class HistoryService:
@@ -69,17 +76,22 @@ class HistoryService:
         """Queue a request that is ready to run, or reject it. With history off, super can still make a backup."""
         is_enabled = self._config.history_enabled
         if not is_enabled and not has_super(lookup.identities):
-            lookup.refuse("history", "zkstore.historyEnabled")
+            self._reply(lookup, errors.UnimplementedError.code)
             return
         try:
             request = HistoryRequest.decode(Reader(lookup.body))
-        except TruncatedRecordError:
-            lookup.reply(MarshallingError.code, b"")
+        except errors.TruncatedRecordError:
+            self._reply(lookup, errors.MarshallingError.code)
             return
         if is_enabled or request.kind in BACKUP_KINDS:
             self._sender.send_nowait((lookup, self._replica.tree.zxid))
         else:
-            lookup.refuse("history", "zkstore.historyEnabled")
+            self._reply(lookup, errors.UnimplementedError.code)
+
+    def _reply(self, lookup: HistoryRead, code: int, body: bytes = b"") -> None:
+        if code in _CAUSES:
+            lookup.log_refusal("history", _CAUSES[code])
+        lookup.reply(code, body)
 
     def invalidate(self) -> None:
         """Discard the open files before the next request, because history was erased."""
@@ -96,7 +108,7 @@ class HistoryService:
                     await late_imports.load(module)
             except (ImportError, OSError, MemoryError):
                 logger.exception("the code that reads history cannot be loaded")
-                lookup.reply(SystemFailureError.code, b"")
+                lookup.reply(errors.SystemFailureError.code, b"")
                 self._settle()
                 continue
             if self._is_stale or waiting.cancelled_caught:
@@ -112,5 +124,5 @@ class HistoryService:
         query = decode_query(self._replica, lookup)._replace(end_zxid=end_zxid)
         await self._await_log(end_zxid)
         code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
-        lookup.reply(code, body)
+        self._reply(lookup, code, body)
         self._settle()
