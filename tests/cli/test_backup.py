@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 import shutil
@@ -18,6 +19,7 @@ import pytest
 from tests.storage.histories import flip
 from tests.trials import require
 from tests.waiting import wait_until
+from zkstore.admin import four_letter_words
 from zkstore.admin.commands import transfers
 from zkstore.cli import backup as program
 from zkstore.cli.common.screen import time_text
@@ -115,6 +117,26 @@ def test_a_member_that_is_cut_off_is_backed_up_only_for_a_rescue(
             assert "does not count as the last backup" in capsys.readouterr().err
             assert holds(file, b"/before")
         assert backup_markers.read_last_backup(lonely.data_dir) is None
+
+
+def test_no_password_is_blamed_at_a_server_of_apache(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(four_letter_words, "ZOOKEEPER_VERSION", "3.9.3-c26634f, built on 2024-10-17 23:21 UTC")
+    with Server(tmp_path / "data") as server:
+        for login in ([], ["--auth", "digest:super:right"]):
+            assert program.main([*login, server.address, str(tmp_path / "a.zkb")]) == 1
+            assert "this is not a zkstore server. Back up an observer" in capsys.readouterr().err
+
+
+def test_the_log_says_why_history_is_refused(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)
+    with Server(tmp_path / "data", history_enabled=True) as server, connect_blocking(server.address) as client:
+        client.create("/secret", acl=[Acl(ALL, "ip", "10.9.9.9")])
+        assert program.main([server.address, str(tmp_path / "a.zkb")]) == 1
+        assert program.main(["--at", "0x999", server.address, str(tmp_path / "a.zkb")]) == 1
+        for cause in ("NoAuth: only super", r"BadArguments: .*zkstore\.historyBytesMax"):
+            wait_until(lambda cause=cause: re.search(f"history from .* gets {cause}", caplog.text))
 
 
 def test_only_super_backs_up_a_server_without_history_and_that_is_remembered(

@@ -95,8 +95,12 @@ def test_the_commands_that_top_and_status_print_work_as_they_stand(
     monkeypatch.setattr(local_servers, "running", lambda: here)
     with connect_blocking(server.address) as busy:
         session = hex(busy.session_id)
-        [line] = layout._advice({"standout": {"kind": "session", "session": session}})
-        assert main(line.text.partition(": zkstore ")[2].partition(";")[0].split()) == 0
+        standout, real = {"standout": {"kind": "session", "session": session}}, layout._advice
+        monkeypatch.setattr(layout, "_advice", lambda _, *rest: real(standout, *rest))
+        assert main(["top", "--limit", "1", server.address, "--admin-port", "1", "--auth", "digest:a:secret"]) == 0
+        command = capsys.readouterr().out.rpartition(": zkstore ")[2].split()
+        assert command == ["limit", session, "100", "--server", server.address, "--admin-port", "1"]
+        assert main(command) == 0
         assert targets(capsys, server) == [(session, 100)]
     run(capsys, server, "limit", "/hot", "5")
     run(capsys, server, "refuse", "0.0.0.0/0")

@@ -179,7 +179,8 @@ def _write_remote(
         raise ConfigError(f"a backup has the whole tree; name the servers without {chroot}")
     client = client_of(servers, options, timeout_ms=30_000, connect_timeout_ms=10_000, read_only=options.allow_stale)
     on_block = (lambda *_: None) if rotation is None else rotation.before_block
-    job = remote_backup.RemoteBackup(client, servers, options.at, options.history, options.allow_stale, on_block)
+    tls = tls_flags.tls_context(options)
+    job = remote_backup.RemoteBackup(client, servers, options.at, options.history, options.allow_stale, on_block, tls)
     output = _output(options.file, progress)
     if rotation is not None:
         output = rotation.add(lambda: (client.server or connect_string.parse(servers).addresses[0]).host, progress)

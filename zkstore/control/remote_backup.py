@@ -7,6 +7,7 @@ through a client in the trio loop.
 from __future__ import annotations
 
 import secrets
+import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, aclosing, suppress
 from pathlib import Path
@@ -15,10 +16,11 @@ from typing import BinaryIO, Final, NamedTuple
 import trio
 
 from zkstore import errors
-from zkstore.client import Client
+from zkstore.client import Client, connect_string
 from zkstore.client.history import HISTORY_DISABLED, HistoryFacts, Slice
 from zkstore.control import committed
 from zkstore.control.admin_ports import WRONG_PASSWORD
+from zkstore.control.status.query import Access, Query
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.offline.backup import backup_writer
@@ -31,6 +33,7 @@ from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 
 _RESCUE_ADVICE: Final = "Name another member. To copy this one anyway, back up its directory with --allow-stale"
+_APACHE_ADVICE: Final = "Back up an observer of it (`zkstore manual observe`), or copy its files with `zkstore import`"
 
 
 class RemoteView:
@@ -119,6 +122,7 @@ class RemoteBackup(NamedTuple):
     with_history: bool
     allows_stale: bool
     before_block: Callable[[SourceInfo, int, int], None]
+    tls: ssl.SSLContext | None = None
 
 
 class RemoteResult(NamedTuple):
@@ -151,9 +155,9 @@ async def _write(
     job: RemoteBackup, file: BinaryIO, complete: Callable[[], None], progress: Callable[[str], None]
 ) -> RemoteResult:
     async with job.client as client:
-        await _facts(client, job.servers)  # A refusal of this request says more than that of a sync.
+        await _facts(client, job)  # A refusal of this request says more than that of a sync.
         is_synced = await _sync(client)
-        history = await _facts(client, job.servers)
+        history = await _facts(client, job)
         if job.with_history and not history.sees_all:
             raise errors.StorageError(
                 "history contains session passwords, so only the user super may copy it (`zkstore manual security`)",
@@ -206,18 +210,22 @@ async def _sync(client: Client) -> bool:
     return True
 
 
-async def _facts(client: Client, servers: str) -> HistoryFacts:
+async def _facts(client: Client, job: RemoteBackup) -> HistoryFacts:
     """Raises StorageError, which names the one server that has failed."""
     try:
         return await client.history.facts()
     except errors.HistoryError as error:
-        if str(error) == HISTORY_DISABLED:
-            if ("digest", "super") in await client.who_am_i():  # The digest scheme accepts any password.
-                raise errors.StorageError(WRONG_PASSWORD, where=str(client.server or servers)) from error
-            advice = "For a backup, it is enough to log in as super with --auth-file"
-        else:
-            advice = _RESCUE_ADVICE
-        raise errors.StorageError(str(error), where=str(client.server or servers), advice=advice) from error
+        where = str(client.server or job.servers)
+        if str(error) != HISTORY_DISABLED:
+            raise errors.StorageError(str(error), where=where, advice=_RESCUE_ADVICE) from error
+        query = Query(connect_string.parse(where).addresses[0], Access(job.tls, timeout_s=10))
+        await query.ask_words("srvr")
+        if query.server.mode and not query.server.release:
+            raise errors.StorageError("this is not a zkstore server", where=where, advice=_APACHE_ADVICE) from error
+        if ("digest", "super") in await client.who_am_i():  # The digest scheme accepts any password.
+            raise errors.StorageError(WRONG_PASSWORD, where=where) from error
+        advice = "For a backup, it is enough to log in as super with --auth-file"
+        raise errors.StorageError(str(error), where=where, advice=advice) from error
 
 
 async def first_slice(slices: AsyncGenerator[Slice, None]) -> Slice:

@@ -30,19 +30,23 @@ class Line(NamedTuple):
 
 @dataclass(slots=True)
 class Choices:
-    """What the user wants to see. `minute_ms` is None for the last seconds, and `first_row` scrolls a table."""
+    """What the user wants to see. `minute_ms` is None for the last seconds, and `first_row` scrolls a table.
+
+    `server_words` are the options with which another command reaches the same servers.
+    """
 
     view: str = "overview"
     sort: str = "time"
     group: str = "session"
     minute_ms: int | None = None
     first_row: int = 0
+    server_words: str = ""
 
 
 def lines(load: Row, choices: Choices, width: int, height: int | None, rows_max: int) -> list[Line]:
     """Return the lines of one screen. Without `height`, each table has up to `rows_max` rows."""
     head = [Line(_title(load), ("bold",)), *_servers(load, width), *_notes(load, width), Line("")]
-    advice = _advice(load) if choices.view in ("overview", "clients") else []
+    advice = _advice(load, choices, width) if choices.view in ("overview", "clients") else []
     if height is not None:
         room = height - len(head) - len(advice)
         rows_max = max(1, (room - 3) // 2 if choices.view == "overview" else room - 1)
@@ -110,12 +114,13 @@ def _notes(load: Row, width: int) -> list[Line]:
     return notes
 
 
-def _advice(load: Row) -> list[Line]:
+def _advice(load: Row, choices: Choices, width: int) -> list[Line]:
     """Return the command that slows the busiest session, if that causes much load."""
     client = load["standout"]
     if client is None or client["kind"] != "session" or _is_delayed(client):
         return []
-    return [Line(f"To slow the busiest: zkstore limit {client['session']} 100; or use zkstore end", ("cyan",))]
+    parts = ["To slow the busiest:", f"zkstore limit {client['session']} 100 {choices.server_words}".rstrip()]
+    return [Line(text, ("cyan",)) for text in ([" ".join(parts)] if len(" ".join(parts)) <= width else parts)]
 
 
 # --- the tables -----------------------------------------------------------------------------------

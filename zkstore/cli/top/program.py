@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import re
+import shlex
 import sys
 import time
 from datetime import datetime, timedelta
@@ -48,6 +49,7 @@ examples:
 _PIPE_WIDTH: Final = 200
 _TIMEOUT_MS: Final = 5_000  # The server itself waits two seconds for a silent member.
 _MINUTES_MAX: Final = 60
+_ACCESS_OPTIONS: Final = ("profile", "admin-port", "auth-file", "ca", "cert", "key", "client-configuration")
 
 
 def main(arguments: list[str]) -> int:
@@ -64,7 +66,7 @@ def main(arguments: list[str]) -> int:
             " `zkstore top HOST:PORT,...`"
         )
         return 1
-    choices = Choices(options.view, options.sort, options.by, options.minute)
+    choices = Choices(options.view, options.sort, options.by, options.minute, 0, _server_words(arguments, options))
     if not (options.once or options.json) and sys.stdin.isatty() and terminal.can_redraw(sys.stdout):
         LiveView(collector, choices).run()
         return 0
@@ -80,6 +82,15 @@ def main(arguments: list[str]) -> int:
         for line in layout.lines(load, choices, width, None, rows_max):
             screen.line(screen.colour(line.text, *line.colours))
     return 1 if load["time_ms"] is None else 0
+
+
+def _server_words(arguments: list[str], options: argparse.Namespace) -> str:
+    """Return the arguments that name the servers and the login, but never a password."""
+    words = ["--server", options.server] if options.is_server_named else []
+    for at, word in enumerate(arguments):
+        if word == "--tls" or word.partition("=")[0] in (f"--{name}" for name in _ACCESS_OPTIONS):
+            words += arguments[at : at + (1 if "=" in word or word == "--tls" else 2)]
+    return shlex.join(words)
 
 
 def parse_minute(word: str) -> int:
