@@ -8,6 +8,7 @@ import json
 import os
 import re
 import selectors
+import shlex
 import signal
 import subprocess
 import sys
@@ -165,6 +166,9 @@ def test_no_command_line_shows_a_secret(tmp_path: Path, _one_at_a_time: None) ->
     assert ensemble.secret_file.read_bytes().strip() not in shown
     environ = Path(f"/proc/{ensemble.server_process(1)}/environ").read_bytes().split(b"\0")
     assert b"ZKSTORE_SASL_SUPER_PASSWORD=for nobody's eyes" in environ
+    os.kill(ensemble.server_process(1), signal.SIGKILL)
+    wait_until(lambda: "once you have set ZKSTORE_SASL_SUPER_PASSWORD to" in ensemble.log_text())
+    assert "nobody's eyes" not in ensemble.log_text()
     ensemble.close()
 
 
@@ -182,7 +186,7 @@ def test_an_ensemble_created_without_a_secret_keeps_working_and_logs_how_to_add_
     assert run_zkstore("shell", "-server", ensemble.hosts, "create", "/a").returncode == 0
 
 
-def test_a_killed_server_is_reported_and_the_others_go_on(ensemble: LocalEnsemble) -> None:
+def test_a_killed_server_is_reported_with_the_command_that_starts_it_again(ensemble: LocalEnsemble) -> None:
     servers = json.loads(run_zkstore("status", "--json", ensemble.hosts).stdout)["servers"]
     number = next(number for number, server in enumerate(servers, 1) if server["mode"] == "leader")
 
@@ -194,7 +198,18 @@ def test_a_killed_server_is_reported_and_the_others_go_on(ensemble: LocalEnsembl
     assert shown.returncode == 1
     assert f"{servers[number - 1]['address']}: Connection refused" in shown.stdout
     assert run_zkstore("shell", "-server", _without(ensemble.hosts, number), "create", "/b").returncode == 0
-    assert ensemble.stop() == 1, "not all ended in order"
+    [command] = re.findall("`zkstore (serve [^`]*)` starts it again", ensemble.log_text())
+    again = [sys.executable, "-m", "zkstore", *shlex.split(command)]
+    with subprocess.Popen(again, env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        try:
+            assert run_zkstore("status", ensemble.hosts, "--wait", "1m").returncode == 0
+            address = servers[number - 1]["address"]
+            assert run_zkstore("shell", "-server", address, "create", "/b/c", "", "ip:10.9.9.9:r").returncode == 0
+            assert run_zkstore("shell", "-server", address, "get", "/b/c").returncode == 0, "it has the same flags"
+        finally:
+            process.terminate()
+    assert ensemble.stop() == 1
+    assert f"because server {number} did not stop cleanly" in ensemble.log_text()
 
 
 def test_servers_shut_down_cleanly_when_the_process_that_started_them_is_killed(

@@ -293,15 +293,16 @@ class LocalEnsemble:
                 for server in self._servers:
                     await self._start(server, watching)
             nursery.cancel_scope.cancel()
-        is_clean = self._is_stopping and all(process.returncode == 0 for process in self._processes.values())
-        return 0 if is_clean else 1
+        if failed := [str(number) for number, process in self._processes.items() if process.returncode]:
+            logger.warning("the exit code is 1, because server %s did not stop cleanly", " and server ".join(failed))
+        return 0 if self._is_stopping and not failed else 1
 
     async def _start(self, server: LocalServer, watching: trio.Nursery) -> None:
-        arguments = [str(server.config_path), f"--data-dir={server.directory}", UNTIL_STDIN_ENDS, *self._flags]
+        arguments = [str(server.config_path), f"--data-dir={server.directory}", *self._flags]
         arguments.append(f"--my-id={server.member.server_id}")
         if _ADMIN_SETTING not in server.config_path.read_text(encoding="utf-8"):  # Older files name no HTTP port.
             arguments.append("--admin-port=0")
-        command = [sys.executable, "-m", "zkstore", "serve", *arguments]
+        command = [sys.executable, "-m", "zkstore", "serve", *arguments, UNTIL_STDIN_ENDS]
         process = await trio.lowlevel.open_process(
             command,
             stdin=subprocess.PIPE,  # The server exits when this pipe closes, even if this process is killed.
@@ -311,9 +312,9 @@ class LocalEnsemble:
             start_new_session=True,  # Ctrl-C must reach only this process, which stops the servers one by one.
         )
         self._processes[server.member.server_id] = process
-        watching.start_soon(self._watch, server, process)
+        watching.start_soon(self._watch, server, process, arguments)
 
-    async def _watch(self, server: LocalServer, process: trio.Process) -> None:
+    async def _watch(self, server: LocalServer, process: trio.Process, arguments: list[str]) -> None:
         """Relay one server's output until it exits."""
         assert process.stdout is not None
         assert process.stderr is not None
@@ -331,8 +332,9 @@ class LocalEnsemble:
             self._is_brief = False
             level = logging.ERROR if code else logging.WARNING
             how = f"with exit code {code}" if code >= 0 else f"by {signal.Signals(-code).name}"
-            my_id = "" if (server.directory / MY_ID_FILE).exists() else f" --my-id {number}"
-            again = f"`zkstore serve {shlex.quote(str(server.config_path))}{my_id}` starts it again"
+            again = f"`zkstore serve {shlex.join(arguments)}` starts it again"
+            if hidden := [name for name, value in self._environ.items() if os.environ.get(name) != value]:
+                again += f", once you have set {' and '.join(hidden)} to what you gave as a flag"
             logger.log(level, "server %d has ended %s; %s", number, how, again)
 
     def _on_ready(self, number: int, line: str) -> None:
