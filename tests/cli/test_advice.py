@@ -25,6 +25,45 @@ pytestmark = pytest.mark.thorough
 Run = Callable[..., str]
 TOP = "/my app's $HOME"
 
+FOLLOWED = """
+cli/undo.py | to make these writes | cli/test_advice.py | makes_the_previewed_writes
+cli/undo.py | To finish, run | cli/test_advice.py | interrupted_undo_or_restore
+cli/undo.py | To preview all of it | cli/test_advice.py | undo_warns_of_an_empty_parent
+cli/inspect/deleted.py | zkstore restore | cli/test_advice.py | deleted_subtree_comes_back_whole
+control/live_plans.py | replace it with --overwrite | cli/test_advice.py | refused_restore_names_ways
+storage/recovery.py | --repair-to NEWDIR | cli/test_advice.py | commands_of_a_refused_start
+storage/recovery.py | restores the newest intact snapshot | cli/test_advice.py | commands_of_a_refused_start
+storage/recovery.py | only this marker is damaged | storage/test_recovery.py | differs_from_the_one_at_shutdown
+cli/verify.py | --repair-to NEWDIR | cli/test_verify.py | damage_names_the_repair_command
+offline/apache/startup.py | --repair-to NEWDIR | offline/apache/test_startup.py | starts_on_every_repaired_copy
+offline/apache/importing.py | give --up-to | cli/test_import.py | cut_log_is_refused
+cli/backup.py | add --force | cli/test_scrub.py | refused_backup_works
+cli/common/copying.py | `zkstore scrub` | cli/test_scrub.py | refused_backup_works
+cli/common/copying.py | --allow-stale takes | cli/common/test_verdict.py | damaged_journal_is_copied_only_for_a_rescue
+control/committed.py | add --allow-stale | control/test_committed.py | stale_member_is_copied_only_for_a_rescue
+server/cluster/fork_advice.py | command('reset') | interop/test_slips.py | restored_member_is_refused
+storage/history_archive.py | which needs no copy | server/host/test_disk.py | tree_of_perhaps_another_history
+cli/top/layout.py | zkstore limit | cli/test_limiting.py | commands_that_top_and_status_print
+server/health/judgement.py | zkstore lift | cli/test_limiting.py | commands_that_top_and_status_print
+server/health/stopping.py | zkstore lead SERVER | released/test_kept_connections.py | upgraded_server_leads_as_advised
+cli/status.py | zkstore downgrade | server/test_downgrade.py | lowered_while_it_serves
+control/local_ensemble.py | starts it again | interop/test_local_ensemble.py | command_that_starts_it_again
+storage/durable_files.py | run `chown -R | storage/test_directory.py | advised_chown
+cli/common/credentials.py | chmod 600 | cli/common/test_credentials.py | file_that_others_can_read
+control/takeover/remote_script.py | systemctl disable | control/takeover/test_old_machines.py | disabled_and_enabled
+control/takeover/remote_script.py | docker rm | control/takeover/test_old_machines.py | disabled_and_enabled
+storage/directory.py | to start with an empty tree | storage/test_directory.py | interrupted_import
+offline/apache/importing.py | --ignore-digests to take
+server/cluster/apache_peers.py | ... --new`
+server/host/disk_tasks.py | and then delete it
+cli/init.py | systemctl disable --now
+client/profile.py | chown -R
+installation.py | --force-reinstall
+native/__init__.py | --force-reinstall
+storage/lmdb_version.py | --force-reinstall
+"""
+"""The messages that advise a change: the module and its words, then the test that follows them, if there is one."""
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
@@ -75,6 +114,12 @@ def delete_one_by_one(client: BlockingClient) -> int:
     for path in ("/db/url", "/db", "/config", ""):
         client.delete(TOP + path)
     return client.get("/")[1].pzxid
+
+
+def test_the_list_names_messages_and_tests_that_exist() -> None:
+    for module, words, *test in (line.split(" | ") for line in FOLLOWED.strip().splitlines()):
+        assert words in (CHECKOUT / "zkstore" / module).read_text(), module
+        assert not test or re.search(rf"def test\w*_{test[1]}", (CHECKOUT / "tests" / test[0]).read_text()), test
 
 
 def asking(form: str, server: ServerProcess, client: BlockingClient) -> list[object]:

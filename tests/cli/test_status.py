@@ -136,11 +136,11 @@ def test_it_says_which_releases_run_and_whether_servers_can_go_back() -> None:
     ]
     assert last_lines(over) == [
         "release: 0.2.0",
-        "the ensemble's version is 6: run `zkstore downgrade` before going back to release 0.1.0",
+        "the ensemble's version is 6: run `zkstore downgrade b:2` before going back to release 0.1.0",
     ]
     ordered = [read(address, with_versions("0.2.0", 6, 5, ordered=1)) for address in ("a:1", "b:2")]
     assert last_lines(*ordered)[1:] == [
-        "the ensemble's version is 5, and is kept there until `zkstore downgrade --cancel`: servers can go back to "
+        "the ensemble's version is 5, and is kept there until `zkstore downgrade a:1 --cancel`: servers can go back to "
         "release 0.1.0; all speak versions 5 to 6",
     ]
     told = json.loads(program.as_json(Survey([over], [])))

@@ -1,4 +1,4 @@
-"""An election closes connections while a member runs 0.5.0, and keeps them once that member is upgraded."""
+"""Changes of leader in an upgrade. They close connections while a member runs 0.5.0, and keep them afterwards."""
 
 from __future__ import annotations
 
@@ -24,6 +24,34 @@ def status(server: ServerProcess) -> str:
 def lead(server: ServerProcess) -> None:
     """Move the leader there. A leader goes on if its successor is not ready at once."""
     wait_until(lambda: run_zkstore("lead", server.hosts, server.hosts).returncode == 0)
+
+
+def test_a_stop_can_be_checked_once_an_upgraded_server_leads_as_advised(
+    tmp_path: Path, released_code: Callable[[str], Path]
+) -> None:
+    lines = map(ServerNetwork((1, 2, 3)).line, (1, 2, 3))
+    (config := tmp_path / "zoo.cfg").write_text("\n".join([*lines, "admin.enableServer=true", "admin.serverPort=0"]))
+    old_code = old_releases.environment_for(released_code("74e34755"))
+    *old, upgraded = servers = [
+        ServerProcess(tmp_path / number, "--my-id", number, str(config), environment=code)
+        for number, code in (("1", old_code), ("2", old_code), ("3", None))
+    ]
+    with ExitStack() as stack:
+        for server in servers:
+            stack.callback(server.close)
+        for step in (ServerProcess.launch, ServerProcess.wait_until_ready):
+            for server in old:
+                step(server)
+        upgraded.start()
+        leader = next(number for number, server in enumerate(old, 1) if b"Mode: leader" in server.ask(b"srvr"))
+        check = "status", "--ok-to-stop", str(leader), upgraded.hosts
+        wait_until(lambda: "`zkstore lead SERVER`" in run_zkstore(*check).stdout, lambda: run_zkstore(*check))
+        assert run_zkstore("shell", "-server", old[0].hosts, "create", "/meanwhile").returncode == 0
+        wait_until(
+            lambda: run_zkstore("lead", upgraded.hosts).returncode == 0, lambda: run_zkstore("lead", upgraded.hosts)
+        )
+        assert run_zkstore(*check, "--wait", "1m").returncode == 0
+        assert run_zkstore("shell", "-server", upgraded.hosts, "get", "/meanwhile").returncode == 0
 
 
 def test_connections_outlive_elections_once_the_last_member_is_upgraded(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import trio
 from tests.waiting import wait_until
 from tools.release.overflow_samples import QUEUE, import_queue
 from zkstore import limits
+from zkstore.cli import status
 from zkstore.cli.main import main as zkstore
 from zkstore.client import Client, connect
 from zkstore.errors import DiskFullError, NoAuthError
@@ -50,20 +52,22 @@ def format_of(server: Server) -> int:
 
 @pytest.mark.heavy
 def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_taken_back(
-    three_servers: Ensemble, capsys: Captured
+    three_servers: Ensemble, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    def advised(pattern: str) -> list[str]:
+        assert zkstore(["status", named, "--wait", "2m"]) == 0
+        return re.findall(pattern, capsys.readouterr().out)[0].split()
+
     servers, named = three_servers.servers.values(), addresses(three_servers)
     wait_until(lambda: {format_of(server) for server in servers} == {2})
-    assert zkstore(["downgrade", named]) == 0
+    monkeypatch.setattr(status, "VERSION", "another release")
+    assert zkstore(advised("run `zkstore ([^`]*)` before going back")) == 0
     assert "servers can now go back to release 0.1.0" in capsys.readouterr().out
     wait_until(lambda: {format_of(server) for server in servers} == {1})
     three_servers.leader().restart()
-    wait_until(lambda: zkstore(["status", named]) == 0)
-    capsys.readouterr()
-    assert zkstore(["status", named]) in (0, 1)
-    assert "is kept there until `zkstore downgrade --cancel`: servers can go back" in capsys.readouterr().out
+    cancel = advised("is kept there until `zkstore ([^`]*)`: servers can go back")
     assert {format_of(server) for server in servers} == {1}
-    assert zkstore(["downgrade", named, "--cancel"]) == 0
+    assert zkstore(cancel) == 0
     wait_until(lambda: {format_of(server) for server in servers} == {2})
     assert zkstore(["downgrade", named, "--cancel"]) == 0
     assert "there is no downgrade to cancel" in capsys.readouterr().out

@@ -7,6 +7,7 @@ import fcntl
 import json
 import os
 import re
+import shutil
 import socket
 import stat
 import subprocess
@@ -388,3 +389,25 @@ def test_the_files_of_another_user_call_for_chown_of_only_the_data_directory(
     assert f"`chown -R {owner + 1} '{root}'`" in text
     elsewhere = PermissionError(errno.EACCES, "Permission denied", str(tmp_path / "new"))
     assert "chown" not in str(durable_files.unusable(tmp_path, elsewhere))
+
+
+def test_an_interrupted_import_is_given_up_as_advised(tmp_path: Path) -> None:
+    (tmp_path / directory_.IMPORT_TEMP_NAME / "tree").mkdir(parents=True)
+    (tmp_path / "myid").write_text("1")
+    with pytest.raises(DirectoryUnusableError) as refused:
+        Store.open(tmp_path)
+    shutil.rmtree(str(refused.value).partition("to start with an empty tree, delete ")[2])
+    Store.open(tmp_path).close()
+    assert (tmp_path / "myid").exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_advised_chown_reaches_the_files_behind_a_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    root, link = tmp_path / "my data", tmp_path / "link"
+    Store.open(root).close()
+    link.symlink_to(root)
+    monkeypatch.setattr(os, "geteuid", lambda: 4711)
+    text = str(durable_files.unusable(link, PermissionError(errno.EACCES, "Permission denied", str(link / "lock"))))
+    subprocess.run(["sh", "-c", text.split("`")[1]], check=True)
+    assert {each.stat().st_uid for each in (root, *root.rglob("*"))} == {4711}
+    assert tmp_path.stat().st_uid == 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -24,6 +26,7 @@ from tests.storage.histories import (
     txn_lists,
 )
 from tests.trials import trials
+from zkstore.cli.main import main
 from zkstore.errors import DamageError
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
@@ -336,12 +339,18 @@ def test_a_tail_lost_after_a_clean_shutdown_is_found_at_every_start(tmp_path: Pa
         assert "shut down cleanly at 0x100000003" in str(refusal(tmp_path))
 
 
-def test_a_tree_that_differs_from_the_one_at_shutdown_is_found(tmp_path: Path, history: History) -> None:
+def test_a_tree_that_differs_from_the_one_at_shutdown_is_found(tmp_path: Path, history: History, capsys) -> None:
     store = Store.open(tmp_path)
     store.recover()
     store.append(history.fill(3))
     store.close(ShutdownMarker(history.tree.zxid, history.tree.digest ^ 1, time_ms=1))
-    assert "not the one" in str(refusal(tmp_path))
+    found = re.search("(.*): .*not the one.* If `zkstore (.*?)` finds nothing else.*remove it", str(refusal(tmp_path)))
+    assert found
+    assert main(shlex.split(found[2])) == 1
+    [finding] = re.findall(r"(?m)^\d+\. .*", capsys.readouterr().out)
+    assert "the clean-shutdown marker" in finding
+    Path(found[1]).unlink()
+    assert recovered(tmp_path).tree.records == history.tree.records
 
 
 @pytest.mark.parametrize(

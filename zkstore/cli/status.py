@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
 from itertools import groupby
+from shlex import quote
 from textwrap import wrap
 from typing import Any, Final
 
@@ -339,14 +340,12 @@ def _versions(servers: Sequence[MemberStatus], *, is_asked: bool) -> Iterator[st
         spoken = "; ".join(f"{address} speaks {range_}" for address, range_ in ranges.items() if range_.most != version)
     holding = [each.address for each in servers if each.version_held]
     held = f", and {', '.join(holding)} keeps it there (zkstore.upgradeHold)" if holding else ""
+    # Without an address, the command would go to localhost:2181, which may belong to another ensemble.
+    command = f"zkstore downgrade {quote(next(each.address for each in servers if each.ensemble_version is not None))}"
     if any(each.downgrade_ordered for each in servers):
-        held = ", and is kept there until `zkstore downgrade --cancel`" if can_go_back else ", and is to be lowered"
-    safe = (
-        "servers can go back to release 0.1.0"
-        if can_go_back
-        else "run `zkstore downgrade` before going back to release 0.1.0"
-    )
-    yield f"the ensemble's version is {version}{held}: {safe}{f'; {spoken}' if spoken else ''}"
+        held = f", and is kept there until `{command} --cancel`" if can_go_back else ", and is to be lowered"
+    safe = "servers can go back" if can_go_back else f"run `{command}` before going back"
+    yield f"the ensemble's version is {version}{held}: {safe} to release 0.1.0{f'; {spoken}' if spoken else ''}"
 
 
 def _extension(servers: Sequence[MemberStatus]) -> Iterator[str]:

@@ -120,13 +120,15 @@ async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     lines.append("3. end the stopped servers; from then on the new servers are the ensemble")
     lines.append(f"4. end {preflight.leader}, the old leader, and any old observers")
     lines += ["", "Afterwards, on each old machine:", ""]
-    for each in preflight.old:
-        there = place.at(each.host, each.server_id)
-        lines.append(f"{each.host}  disable it:  {remote_script.disable_instructions(there)}")
-        lines.append(f"{' ' * len(each.host)}  way back:    {remote_script.restart_instructions(there)}")
+    places = [(each.host, place.at(each.host, each.server_id)) for each in preflight.old]
     lines += [
+        *(f"{host}  disable it:  {remote_script.disable_instructions(there)}" for host, there in places),
         "",
-        "To return to ZooKeeper after step 3, use `zkstore export --format apache` (`zkstore manual migrate`).",
+        "To return to ZooKeeper after step 3, first stop the new servers and give the old ones the data from",
+        "`zkstore export --format apache` (`zkstore manual migrate`). Only then start them, or they serve an old tree:",
+        "",
+        *(f"{host}  way back:    {remote_script.restart_instructions(there)}" for host, there in places),
+        "",
         f"Before you start, give all clients these addresses: {','.join(map(str, servers.addresses))}",
     ]
     terminal.print_text("\n".join(lines))

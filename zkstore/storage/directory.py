@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import stat
 from contextlib import suppress
 from dataclasses import dataclass
@@ -88,6 +89,11 @@ class DataDirectory:
     def roots(self) -> tuple[Path, ...]:
         """The one or two directories that a server owns."""
         return (self.root,) if self.root == self.log_root else (self.root, self.log_root)
+
+    def command(self, name: str) -> str:
+        """Return a command for this directory, which the user can paste."""
+        log = ["--log-directory", str(self.log_root)] if self.log_root != self.root else []
+        return shlex.join(["zkstore", name, str(self.root), *log])
 
     @property
     def log(self) -> Path:

@@ -204,7 +204,9 @@ def _advice_on_owner(path: Path) -> str:
     owner, user = places[0].stat().st_uid, os.geteuid()
     if owner == user or (root is None and places[0] != path):
         return ""
-    cure = f"run `chown -R {user} {quote(str(root))}` as root" if root else "give it the server's files with `chown -R`"
+    cure = "give it the server's files with `chown -R`"
+    if root:  # Given a symbolic link, chown would change only the link.
+        cure = f"run `chown -R {user} {quote(str(root.resolve()))}` as root"
     return (
         f"{places[0]} belongs to user {owner}, and this process runs as user {user}. Run it as the owner. Or, if {user}"
         f" is the server's user, {cure}"

@@ -72,7 +72,8 @@ def copy_all(directory: DataDirectory) -> Path:
                     f"the leader's snapshot does not provably continue this server's data, and there is too little room"
                     f" for a copy of its {needed_bytes[volume]:,} bytes",
                     where=part,
-                    advice="Free some space, or stop this server and run `zkstore reset`, which needs no copy",
+                    advice=f"Free some space, or stop this server and run `{directory.command('reset')}`,"
+                    " which needs no copy",
                 )
     return _copy(directory, new_archive_path(directory, _FORMER), with_tree=True)
 

@@ -261,7 +261,7 @@ def check_shutdown_marker(marker: ShutdownMarker, tree: Tree, directory: DataDir
             f" {tree.digest:016x})",
             zxid=marker.zxid,
             where=directory.clean,
-            advice=f"If `{_verify_command(directory)}` finds nothing else, only this marker is damaged; remove it",
+            advice=f"If `{directory.command('verify')}` finds nothing else, only this marker is damaged; remove it",
         )
 
 
@@ -279,18 +279,13 @@ def check_end_marker(log: Log, directory: DataDirectory) -> list[str]:
 # --- damage that cannot be repaired in place ----------------------------------------------------------
 
 
-def _verify_command(directory: DataDirectory) -> str:
-    log = f" --log-directory {quote(str(directory.log_root))}" if directory.log_root != directory.root else ""
-    return f"zkstore verify {quote(str(directory.root))}{log}"
-
-
 def add_repair_advice(error: DamageError, directory: DataDirectory, *, has_peers: bool = False) -> None:
     """Append the steps of a repair to the error's message.
 
     Unless the server `has_peers`, that includes two commands. One repairs the directory, and one restores the newest
     intact snapshot. Both create a new directory.
     """
-    verify_command = _verify_command(directory)
+    verify_command = directory.command("verify")
     commands = f"`{verify_command}` lists all damage. {MEMBER_ADVICE}"
     if not has_peers:
         commands += (

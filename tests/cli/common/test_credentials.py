@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import io
 import os
+import subprocess
 import sys
 from pathlib import Path
 
@@ -94,7 +95,11 @@ def test_a_file_that_others_can_read_is_warned_of(
 ) -> None:
     name = saved(tmp_path / "auth", LINES.encode(), mode)
     assert parse("--auth-file", name) == [ALICE, BOB]
-    assert (f"warning: {name} can be read by other users" in capsys.readouterr().err) is is_warned
+    said = capsys.readouterr().err
+    assert (f"warning: {name} can be read by other users" in said) is is_warned
+    if is_warned:
+        subprocess.run([*said.partition("; run ")[2].partition(" on it")[0].split(), name], check=True)
+        assert parse("--auth-file", name) == [ALICE, BOB] and "other users" not in capsys.readouterr().err
 
 
 def test_flags_and_files_add_up_and_win_over_the_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,12 @@ import trio
 from tests.waiting import wait_until
 from zkstore.control.takeover import old_machines
 from zkstore.control.takeover.old_machines import OldServer
-from zkstore.control.takeover.remote_script import ProcessLocator, control_script, restart_instructions
+from zkstore.control.takeover.remote_script import (
+    ProcessLocator,
+    control_script,
+    disable_instructions,
+    restart_instructions,
+)
 
 pytestmark = pytest.mark.thorough
 
@@ -223,7 +228,21 @@ esac
 def test_a_service_is_disabled_and_enabled_again(tmp_path: Path) -> None:
     script = control_script(ProcessLocator(service="zookeeper"), HOLD_MS)
     assert "/etc/systemd/system/zookeeper.service.d" in script and "Restart=no" in script
-    assert "zookeeper.service" in restart_instructions(ProcessLocator(service="zookeeper"))
+    mocks = """systemctl() { echo "$1 $2"; }; rm() { echo "rm $2"; }; docker() { echo "docker $1 $2"; }"""
+    service = ProcessLocator(service="my zk")
+    advice = (
+        disable_instructions(service),
+        restart_instructions(service),
+        disable_instructions(ProcessLocator(container="zk")),
+    )
+    assert subprocess.check_output(["sh", "-ec", "\n".join([mocks, *advice])], text=True).splitlines() == [
+        "disable my zk.service",
+        "rm /etc/systemd/system/my zk.service.d/zkstore-takeover.conf",
+        "daemon-reload ",
+        "enable my zk.service",
+        "restart my zk.service",
+        "docker rm zk",
+    ]
     assert subprocess.run(["sh", "-n", "-c", script], check=False).returncode == 0
     assert (
         subprocess.run(["sh", "-n", "-c", control_script(ProcessLocator(container="zk"), 1)], check=False).returncode

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import select
+import shlex
 import shutil
 import threading
 from collections.abc import Iterator, Sequence
@@ -13,6 +14,7 @@ import pytest
 
 from tests.storage.histories import History, create
 from tests.waiting import DEADLINE_S
+from zkstore.cli.main import main
 from zkstore.consensus.effects import (
     Adopt,
     Append,
@@ -211,14 +213,16 @@ def test_a_tree_of_perhaps_another_history_is_installed_only_once_the_old_data_i
     if has_room:
         assert last.error is None and store.log.end == (1 << 34, 77) and "is set aside in" in caplog.text
     else:
-        assert "`zkstore reset`" in str(last.error) and not last.is_fatal
-        assert list(store.log.read(0)) == history.segments[:1]
-    kept = list(store.directory.root.glob("former-*"))
-    assert len(kept) == has_room
-    for path in kept:
-        old = Store.open(path)
-        assert old.recover().tree.zxid == history.segments[0].last_zxid
-        old.close()
+        assert not last.is_fatal and list(store.log.read(0)) == history.segments[:1]
+        reset = shlex.split(str(last.error).partition("`zkstore ")[2].partition("`")[0])
+        assert main(reset) == 1 and not list(store.directory.root.glob("former-*")), "the server still runs"
+        store.close()
+        store.close = lambda: None  # The fixture would close it again.
+        assert main(reset) == 0
+    [kept] = store.directory.root.glob("former-*")
+    old = Store.open(kept)
+    assert old.recover().tree.zxid == history.segments[0].last_zxid
+    old.close()
 
 
 def test_a_tree_that_is_in_memory_is_written_from_there(store: Store, disk: Disk, history: History) -> None:

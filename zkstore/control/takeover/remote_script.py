@@ -128,7 +128,7 @@ def _function_bodies(process: ProcessLocator) -> tuple[str, str, str, str, str]:
     fence suppressed, and test whether fencing is possible.
     """
     if process.service is not None:
-        unit = shlex.quote(f"{process.service.removesuffix('.service')}.service")
+        unit = _unit(process.service)
         folder = f"/etc/systemd/system/{unit}.d"
         text = r"'[Unit]\nConditionPathExists=/nonexistent/zkstore-has-taken-over\n[Service]\nRestart=no\n'"
         return (
@@ -163,15 +163,20 @@ def _function_bodies(process: ProcessLocator) -> tuple[str, str, str, str, str]:
 def disable_instructions(process: ProcessLocator) -> str:
     """Return instructions for disabling an old server permanently."""
     if process.service is not None:
-        return f"systemctl disable {process.service}; or remove its package"
+        return f"systemctl disable {_unit(process.service)}"
     if process.container is not None:
-        return f"docker rm {process.container}"
+        return f"docker rm {shlex.quote(process.container)}"
     return "remove ZooKeeper from the script that starts it, and move its data directory aside"
 
 
 def restart_instructions(process: ProcessLocator) -> str:
     """Return instructions for starting an old server again."""
     if process.service is not None:
-        unit = f"{process.service.removesuffix('.service')}.service"
-        return f"rm -f /etc/systemd/system/{unit}.d/{_FENCE_FILE}; systemctl daemon-reload; systemctl restart {unit}"
-    return f"docker start {process.container}" if process.container is not None else "start ZooKeeper as usual"
+        unit = _unit(process.service)
+        unfence = f"rm -f /etc/systemd/system/{unit}.d/{_FENCE_FILE}; systemctl daemon-reload"
+        return f"{unfence}; systemctl enable {unit}; systemctl restart {unit}"
+    return "create its container again" if process.container is not None else "start ZooKeeper as usual"
+
+
+def _unit(service: str) -> str:
+    return shlex.quote(f"{service.removesuffix('.service')}.service")

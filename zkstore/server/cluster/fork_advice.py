@@ -99,7 +99,7 @@ def _sentences(
     if is_looking and other.ours == NO_WRITES and _serves(state, other) and _is_left_out(state, side):
         yield (
             f"To take over the history of {others}, stop this server while it still waits, run"
-            f" `{_reset_command(directory)}`, and start it again with all server.N lines."
+            f" `{directory.command('reset')}`, and start it again with all server.N lines."
             " That leaves an empty data directory, and keeps the old data aside"
         )
         return
@@ -145,9 +145,3 @@ def _text(writes: Writes | None) -> str:
 
 def _amount(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
-def _reset_command(directory: DataDirectory) -> str:
-    command = f"zkstore reset {quote(str(directory.root))}"
-    has_own_log = directory.log_root != directory.root
-    return f"{command} --log-directory {quote(str(directory.log_root))}" if has_own_log else command
