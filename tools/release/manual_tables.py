@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from tools.apache.differences import CONFIGURATION, DIFFERENCES, KnownDifference
 from tools.harness.checkers.definitions import INVARIANTS
 from tools.release import command_tables
 from tools.release.client_reference import reference, testing_reference
 from zkstore import manual
 from zkstore.admin.metrics import FILES
 from zkstore.cli.main import BY_TASK
-from zkstore.manual.differences import CONFIGURATION, DIFFERENCES, KnownDifference
 from zkstore.server.config import settings
 from zkstore.server.config.unsupported_settings import UNSUPPORTED, UNSUPPORTED_ON_MEMBERS, Handling, Unsupported
 from zkstore.server.metrics.metric import Metric

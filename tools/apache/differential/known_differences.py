@@ -10,11 +10,11 @@ import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from tools.apache.differences import DIFFERENCES
 from tools.apache.differential.lockstep import Log
 from tools.apache.differential.replies import CLOSED, Bytes, Seen, SeenEvent, SeenReply, results_of
 from tools.apache.differential.script import SendRequest, Step
 from zkstore.errors import MarshallingError, NoAuthError, NoWatcherError
-from zkstore.manual.differences import DIFFERENCES
 from zkstore.model.watches import WatchKind
 from zkstore.protocol.multi import MultiResponse, Result
 from zkstore.protocol.opcodes import Opcode
