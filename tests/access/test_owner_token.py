@@ -87,10 +87,11 @@ def test_the_web_ui_for_files_keeps_its_link_out_of_a_log(tmp_path: Path) -> Non
     log, data_dir = tmp_path / "log", tmp_path / "data"
     with Server(data_dir):
         pass
-    with log.open("w") as out, running("inspect", str(data_dir), "--web", out=out, TMPDIR=str(tmp_path)):
+    with log.open("w") as out, running("inspect", str(data_dir), "--web", "--at=0", out=out, TMPDIR=str(tmp_path)):
         wait_until(lambda: "Ctrl-C" in log.read_text())
         [file] = tmp_path.glob("zkstore-link-*")
-        link = file.read_text().strip()
+        link, _, place = file.read_text().strip().partition("#")
+        assert place == "/overview?at=0x0"
         assert file.stat().st_mode & 0o077 == 0
         assert str(file) in log.read_text()
         assert link.partition("token=")[2] not in log.read_text()

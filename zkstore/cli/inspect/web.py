@@ -35,6 +35,7 @@ def add_arguments(parser: Parser, _: str) -> None:
 
 def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Serve the web UI until Ctrl-C."""
+    place = "" if options.at is None else f"#/overview?at={source.resolve(options.at):#x}"
     opened = factory.for_files(source.info.path, options.log_directory, options.reopen)
     if isinstance(source, ApacheSource):  # Its doubts show only when a tree is built.
         source.view()
@@ -49,7 +50,7 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
             f"port {options.port} cannot be used: {reason}", advice="Choose another one with --port"
         ) from None
     token = owner_token.new()
-    link = owner_token.link(*listeners[0].address, token)
+    link = owner_token.link(*listeners[0].address, token) + place
     with ExitStack() as until_end:
         shown, hint = link, ""
         if _may_be_a_log():
