@@ -17,13 +17,15 @@ A server that was down, and whose log ends within the rewritten range, has diffe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import operator
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from zkstore.errors import StorageError
 from zkstore.model.forgetting import SupersededVersions
 from zkstore.model.origins import AS_BEFORE, Origin, OriginNote
 from zkstore.model.tree import Tree
+from zkstore.model.txns import Txn
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
@@ -88,21 +90,22 @@ class Rechainer:
             return segment
         txns = segments_.txns(segment)
         left = [self._versions.forget(zxid, txn) for zxid, txn in enumerate(txns, segment.first_zxid)]
-        if all(map(_is, txns, left)):
+        if all(map(operator.is_, txns, left)):
             return segment
-        return segments_.encode(
-            left,
-            prev_zxid=segment.prev_zxid,
-            first_zxid=segment.first_zxid,
-            digest_zxid=segment.digest_zxid,
-            digest=segment.digest,
-            prev_crc=segment.prev_crc,
-            notes=segments_.notes(segment),
-        )
+        return with_content(segment, left, segments_.notes(segment))
 
 
-def _is(one: object, other: object) -> bool:
-    return one is other
+def with_content(segment: Segment, txns: Sequence[Txn], notes: Sequence[OriginNote]) -> Segment:
+    """Return a segment with other txns and notes, which follows the same predecessor."""
+    return segments_.encode(
+        txns,
+        prev_zxid=segment.prev_zxid,
+        first_zxid=segment.first_zxid,
+        digest_zxid=segment.digest_zxid,
+        digest=segment.digest,
+        prev_crc=segment.prev_crc,
+        notes=notes,
+    )
 
 
 def with_crc(segment: Segment, crc: int) -> Segment:
@@ -111,15 +114,7 @@ def with_crc(segment: Segment, crc: int) -> Segment:
 
     def with_number(number: int) -> Segment:
         """Return the segment with `number` in the low bits of the note's session id."""
-        return segments_.encode(
-            txns,
-            prev_zxid=segment.prev_zxid,
-            first_zxid=segment.first_zxid,
-            digest_zxid=segment.digest_zxid,
-            digest=segment.digest,
-            prev_crc=segment.prev_crc,
-            notes=[*notes, OriginNote(AS_BEFORE, _FAKE_SESSION_BASE | number, _NOTE_ORIGIN)],
-        )
+        return with_content(segment, txns, [*notes, OriginNote(AS_BEFORE, _FAKE_SESSION_BASE | number, _NOTE_ORIGIN)])
 
     joined = with_number(_number_for(crc, lambda number: with_number(number).crc))
     assert joined.crc == crc, "four consecutive bytes can produce any CRC"

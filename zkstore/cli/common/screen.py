@@ -8,7 +8,6 @@ import shutil
 import sys
 from codecs import getincrementaldecoder
 from collections.abc import Callable, Iterable, Sequence
-from datetime import datetime
 from typing import Any, Final
 
 from zkstore.cli.common import terminal
@@ -18,6 +17,7 @@ from zkstore.model import escaping
 from zkstore.model.escaping import escape_line
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
+from zkstore.offline.inspection.time_parsing import time_text as time_text
 from zkstore.offline.inspection.tree_usage import progress_text
 
 _CODES: Final = {"bold": "1", "dim": "2", "red": "31", "green": "32", "yellow": "33", "blue": "34", "cyan": "36"}
@@ -110,14 +110,6 @@ class Screen:
         """Hide the progress and flush the output."""
         terminal.clear_status()
         self._out.flush()
-
-
-def time_text(time_ms: int) -> str:
-    """Format a timestamp in the local time zone, with milliseconds."""
-    try:
-        return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(" ", "milliseconds")
-    except (ValueError, OverflowError, OSError):
-        return f"{time_ms} ms"
 
 
 def path_text(path: bytes) -> str:

@@ -25,7 +25,7 @@ from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-from zkstore.storage import disk_space
+from zkstore.storage import disk_space, rechaining
 from zkstore.version import VERSION
 
 PURGE_ADVICE: Final = "Try again, raise zkstore.historyBytesMax, or leave out --history"
@@ -157,15 +157,8 @@ def _crc_at(source: BackupSource, zxid: int) -> int:
 
 def _cut(segment: Segment, zxid: int) -> Segment:
     """Return the segment truncated after `zxid`. The requested zxid may be in the middle of a group commit."""
-    return segments_.encode(
-        segments_.txns(segment)[: zxid - segment.first_zxid + 1],
-        prev_zxid=segment.prev_zxid,
-        first_zxid=segment.first_zxid,
-        digest_zxid=segment.digest_zxid,
-        digest=segment.digest,
-        prev_crc=segment.prev_crc,
-        notes=[note for note in segments_.notes(segment) if note.zxid <= zxid],
-    )
+    notes = [note for note in segments_.notes(segment) if note.zxid <= zxid]
+    return rechaining.with_content(segment, segments_.txns(segment)[: zxid - segment.first_zxid + 1], notes)
 
 
 class _Writer:

@@ -6,7 +6,6 @@ import stat
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
-from datetime import datetime
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -105,14 +104,6 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
         info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
     return info, images, log, (lambda: None) if log is None else log.close
-
-
-def time_text(time_ms: int) -> str:
-    """Format a time in the local zone, with its offset: 2026-03-01 14:00:05+01:00."""
-    try:
-        return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(" ", "seconds")
-    except (ValueError, OverflowError, OSError):
-        return f"{time_ms} ms"
 
 
 def time_ms_at(log: SegmentLog, zxid: int) -> int | None:

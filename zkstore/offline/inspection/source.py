@@ -27,6 +27,7 @@ from zkstore.offline.inspection.roll_forward import ReplayResult, roll_forward
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.offline.inspection.source_kind import SourceKind, recognise
 from zkstore.offline.inspection.stored_image import StoredImage
+from zkstore.offline.inspection.time_parsing import time_text
 from zkstore.offline.inspection.view import Opener, View, replaced_error
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
@@ -346,14 +347,12 @@ class Source:
         now_ms = time_parsing.now_ms()
         time_ms = time_ms_of(text, now_ms)
         if time_ms > max(now_ms + _CLOCK_SKEW_MS, self.info.last_time_ms or 0) and not allows_future:
-            now = directory_info.time_text(now_ms)
-            raise StorageError(
-                f"{text!r} is {directory_info.time_text(time_ms)}, and that is in the future: it is {now}"
-            )
+            now = time_text(now_ms, "seconds")
+            raise StorageError(f"{text!r} is {time_text(time_ms, 'seconds')}, and that is in the future: it is {now}")
         zxid_at_time = self.zxid_at(time_ms)
         if zxid_at_time is None and not allows_before_history:
             raise StorageError(
-                f"{directory_info.time_text(time_ms)} is before the start of the history: {self._reach_text()}"
+                f"{time_text(time_ms, 'seconds')} is before the start of the history: {self._reach_text()}"
             )
         return zxid_at_time or 0
 
@@ -415,7 +414,7 @@ class Source:
 
     def _end_text(self) -> str:
         last = self.info.last_time_ms
-        return zxids.text(self.info.end.zxid) + ("" if last is None else f" ({directory_info.time_text(last)})")
+        return zxids.text(self.info.end.zxid) + ("" if last is None else f" ({time_text(last, 'seconds')})")
 
     def _reach_text(self) -> str:
         if not self.info.reach:
@@ -427,5 +426,5 @@ class Source:
             for reach in self.info.reach
         ]
         first = self.info.first_time_ms
-        since = "" if first is None else f"; the log begins at {directory_info.time_text(first)}"
+        since = "" if first is None else f"; the log begins at {time_text(first, 'seconds')}"
         return f"history covers {' and '.join(places)}{since}{self.archive_hint}"

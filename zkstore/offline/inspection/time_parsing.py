@@ -1,4 +1,4 @@
-"""Parses points in time: a zxid, a date, a time of day, a relative time, or a timestamp that a program printed."""
+"""Parses and formats points in time: a zxid, a date, a time of day, a relative time, or a program's timestamp."""
 
 from __future__ import annotations
 
@@ -221,3 +221,11 @@ def _zone(text: str | None) -> tzinfo | None:
 def now_ms() -> int:
     """Return the wall-clock time in ms since the Unix epoch."""
     return round(time.time() * 1000)
+
+
+def time_text(time_ms: int, precision: str = "milliseconds") -> str:
+    """Format a time in the local zone, with its offset: 2026-03-01 14:00:05.250+01:00."""
+    try:
+        return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(" ", precision)
+    except (ValueError, OverflowError, OSError):
+        return f"{time_ms} ms"
