@@ -122,6 +122,8 @@ class Namespaces(ServerNetwork):
     def close(self) -> None:
         """Remove the namespaces and the bridge, also after a setup that failed halfway."""
         for server_id in self._servers:
+            with suppress(OSError):  # A namespace lives on while its sockets linger, and would keep this name taken.
+                run_command("ip", "link", "del", f"{self._tag}v{server_id}")
             with suppress(OSError):
                 run_command("ip", "netns", "del", self.name(server_id))
         with suppress(OSError):
