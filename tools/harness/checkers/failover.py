@@ -15,6 +15,7 @@ from tools.harness.checkers.history import ClientSession, RecordedConnection, Ru
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.plans.case import Case
 from zkstore.consensus.membership import Membership
+from zkstore.protocol.opcodes import Opcode
 
 _CLIENT_TRIP_US: Final = 4_000
 _RETRANSMISSION_US: Final = 110_000  # What a block has held up arrives this soon after its end.
@@ -61,6 +62,12 @@ def last_word_us(session: ClientSession, *, has_small_sockets: bool) -> int:
     return max(said_us, last.closed_us) if has_small_sockets else said_us  # So does making room in a full socket.
 
 
+def had_done_its_part(session: ClientSession, end_us: int) -> bool:
+    """Return whether a session's client was alive at that time, and is of a kind that finds another server in time."""
+    was_dead = session.refused_us < 0 <= session.silent_us <= end_us
+    return not was_dead and session.has_list and session.habits.name in ("Java", "zkstore")
+
+
 class FailoverChecker:
     """Checks a finished run. All rules but S5 need servers that keep connections through elections."""
 
@@ -89,9 +96,9 @@ class FailoverChecker:
                 self._check_not_early(session, end_us)
                 self._check_connections_lost(session, end_us)
                 self._check_time_to_move(session, closing.zxid >> 32, end_us)
-                if not may_lose_some and session.has_list and session.habits.name in ("Java", "zkstore"):
-                    was_dead = session.refused_us < 0 <= session.silent_us <= end_us
-                    self._check("S2", was_dead, session, f"has expired at {end_us} us, and its client was alive")
+                if not may_lose_some:
+                    text = f"has expired at {end_us} us, and its client was alive"
+                    self._check("S2", not had_done_its_part(session, end_us), session, text)
 
     def check_connections_kept(self) -> None:
         """Check S4, for a run whose faults only ever take one server away."""
@@ -230,8 +237,10 @@ class FailoverChecker:
 
     def _has_waited(self, channel: RecordedConnection, for_us: int) -> bool:
         """Return whether a lost connection had waited so long for a reply, or for the sync that follows a move."""
-        sent_us = [call.called_us for call in channel.calls if call.returned_us < 0]
-        return channel.closed_us - min(sent_us, default=channel.opened_us) >= for_us - self._tick_us // 2
+        sent_us = [call.called_us for call in channel.calls if call.returned_us < 0 and call.opcode != Opcode.PING]
+        if any(each.silent_epoch for each in self._during(channel.opened_us, channel.opened_us + self._commit_us)):
+            sent_us.append(channel.opened_us)
+        return bool(sent_us) and channel.closed_us - min(sent_us) >= for_us - self._tick_us // 2
 
     def _was_blocked(self, server_id: int, since_us: int, until_us: int) -> bool:
         return any(server_id in period.blocked for period in self._during(since_us - _RETRANSMISSION_US, until_us))

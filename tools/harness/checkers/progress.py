@@ -1,4 +1,4 @@
-"""Checks that an ensemble gets on while its servers stay slow (S7 to S9).
+"""Checks that an ensemble gets on while its servers stay slow (S2, and S7 to S9).
 
 The checks in `failover` begin again after each stall, and leave out a server behind a slow link. These do neither. They
 allow for the slowness once, and begin again only after another kind of fault.
@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 from typing import Final
 
-from tools.harness.checkers.failover import Period, last_word_us
+from tools.harness.checkers.failover import Period, had_done_its_part, last_word_us
 from tools.harness.checkers.history import WRITES, RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.checkers.outages import is_served
@@ -100,6 +100,17 @@ class ProgressChecker:
                 if due_us < end_us:
                     text = f"is silent since {said_us} us, was due at {due_us} us, and lives at {end_us} us"
                     self._observer.violate("S8", 0, 0, f"session {session.session_id:#x} {text}")
+
+    def check_live_sessions(self) -> None:
+        """Check S2 between faults, where slowness is no excuse. This needs leases."""
+        for since_us, until_us, _ in self._undisturbed() if self._is_tolerable else ():
+            for closing in self._history.closings:
+                session, end_us = self._history.sessions.get(closing.session_id), closing.applied_us
+                if session is not None and since_us + session.timeout_us < end_us < until_us:
+                    self._observer.counts["S2"] += 1
+                    if not (closing.cxid or session.has_sent_close) and had_done_its_part(session, end_us):
+                        text = f"session {session.session_id:#x} has expired at {end_us} us, and its client was alive"
+                        self._observer.violate("S2", 0, 0, text)
 
     def check_elections(self) -> None:
         """Check S9, unless the case's epochs are so short that they run out."""

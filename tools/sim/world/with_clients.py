@@ -379,6 +379,7 @@ class ServingWorld(World):
         progress.check_dead_sessions()
         progress.check_elections()
         if self._keeps_connections:
+            progress.check_live_sessions()
             checker.check_sessions(may_lose_some=self.may_lose_sessions)
             checker.check_local_reads(self.client_network.held_reads)
             if self.case.plan == CLEAN_CHANGES:

@@ -26,6 +26,7 @@ def violated(history: RunHistory, *periods: Period, stall_ms: int = 200) -> set[
     checker.check_connects()
     checker.check_lone_connects()
     checker.check_dead_sessions()
+    checker.check_live_sessions()
     checker.check_elections()
     return {violation.invariant for violation in observer.violations}
 
@@ -73,3 +74,15 @@ def test_only_a_fault_starts_a_dead_sessions_time_again(expired_ms: int, later: 
 def test_stalls_that_zookeeper_would_sit_out_bring_few_elections(count: int, stall_ms: int, expected: set) -> None:
     periods = [QUIET._replace(since_us=number * 3_000_000, latest_epoch=1 + number) for number in range(count + 1)]
     assert violated(RunHistory(report_us=0), *periods, stall_ms=stall_ms) == expected
+
+
+@pytest.mark.parametrize(
+    ("cxid", "quiet_since_us", "expected"),
+    [(0, 0, {"S2"}), (5, 0, set()), (0, 6_000_000, set())],
+    ids=["expired", "closed by its client", "expired soon after a fault"],
+)
+def test_slowness_alone_ends_no_live_clients_session(cxid: int, quiet_since_us: int, expected: set) -> None:
+    history = RunHistory(report_us=0)
+    history.connected(7, 3_000_000, b"", 1, 0, 0)
+    history.closings.append(SessionClose(7, 1 << 32, 9_000_000, cxid, 0, 0))
+    assert violated(history, QUIET._replace(quiet_since_us=quiet_since_us)) == expected
