@@ -196,7 +196,7 @@ class CommitMarker:
                 stat = await self.ops.set(self.path, self.kept_with or b"", version=version)
         except BadVersionError:
             stat = await self.ops.exists(self.path)
-        if stat is not None:
+        if stat is not None and self.czxid in (0, stat.czxid):  # A recreated queue uses its claims' names again.
             is_committed = self.kept_with is not None and stat.version == self._version + 2
             self._version = stat.version
             return is_committed

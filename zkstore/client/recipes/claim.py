@@ -153,13 +153,15 @@ class Claim:
 
     async def _wait_for_turn(self) -> bool:
         """Wait for this claim's turn. Returns False if it is withdrawn or its znode is gone."""
+        session = self._lease._session
         while self._is_wanted:
-            self._woken = anyio.Event()
+            self._woken, connection = anyio.Event(), session.connections
             if (is_turn := await self._check_turn()) is not None:
                 return is_turn and self._is_wanted
             if self._proof is not None and not self._proof.has_fired:
                 await self._sleep()
-            if self._proof is not None and self._proof.has_fired and self._is_wanted:
+            # The events that a new connection makes up for are in no order: our own znode may have gone first.
+            if self._proof and self._proof.has_fired and self._is_wanted and connection == session.connections:
                 # There was no listing, so check that our znode still exists.
                 return await self._watch(self._znode.path)
         return False

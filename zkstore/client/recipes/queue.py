@@ -288,13 +288,15 @@ class Queue(QueueBase):
             # Read these first, so that the item of each error is in the next listing.
             errors = await read_children_or_empty(ops, folders.errors, items_among)
             items, found = await read_children_or_empty(ops, folders.dead, items_among), []
+            orphans = errors.keys() - items.keys()  # Somebody has deleted the item, but not its error.
+            if {stat.czxid for _, stat in items.values()} - {stat.czxid for _, stat in errors.values()}:
+                errors |= await read_children_or_empty(ops, folders.errors, items_among)  # It may have died since.
             for name, (data, stat) in items.items():
                 text, error_stat = errors.get(name, (b"", stat))
                 error = (text or b"").decode(errors="replace") if error_stat.czxid == stat.czxid else ""
                 found.append(DeadItem(name, data or b"", error))
             with suppress(NoAuthError):
-                # Somebody has deleted the item, but not its error.
-                for name in items_among(errors.keys() - items.keys()):
+                for name in orphans:
                     await delete_if_exists(ops, child_of(folders.errors, name))
             return found
 
