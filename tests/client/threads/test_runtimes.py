@@ -268,6 +268,42 @@ def test_the_client_keeps_pinging_while_a_greenlet_blocks_its_hub(run: Any, libr
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("library", PATCHES)
+def test_a_signal_that_meets_a_callbacks_greenlet_reaches_the_program(run: Any, library: str) -> None:
+    text = """
+        import queue, signal
+        from zkstore.client import AddWatchMode, BlockingWatch
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+        client, seen, sys.stderr = connect(), queue.Queue(), open(os.devnull, "w")  # gevent prints the interrupt.
+        def callback(event):
+            if event.path != "/last":
+                signal.raise_signal(signal.Signals[event.path[1:]])
+            seen.put(event.path)
+        client.add_watch("/", AddWatchMode.PERSISTENT_RECURSIVE, watch=BlockingWatch(callback))
+        for name, kind in (("/SIGINT", KeyboardInterrupt), ("/SIGTERM", SystemExit)):
+            assert raises(kind, lambda: (client.create(name), seen.get())) is not None
+        client.create("/last")
+        assert seen.get() == "/last"
+        print("done")
+    """
+    run(PATCHES[library], text)
+
+
+@pytest.mark.thorough
+def test_a_partitions_call_that_exits_has_not_succeeded(run: Any) -> None:
+    run("""
+        client = connect()
+        def work(partition, held):
+            held.transaction().create("/half")
+            sys.exit()
+        assert "ended with SystemExit" in raises(RuntimeError, lambda: client.partitioner("/shards", 1).run(work))
+        assert not client.exists("/half")
+        print("done")
+    """)
+
+
+@pytest.mark.thorough
 def test_greenlets_of_a_program_that_is_not_patched_wait_for_each_other(run: Any) -> None:
     run("""
         import gevent

@@ -8,6 +8,7 @@ import logging
 from collections import deque
 from collections.abc import Callable
 
+from zkstore.client.threads import green
 from zkstore.client.threads.waiting import Mutex, in_thread
 
 STUCK_S = 2.0
@@ -26,26 +27,29 @@ class CallbackQueue:
         self._is_watched = False
 
     def add(self, callback: object, call: Callable[[], object]) -> None:
-        """Schedule `call`, which calls the user's `callback` and raises nothing."""
+        """Schedule `call`, which passes the user's `callback` to `call_back`."""
         self._pending.append((callback, call))
-        if self._calling.try_acquire():
+        self._start()
+        if not self._is_watched and asyncio._get_running_loop() is not None:
+            self._check_progress(None, None)
+
+    def _start(self) -> None:
+        if self._pending and self._calling.try_acquire():
             try:
                 in_thread(self._call_all)
             except RuntimeError:
                 self._calling.release()
-                log.exception("no thread could be started for %r; the next event tries again", callback)
-        if not self._is_watched and asyncio._get_running_loop() is not None:
-            self._check_progress(None, None)
+                log.exception("no thread could be started for the callbacks; the next event tries again")
 
     def _call_all(self) -> None:
-        while True:
+        try:
             while self._pending:
                 self._running = self._pending.popleft()
                 self._running[1]()
+        finally:  # A program may catch its Ctrl-C and go on.
             self._running = None
             self._calling.release()
-            if not self._pending or not self._calling.try_acquire():
-                return
+            self._start()
 
     def _check_progress(self, earlier: object, logged: object) -> None:
         running, self._is_watched = self._running, bool(self._pending)
@@ -72,5 +76,8 @@ def call_back(callback: Callable[..., object], *arguments: object) -> None:
     """Call the user's function, and log its error, since no caller is there to catch it."""
     try:
         callback(*arguments)
-    except BaseException:  # Even gevent's Timeout must not end the thread that the other callbacks need.
+    except BaseException as error:
+        # Greenlets share the main thread, so signal handlers raise these in whichever one runs. The hub passes them on.
+        if isinstance(error, KeyboardInterrupt | SystemExit) and green.is_patched("_thread"):
+            raise
         log.exception("the callback %r failed", callback)

@@ -217,9 +217,9 @@ class BlockingIterator(BlockingFeed[T]):
         calls = loop.state_callbacks if isinstance(self._items, Mailbox) else loop.callbacks
 
         def deliver(item: T) -> None:
+            loop.soon(room.release)
             if not self._is_closed:
                 call_back(callback, item)
-            loop.soon(room.release)
 
         async def follow() -> list[T]:
             try:

@@ -580,6 +580,9 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
                     function(partition, BlockingHeld(self._loop, held, over))
                 except Exception as error:  # noqa: BLE001 - `run` raises it
                     errors.append(error)
+                except BaseException as error:  # It must neither count as a return, nor end the client's loop.
+                    errors.append(RuntimeError(f"the call for the partition {partition!r} ended with {error!r}"))
+                    raise
                 finally:
                     self._loop.soon(ended.set)
 
