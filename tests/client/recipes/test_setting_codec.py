@@ -208,6 +208,9 @@ EAST, WEST, HEAVY = {"zone": "east"}, {"zone": "west"}, {"weight": 2}
         ({"main": {"name": "a", "share": 1} | EAST}, {"main": A | HEAVY}, {"main": A | HEAVY | EAST}),
         ({"hosts": [A | EAST, B | WEST]}, {"hosts": [B, A | HEAVY]}, {"hosts": [B | WEST, A | HEAVY | EAST]}),
         ({"hosts": [A | EAST, B | WEST]}, {"hosts": [B]}, {"hosts": [B | WEST]}),
+        ({"hosts": [A | EAST, B | WEST]}, {"hosts": [B | HEAVY]}, {"hosts": [B | HEAVY | WEST]}),
+        ({"hosts": [A | EAST, B]}, {"hosts": [B | HEAVY, A | HEAVY]}, {"hosts": [B | HEAVY, A | HEAVY | EAST]}),
+        ({"hosts": [A]}, {"hosts": [B]}, {"hosts": [B]}),
         ({"hosts": [B | WEST]}, {"hosts": [A, B]}, {"hosts": [A, B | WEST]}),
         ({"by_name": {"a": A | EAST, "b": B | WEST}}, {"by_name": {"b": B}}, {"by_name": {"b": B | WEST}}),
     ],
@@ -217,10 +220,29 @@ def test_the_keys_of_a_newer_model_stay_with_their_object(stored: Any, new: Any,
     assert json.loads(data) == Older().model_dump() | expected
 
 
-def test_unknown_keys_are_not_given_to_an_item_on_a_guess() -> None:
-    stored = json.dumps({"hosts": [A | EAST, B | WEST]}).encode()
+@pytest.mark.parametrize(
+    ("stored", "new"),
+    [([A | EAST], [B]), ([A | EAST, A | HEAVY], [A | {"weight": 3}, A | HEAVY]), ([A | EAST], [A | HEAVY] * 2)],
+)
+def test_unknown_keys_are_not_given_to_an_item_on_a_guess(stored: Any, new: Any) -> None:
     with pytest.raises(ValueError, match="unknown key 'zone'"):
-        with_unknown_keys(Older, encode(Older, Older(hosts=[B | HEAVY])), stored)
+        with_unknown_keys(Older, encode(Older, Older(hosts=new)), json.dumps({"hosts": stored}).encode())
+
+
+@dataclass
+class NewerPool(Pool):
+    zone: str = "east"
+
+
+def test_a_dataclass_reads_and_keeps_what_a_newer_one_has_stored() -> None:
+    stored = encode(NewerPool, NewerPool(1, zone="west"))
+    assert decode(Pool | None, stored) == Pool(1)
+    assert decode(NewerPool, with_unknown_keys(Pool, encode(Pool, Pool(2)), stored)) == NewerPool(2, zone="west")
+
+
+def test_a_union_prefers_the_dataclass_that_knows_all_keys() -> None:
+    kind = list[Pool] | list[NewerPool]
+    assert decode(kind, encode(kind, [NewerPool(1)])) == [NewerPool(1)]
 
 
 @settings(max_examples=60)

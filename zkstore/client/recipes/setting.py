@@ -254,7 +254,7 @@ class LiveSetting(AsyncOnly, Generic[T]):
 
         The result is stored at most once. If a reply is lost and the client cannot tell whether its write was applied,
         ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid. Stored
-        keys that a pydantic model ignores are kept, since they may belong to a newer program.
+        keys that a model or dataclass lacks are kept, since they may belong to a newer program.
 
         Example:
             await hosts.update(lambda old: [*old, "db3"])

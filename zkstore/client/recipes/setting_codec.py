@@ -9,7 +9,7 @@ import json
 import math
 import reprlib
 import warnings
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
@@ -115,8 +115,8 @@ def _unknown_keys(stored: Any, known: Any, new: Any) -> Iterator[tuple[dict[str,
         for key, value in stored.items():
             yield from _unknown_keys(value, known[key], new.get(key)) if key in known else [(new, key, value)]
     elif isinstance(stored, list) and isinstance(known, list) and isinstance(new, list) and len(stored) == len(known):
-        # Items may have moved. Those that have changed can only be matched by their order.
-        added, changed = defaultdict[str, list[int]](list), []
+        # Items may have moved. One that has changed is recognised by its first field, unless others have the same.
+        added, changed, lost = defaultdict[str, list[int]](list), [], list[str]()
         for at in reversed(range(len(new))):
             added[repr(new[at])].append(at)
         for raw, item in zip(stored, known, strict=True):
@@ -124,15 +124,22 @@ def _unknown_keys(stored: Any, known: Any, new: Any) -> Iterator[tuple[dict[str,
                 yield from _unknown_keys(raw, item, new[places.pop()])
             else:
                 changed.append((raw, item))
-        left = sorted(at for places in added.values() for at in places)
-        if len(left) == len(changed):
-            for (raw, item), at in zip(changed, left, strict=True):
-                yield from _unknown_keys(raw, item, new[at])
-        elif left and (lost := [key for raw, item in changed for _, key, _ in _unknown_keys(raw, item, item)]):
+        left = {_first_field(new[at]): new[at] for places in added.values() for at in places}
+        counts = Counter(map(_first_field, known)) | Counter(map(_first_field, new))
+        for raw, item in changed:
+            if (name := _first_field(item)) in left and counts[name] == 1:
+                yield from _unknown_keys(raw, item, left.pop(name))
+            else:
+                lost += [key for _, key, _ in _unknown_keys(raw, item, item)]
+        if left and lost:
             raise ValueError(
-                f"a list's items have the unknown key {lost[0]!r}, and it is unclear which of them you have changed;"
-                " change items in one update, and add or remove items in another"
+                f"a list's item has the unknown key {lost[0]!r}, and its first field does not show whether you have"
+                " changed or replaced it; add that key to your type, or remove the item in an update of its own"
             )
+
+
+def _first_field(item: Any) -> str:
+    return repr(next(iter(item.values()), None)) if isinstance(item, dict) else ""
 
 
 def _encode(kind: Any, value: Any) -> bytes:
@@ -230,17 +237,19 @@ def _parse(text: str) -> Any:
         raise ValueError(f"{reprlib.repr(text)} is not JSON: {error}") from None
 
 
-def _typed(kind: Any, plain: Any) -> Any:
+def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
+    """Convert parsed JSON to `kind`. With `is_exact`, no dataclass may ignore a key."""
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if kind is Any:
         return plain
     if origin in (Union, UnionType):
-        reasons = []
-        for part in sorted(parts, key=lambda part: part is not type(plain)):
-            try:
-                return _typed(part, plain)
-            except ValueError as error:
-                reasons.append(str(error))
+        for is_exact_now in dict.fromkeys((True, is_exact)):
+            reasons = []
+            for part in sorted(parts, key=lambda part: part is not type(plain)):
+                try:
+                    return _typed(part, plain, is_exact_now)
+                except ValueError as error:
+                    reasons.append(str(error))
         raise ValueError("; or ".join(reasons))
     if origin is Literal:
         return _choice(plain, [(_plain(part), part) for part in parts])
@@ -249,11 +258,11 @@ def _typed(kind: Any, plain: Any) -> Any:
     if _is_model(kind):
         return kind.model_validate_json(json.dumps(plain))  # pydantic's ValidationError is a ValueError.
     if _is_dataclass(kind):
-        return _instance(kind, _typed(dict, plain))
+        return _instance(kind, _typed(dict, plain), is_exact)
     if origin in (list, tuple) and isinstance(plain, list):
-        return origin(_at(index, parts[0], item) for index, item in enumerate(plain)) if parts else plain
+        return origin(_at(index, parts[0], item, is_exact) for index, item in enumerate(plain)) if parts else plain
     if origin is dict and isinstance(plain, dict):
-        return {key: _at(key, parts[1], item) for key, item in plain.items()} if parts else plain
+        return {key: _at(key, parts[1], item, is_exact) for key, item in plain.items()} if parts else plain
     if kind is float and type(plain) in (int, float):
         with suppress(OverflowError):
             if math.isfinite(plain):
@@ -263,9 +272,9 @@ def _typed(kind: Any, plain: Any) -> Any:
     raise _unexpected(origin, plain)
 
 
-def _at(key: int | str, kind: Any, plain: Any) -> Any:
+def _at(key: int | str, kind: Any, plain: Any, is_exact: bool) -> Any:
     try:
-        return _typed(kind, plain)
+        return _typed(kind, plain, is_exact)
     except ValueError as error:
         raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
 
@@ -287,13 +296,13 @@ def _choice(plain: Any, choices: list[tuple[Any, Any]]) -> Any:
     raise ValueError(f"expected one of {', '.join(str(written) for written, _ in choices)}, got {reprlib.repr(plain)}")
 
 
-def _instance(kind: Any, plain: dict[str, Any]) -> Any:
+def _instance(kind: Any, plain: dict[str, Any], is_exact: bool) -> Any:
     fields = _fields(kind)
-    for name in plain:
-        if name not in fields:
-            raise ValueError(f"{kind.__name__} has no field {reprlib.repr(name)}; it has {', '.join(fields)}")
+    # A newer program writes all of its fields. So an unknown key beside a missing one is misspelt or renamed.
+    if (unknown := [name for name in plain if name not in fields]) and (is_exact or fields.keys() - plain.keys()):
+        raise ValueError(f"{kind.__name__} has no field {reprlib.repr(unknown[0])}; it has {', '.join(fields)}")
     try:
-        return kind(**{name: _at(name, fields[name], item) for name, item in plain.items()})
+        return kind(**{name: _at(name, fields[name], item, is_exact) for name, item in plain.items() if name in fields})
     except TypeError as error:  # Its message names the missing fields.
         raise ValueError(str(error)) from None
 
