@@ -51,3 +51,8 @@ class Chroot(NamedTuple):
 def child_of(parent: str, name: str) -> str:
     """Return the path of the child `name`. `parent` may be the root."""
     return f"{parent.rstrip('/')}/{name}"
+
+
+def parent_of(path: str) -> str:
+    """Return the path of a znode's parent."""
+    return path.rpartition("/")[0] or "/"

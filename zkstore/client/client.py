@@ -8,7 +8,6 @@ import weakref
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar, TypeVarTuple, overload
 
 import anyio
@@ -112,9 +111,7 @@ class Client(AsyncOnly, Operations):
         is_awaited, self._is_awaited = self._is_awaited, False
         return self if is_awaited and not self._session.has_ended else await self.open()
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     if not TYPE_CHECKING:  # A type checker should still find a wrong name.
@@ -306,9 +303,7 @@ class Client(AsyncOnly, Operations):
 
         It is the same as `lock`: it waits for all earlier contenders.
         """
-        from zkstore.client.recipes.lock import Lock
-
-        return Lock(self, path, name=name, timeout_ms=timeout_ms, acl=self._acl_of(acl), cleanup=cleanup)
+        return self.lock(path, name=name, timeout_ms=timeout_ms, acl=acl, cleanup=cleanup)
 
     @mistakes.explains_timeout
     def semaphore(

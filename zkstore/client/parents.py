@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from zkstore.client.chroot import Chroot
+from zkstore.client.chroot import Chroot, parent_of
 from zkstore.model.acl import ADMIN, ALL, CREATE, OPEN_ACL, READ, WRITE, Acl
 
 _SHARED: Final = Acl(READ | CREATE, "world", "anyone")
@@ -39,7 +39,7 @@ def acl_of_parents(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
 async def make_parents(ops: PathMaker, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
     """Create the missing ancestors of `path`, where a znode with `acl` is about to be created."""
     shared = acl_of_parents(acl)
-    await ops._make_path(path.rpartition("/")[0] or "/", lambda _: shared, container)
+    await ops._make_path(parent_of(path), lambda _: shared, container)
 
 
 async def make_within(ops: PathMaker, home: str, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:

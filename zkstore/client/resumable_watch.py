@@ -9,17 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
+from zkstore.client.client import Client
 from zkstore.client.watch_table import WatchEvent
 from zkstore.client.watching import Watch
 from zkstore.errors import ConnectionLossError
 from zkstore.protocol.opcodes import AddWatchMode
-
-if TYPE_CHECKING:
-    from zkstore.client.client import Client
 
 _POLL_INTERVAL_S: Final = 0.5
 

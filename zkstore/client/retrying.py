@@ -15,6 +15,7 @@ TRANSIENT_REJECTIONS: Final = (
     errors.SystemFailureError,
     errors.ThrottledOpError,
 )
+SESSION_ERRORS: Final = (errors.SessionExpiredError, errors.SessionLostError, errors.SessionMovedError)
 TRANSIENT_ERRORS: Final = (errors.ConnectionLossError, errors.SessionLostError, *TRANSIENT_REJECTIONS)
 
 TRIES_MAX: Final = 10

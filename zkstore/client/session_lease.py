@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
 
 import anyio
 
+from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
 from zkstore.client.session.deadline import PROBE, SessionLifetime
 from zkstore.client.session.frames import PlannedRequest, Reply
+from zkstore.client.session.session import Session
 from zkstore.errors import ConnectionLossError
 from zkstore.model.acl import OPEN_ACL, Acl
-
-if TYPE_CHECKING:
-    from zkstore.client.chroot import Chroot
-    from zkstore.client.session.session import Session
-    from zkstore.protocol.keeper import Feature
+from zkstore.protocol.keeper import Feature
 
 
 class _PinnedSender:

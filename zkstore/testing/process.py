@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Protocol, Self
+from typing import Final, Protocol
 
 from zkstore.common.failpoints import VARIABLE
 from zkstore.testing import environment
 
 START_S_MAX: Final = 300.0
-_STOP_S_MAX: Final = 120.0
-POLL_INTERVAL_S: Final = 0.05
-
-_READY: Final = b" serves clients "
-_PORT: Final = re.compile(_READY + rb".*?127\.0\.0\.1:(\d+)\D")
+READY: Final = b" serves clients "
 
 
 class Process(Protocol):
@@ -36,7 +30,7 @@ class Process(Protocol):
 
 
 class ChildServer:
-    """A server process and its log, across any number of restarts. As a context manager, it runs during the block.
+    """A server process and its log, across any number of restarts.
 
     Attributes:
         pid: the pid of the newest process, or 0 before the first start.
@@ -52,13 +46,6 @@ class ChildServer:
         self._environ = environ
         self._process: Process | None = None
         self._started_at_bytes = 0
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.kill()
 
     def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
         """Start without waiting. `armed` names failpoints (`name=crash@N`); `flags` override arguments."""
@@ -107,32 +94,10 @@ class ChildServer:
         if isinstance(self._process, subprocess.Popen) and self._process.stdin is not None:
             self._process.stdin.close()
 
-    def kill(self) -> None:
-        """Send SIGKILL, and wait for the process to exit."""
-        self.send(signal.SIGKILL)
-        self.wait()
-
-    def stop(self) -> None:
-        """Send SIGTERM, and wait for the process to exit. Kill it if that takes too long."""
-        self.send(signal.SIGTERM)
-        give_up_s = time.monotonic() + _STOP_S_MAX
-        while self.is_running and time.monotonic() < give_up_s:
-            time.sleep(POLL_INTERVAL_S)
-        self.kill()
-
-    def wait_for_port(self) -> int | None:
-        """Wait for the server to log its loopback client port, and return it. Return None on exit or timeout."""
-        give_up_s = time.monotonic() + START_S_MAX
-        while (line := _PORT.search(self.log_since_start())) is None:
-            if not self.is_running or time.monotonic() > give_up_s:
-                return None
-            time.sleep(POLL_INTERVAL_S)
-        return int(line[1])
-
     @property
     def is_ready(self) -> bool:
         """Whether the running process has logged that it serves clients."""
-        return self.is_running and _READY in self.log_since_start()
+        return self.is_running and READY in self.log_since_start()
 
     def log(self, from_bytes: int = 0) -> bytes:
         """Return the output of all starts, from this offset on."""

@@ -191,10 +191,6 @@ def path_text(path: bytes | None, chroot: str = "") -> str:
     return (text.removeprefix(chroot) or "/") if f"{text}/".startswith(f"{chroot}/") else text
 
 
-def parent_of(path: str) -> str:
-    return path.rpartition("/")[0] or "/"
-
-
 def pattern_of(kind: str, paths: tuple[str, ...]) -> str:
     """Return a name that the request has in every run. A multi goes by its last path, since guards come first."""
     return f"{kind} {_GENERATED.sub('*', paths[-1])}" if paths else kind

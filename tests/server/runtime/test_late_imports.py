@@ -18,10 +18,10 @@ import trio
 
 import zkstore
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.servers.process import ServerProcess
 from zkstore.client import connect, connect_blocking
 from zkstore.server.access import owner_token
 from zkstore.testing import environment
-from zkstore.testing.process import ChildServer
 
 pytestmark = pytest.mark.thorough
 
@@ -44,7 +44,7 @@ assert b"<svg" in late_imports.static_file("icon.svg")
 
 
 @pytest.fixture
-def upgraded(tmp_path: Path) -> Iterator[ChildServer]:
+def upgraded(tmp_path: Path) -> Iterator[ServerProcess]:
     """Run a server from a copy of the package, then replace some of those files and remove the others."""
     package = shutil.copytree(zkstore.__path__[0], tmp_path / "code/zkstore")
     (package / "web/app.py").touch()  # Its bytecode is stale now, so the server needs its source.
@@ -53,7 +53,7 @@ def upgraded(tmp_path: Path) -> Iterator[ChildServer]:
     flags += ["--connections-per-address-max=0"]
     (package.parent / "sitecustomize.py").write_text(FEW_DESCRIPTORS)
     environ = environment.for_servers() | {"PYTHONPATH": str(package.parent), "PYTHONSAFEPATH": "1"}
-    with ChildServer(["serve", "--until-stdin-ends", *flags], tmp_path / "log", environ=environ) as server:
+    with ServerProcess(["serve", *flags], tmp_path / "log", environ=environ) as server:
         assert server.wait_for_port(), server.log_tail()
         shutil.rmtree(package / "history")
         for file in [*package.rglob("*.py"), *package.glob("web/static/*")]:
@@ -62,7 +62,7 @@ def upgraded(tmp_path: Path) -> Iterator[ChildServer]:
 
 
 @pytest.mark.trio
-async def test_a_server_loads_its_own_release_after_its_files_were_replaced(upgraded: ChildServer) -> None:
+async def test_a_server_loads_its_own_release_after_its_files_were_replaced(upgraded: ServerProcess) -> None:
     port = upgraded.wait_for_port()
     async with connect(f"127.0.0.1:{port}") as client:
         await client.create("/kept", b"old")
@@ -75,7 +75,7 @@ async def test_a_server_loads_its_own_release_after_its_files_were_replaced(upgr
             assert part in b"".join([chunk async for chunk in stream])
 
 
-def test_a_server_that_is_full_of_clients_still_loads_its_own_web_ui(upgraded: ChildServer, tmp_path: Path) -> None:
+def test_a_server_that_is_full_of_clients_still_loads_its_own_web_ui(upgraded: ServerProcess, tmp_path: Path) -> None:
     port = upgraded.wait_for_port()
     [address] = re.findall(r"answering over HTTP at ([\d.:]+)", upgraded.log().decode())
     headers = {"Authorization": f"Bearer {owner_token.read(tmp_path / 'data' / owner_token.TOKEN_FILE)}"}
@@ -111,7 +111,7 @@ def test_a_server_outlives_a_library_that_is_gone_or_replaced(
     flags = ["--host=127.0.0.1", "--client-port=0", "--admin-enabled=true", "--admin-host=127.0.0.1", "--admin-port=0"]
     flags += [f"--data-dir={tmp_path / 'data'}", "--log-level=info"]
     environ = environment.for_servers() | {"PYTHONPATH": str(tmp_path)}
-    with ChildServer(["serve", "--until-stdin-ends", *flags], tmp_path / "log", environ=environ) as server:
+    with ServerProcess(["serve", *flags], tmp_path / "log", environ=environ) as server:
         port = server.wait_for_port()
         if path:
             [address] = re.findall(r"answering over HTTP at ([\d.:]+)", server.log().decode())

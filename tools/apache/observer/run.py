@@ -24,10 +24,10 @@ from tools.harness.real_runs.loads import ClientLoad, hosts, prepare
 from tools.harness.real_runs.tree_comparison import SeenZnode
 from tools.harness.servers import apache_ensemble
 from tools.harness.servers.ensemble_under_test import SERVERS, EnsembleUnderTest
-from tools.harness.servers.process import ServerProcess, records
+from tools.harness.servers.process import POLL_INTERVAL_S, ServerProcess, records
 from tools.harness.servers.under_test import ServerUnderTestError, four_letter_word
 from zkstore.testing.ports import free_ports
-from zkstore.testing.process import POLL_INTERVAL_S, START_S_MAX
+from zkstore.testing.process import START_S_MAX
 
 _RECEIVE_BYTES: Final = 1 << 18
 

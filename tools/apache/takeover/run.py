@@ -41,10 +41,9 @@ from tools.harness.servers.ensemble_under_test import (
     srvr_line,
 )
 from tools.harness.servers.fork_server import ForkServer
-from tools.harness.servers.process import ENDS_WITH_PARENT, ServerProcess
+from tools.harness.servers.process import ENDS_WITH_PARENT, POLL_INTERVAL_S, ServerProcess
 from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError
 from zkstore.server.takeover.coordinator import Step
-from zkstore.testing.process import POLL_INTERVAL_S
 
 _TIMES: Final = {"tickTime": str(apache_ensemble.TICK_MS), "initLimit": "40", "syncLimit": "20"}
 """As in most ensembles, a leader waits 10 s for silent followers. A takeover may use only a part of that time."""

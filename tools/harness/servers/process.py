@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import json
+import re
+import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from tools.harness.servers.fork_server import ForkServer
-from zkstore.testing.process import ChildServer, Process
+from zkstore.testing.process import READY, START_S_MAX, ChildServer, Process
 
 ENDS_WITH_PARENT: Final = ("setpriv", "--pdeathsig", "KILL", "--")
 """A command prefix: the kernel kills the process when the thread that started it ends."""
 
+POLL_INTERVAL_S: Final = 0.05
+
+_STOP_S_MAX: Final = 120.0
+_PORT: Final = re.compile(READY + rb".*?127\.0\.0\.1:(\d+)\D")
 _TRACEBACK: Final = "Traceback (most recent call last)"
 
 
 class ServerProcess(ChildServer):
-    """A `ChildServer` that may be any program, and may be forked.
+    """A `ChildServer` that may be any program, and may be forked. As a context manager, it runs during the block.
 
     Attributes:
         program: the Python module to run, or None if the arguments are a whole command line.
@@ -49,6 +56,35 @@ class ServerProcess(ChildServer):
         self._prefix = prefix
         self._cwd = cwd
         self._fork_options = fork_options
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    def kill(self) -> None:
+        """Send SIGKILL, and wait for the process to exit."""
+        self.send(signal.SIGKILL)
+        self.wait()
+
+    def stop(self) -> None:
+        """Send SIGTERM, and wait for the process to exit. Kill it if that takes too long."""
+        self.send(signal.SIGTERM)
+        give_up_s = time.monotonic() + _STOP_S_MAX
+        while self.is_running and time.monotonic() < give_up_s:
+            time.sleep(POLL_INTERVAL_S)
+        self.kill()
+
+    def wait_for_port(self) -> int | None:
+        """Wait for the server to log its loopback client port, and return it. Return None on exit or timeout."""
+        give_up_s = time.monotonic() + START_S_MAX
+        while (line := _PORT.search(self.log_since_start())) is None:
+            if not self.is_running or time.monotonic() > give_up_s:
+                return None
+            time.sleep(POLL_INTERVAL_S)
+        return int(line[1])
 
     def _spawn(self, arguments: list[str], environ: dict[str, str]) -> Process:
         if self._fork_server is not None:

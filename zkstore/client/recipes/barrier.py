@@ -7,17 +7,18 @@ import re
 import uuid
 from contextlib import suppress
 from functools import partial
-from types import TracebackType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import child_of
+from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.mistakes import AsyncOnly
+from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import CommitMarker, RecipeBase, WatchGroup, clean_up, seconds_of
 from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, in_any_session, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
+from zkstore.client.session_lease import SessionLease
 from zkstore.errors import (
     BadVersionError,
     BarrierBrokenError,
@@ -27,10 +28,6 @@ from zkstore.errors import (
     SessionLostError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
-    from zkstore.client.session_lease import SessionLease
 
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__of[0-9]+__(?P<number>{NUMBER})")
 _ROUND: Final = re.compile(f"({NUMBER}) ({NUMBER})".encode())
@@ -56,7 +53,7 @@ class Barrier(RecipeBase):
         super().__init__(client, path, acl)
         if path == "/":
             raise ConfigError("a barrier at / could never be lifted; give a path below it")
-        self._parent = path.rpartition("/")[0] or "/"
+        self._parent = parent_of(path)
 
     async def set(self) -> None:
         """Set the barrier, unless it is set already.
@@ -155,9 +152,7 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
     async def __aenter__(self) -> None:
         await self.enter()
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         await (self.leave() if kind is None else self.abandon())
 
     async def enter(self) -> None:

@@ -7,13 +7,14 @@ import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 from weakref import WeakKeyDictionary
 
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.chroot import Chroot, child_of, parent_of
+from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents, make_within
 from zkstore.client.recipes.protected import SERVER_IS_FULL, OneShotWatch, RecipeClient, retry
 from zkstore.client.retrying import TRANSIENT_REJECTIONS
@@ -31,9 +32,6 @@ from zkstore.errors import (
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
 
 T = TypeVar("T")
 
@@ -203,7 +201,7 @@ class CommitMarker:
         if self.kept_with is not None:
             return None
         with suppress(NoAuthError):  # A producer need not be allowed to read.
-            parent = await self.ops.exists(self.path.rpartition("/")[0] or "/")
+            parent = await self.ops.exists(parent_of(self.path))
             if parent is None or parent.czxid > self.czxid or (witness and not agrees(await self.ops.exists(witness))):
                 return None
         return True

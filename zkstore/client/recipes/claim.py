@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import anyio
 
@@ -23,12 +23,10 @@ from zkstore.client.recipes.contenders import blocker_of, in_order
 from zkstore.client.recipes.detection import ContenderName
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.protected import OneShotWatch, ProtectedZnode, children_or_empty, mark_of, retry
+from zkstore.client.session_lease import SessionLease
 from zkstore.errors import ConfigError, NoNodeError, SessionLostError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.watches import EventType
-
-if TYPE_CHECKING:
-    from zkstore.client.session_lease import SessionLease
 
 _WATCH_OWN_AFTER_S: Final = 0.02
 """A contender watches its own znode only after this delay. Until then, a listing or delete reveals a deletion."""

@@ -14,15 +14,13 @@ import uuid
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from zkstore.client.chroot import child_of
+from zkstore.client.operations import Operations
 from zkstore.client.recipes.detection import ContenderName, Kind, holder_count, parse_contenders
 from zkstore.client.recipes.protected import read_children_or_empty, retry
 from zkstore.errors import NotReadOnlyError
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
 
 Naming = Literal["kazoo", "curator"]
 

@@ -6,18 +6,16 @@ import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakValueDictionary
 
 import anyio
 
+from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import CommitMarker, RecipeBase
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.transaction import Transaction
 from zkstore.errors import BadVersionError, ConfigError, ConnectionLossError, NoAuthError, NoNodeError, SessionLostError
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
 
 _PAUSE_S_MIN: Final = 0.002
 _PAUSE_S_MAX: Final = 0.1

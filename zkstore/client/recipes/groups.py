@@ -6,15 +6,14 @@ import logging
 import time
 import uuid
 from abc import abstractmethod
-from collections.abc import ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Self, TypeVar
 
 from zkstore.client import arguments
-from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.chroot import Chroot, child_of, parent_of
 from zkstore.client.mistakes import AsyncOnly
-from zkstore.client.recipes.mirror_copy import ChangeKind, Znode, parent_of
+from zkstore.client.recipes.mirror_copy import ChangeKind, LiveMapping, Znode
 from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.recipes.registration import Registration
 from zkstore.client.recipes.service_formats import (
@@ -62,7 +61,7 @@ class MemberChange(NamedTuple, Generic[T]):
     is_initial: bool
 
 
-class Members(AsyncOnly, Mapping[str, T]):
+class Members(AsyncOnly, LiveMapping[T]):
     """The base of `Group` and `LiveService`: a live mapping of one znode's children, by name."""
 
     def __init__(self, mirror: Mirror) -> None:
@@ -102,21 +101,6 @@ class Members(AsyncOnly, Mapping[str, T]):
         if znode is None or (value := self._member(path, znode)[1]) is None:
             raise KeyError(name)
         return value
-
-    def __len__(self) -> int:
-        return len(self._now())
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._now())
-
-    def keys(self) -> KeysView[str]:
-        return self._now().keys()
-
-    def values(self) -> ValuesView[T]:
-        return self._now().values()
-
-    def items(self) -> ItemsView[str, T]:
-        return self._now().items()
 
     @property
     def is_behind(self) -> bool:
@@ -161,10 +145,8 @@ class Members(AsyncOnly, Mapping[str, T]):
         await self._mirror.__aenter__()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        await self._mirror.__aexit__(kind, error, traceback)
+    async def __aexit__(self, *_: object) -> None:
+        await self._mirror.__aexit__()
 
 
 class MemberChanges(Generic[T]):
@@ -407,10 +389,8 @@ class Announcement(AsyncOnly):
         await self._entry.__aenter__()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        await self._entry.__aexit__(kind, error, traceback)
+    async def __aexit__(self, *_: object) -> None:
+        await self._entry.__aexit__()
 
 
 def _endpoint(name: str, given: object, host: str) -> Endpoint:

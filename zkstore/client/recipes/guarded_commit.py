@@ -12,21 +12,19 @@ import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkstore.client.chroot import child_of
+from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import SENDS_MAX, delete_if_exists
 from zkstore.client.recipes.protected import children_or_empty, retry
+from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, NoAuthError, NodeExistsError, QuotaExceededError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.protocol.multi import Op, OpResponse, Result
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import CreateRequest, CreateTtlRequest
 from zkstore.protocol.responses import PathResponse, StatResponse
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
-    from zkstore.client.transaction import Transaction
 
 _ABORTED: Final = b"aborted"
 _SEQUENTIAL: Final = (CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQUENTIAL, CreateMode.TTL_SEQUENTIAL)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -13,14 +12,12 @@ from zkstore.client.recipes.contenders import Contender, read_contenders
 from zkstore.client.recipes.guarded_commit import GuardedCommits
 from zkstore.client.recipes.protected import why_gone
 from zkstore.client.reply_errors import error_for
+from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import Transaction
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError, SessionExpiredError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.protocol.multi import Op
-
-if TYPE_CHECKING:
-    from zkstore.client.session_lease import SessionLease
 
 _log = logging.getLogger(__name__)
 

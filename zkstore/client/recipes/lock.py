@@ -15,8 +15,8 @@ from weakref import WeakKeyDictionary
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import Chroot
 from zkstore.client.mistakes import AsyncOnly
+from zkstore.client.recipes.base import RecipeBase
 from zkstore.client.recipes.claim import Claim
 from zkstore.client.recipes.contenders import Contender, Naming, new_prefix, read_contenders
 from zkstore.client.recipes.detection import Kind
@@ -49,7 +49,7 @@ _LOSSES_MAX: Final = 1000
 _log = logging.getLogger(__name__)
 
 
-class Lock(AsyncOnly):
+class Lock(AsyncOnly, RecipeBase):
     """A fair lock with one holder at a time. `Client.lock` and `Client.write_lock` create it.
 
         async with client.lock("/locks/report", name="worker 1", timeout_ms=5000) as held:
@@ -83,24 +83,17 @@ class Lock(AsyncOnly):
         naming: Naming = "kazoo",
         cleanup: bool = False,
     ) -> None:
-        Chroot("").to_server(path)
+        super().__init__(client, path, acl)
         arguments.check_wait_ms(timeout_ms)
         if naming not in (get_args(Naming) if self._kind == "exclusive" else ("kazoo",)):
             raise ConfigError(f"naming={naming!r}: give 'kazoo', or 'curator' for an exclusive lock")
-        arguments.check_acl(acl)
-        self.path = path
         self.name = name
         self.timeout_ms = timeout_ms
-        self._client = client
         self._data = _data_of(name)
-        self._acl = tuple(acl)
         self._naming = naming
         self._cleanup = cleanup
         self._blocks: _Turns = []
         self._acquired: _Turns = []
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.path}>"
 
     async def contenders(self) -> list[Contender]:
         """List the holders and the waiters, in order.

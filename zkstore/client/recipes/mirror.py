@@ -8,11 +8,10 @@ from __future__ import annotations
 import logging
 import weakref
 from collections import deque
-from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
-from types import TracebackType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 import anyio.lowlevel
@@ -20,25 +19,22 @@ import anyio.lowlevel
 from zkstore.client.chroot import Chroot
 from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.recipes import mirror_sources
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, MirrorCopy, Znode, mark_last_changes
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, LiveMapping, MirrorCopy, Znode, mark_last_changes
+from zkstore.client.recipes.protected import RecipeClient
+from zkstore.client.retrying import SESSION_ERRORS
+from zkstore.client.session.session import Session
+from zkstore.client.session_lease import SessionLease
 from zkstore.errors import (
     ClientError,
     ConnectionLossError,
     MirrorOverflowError,
     RequestError,
-    SessionExpiredError,
     SessionLostError,
-    SessionMovedError,
     SystemFailureError,
     ThrottledOpError,
 )
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathRequest
-
-if TYPE_CHECKING:
-    from zkstore.client.recipes.protected import RecipeClient
-    from zkstore.client.session.session import Session
-    from zkstore.client.session_lease import SessionLease
 
 HOLD_BYTES = 4 << 20
 """Backpressure: while a reader has more than this unread, the mirror requests no new changes."""
@@ -47,14 +43,14 @@ UNREAD_BYTES_MAX = 64 << 20
 _CHANGE_BYTES: Final = 400  # Python's memory overhead for one change, without its data
 _YIELD_EVERY: Final = 256
 _PAUSE_S: Final = 0.05
-_TRANSIENT: Final = (ConnectionLossError, SessionExpiredError, SessionLostError, SessionMovedError)
+_TRANSIENT: Final = (ConnectionLossError, *SESSION_ERRORS)
 _OVERLOADED: Final = (SystemFailureError, ThrottledOpError)
 _PAUSE_S_MAX: Final = 5.0
 
 _log = logging.getLogger("zkstore.client.mirror")
 
 
-class Mirror(AsyncOnly, Mapping[str, Znode]):
+class Mirror(AsyncOnly, LiveMapping[Znode]):
     """A live, in-memory copy of the znodes at and below one path, keyed by their full paths.
 
     Between two `await`s the mapping is a consistent view of the subtree at `zxid`. It goes back in time only if the
@@ -112,9 +108,6 @@ class Mirror(AsyncOnly, Mapping[str, Znode]):
     def __len__(self) -> int:
         return len(self._entered())
 
-    def __iter__(self) -> Iterator[str]:
-        return iter(list(self._entered()))
-
     def snapshot(self) -> dict[str, Znode]:
         """Return the current znodes as a dict, parents first. `keys`, `values` and `items` also use a snapshot.
 
@@ -124,14 +117,7 @@ class Mirror(AsyncOnly, Mapping[str, Znode]):
         """
         return self._entered().copy()
 
-    def keys(self) -> KeysView[str]:
-        return self.snapshot().keys()
-
-    def values(self) -> ValuesView[Znode]:
-        return self.snapshot().values()
-
-    def items(self) -> ItemsView[str, Znode]:
-        return self.snapshot().items()
+    _now = snapshot
 
     @property
     def zxid(self) -> int:
@@ -263,9 +249,7 @@ class Mirror(AsyncOnly, Mapping[str, Znode]):
         self._is_entered = True
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         self._close()
 
     def _close(self) -> None:

@@ -2,14 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from abc import abstractmethod
+from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from enum import Enum
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
-from zkstore.client.chroot import Chroot
+from zkstore.client.chroot import Chroot, parent_of
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, wrap32
 from zkstore.protocol import mirror as wire
+
+T = TypeVar("T")
+
+
+class LiveMapping(Mapping[str, T]):
+    """A mapping that may change at any time. Each of its views and iterators shows one moment."""
+
+    @abstractmethod
+    def _now(self) -> dict[str, T]:
+        """Return the content, as a dict that never changes."""
+
+    def __len__(self) -> int:
+        return len(self._now())
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._now())
+
+    def keys(self) -> KeysView[str]:
+        return self._now().keys()
+
+    def values(self) -> ValuesView[T]:
+        return self._now().values()
+
+    def items(self) -> ItemsView[str, T]:
+        return self._now().items()
 
 
 class Znode(NamedTuple):
@@ -69,11 +95,6 @@ _change: Final = partial(tuple.__new__, Change)
 _CREATED: Final = ChangeKind.CREATED
 _CHANGED: Final = ChangeKind.CHANGED
 _DELETED: Final = ChangeKind.DELETED
-
-
-def parent_of(path: str) -> str:
-    """Return the path of a znode's parent."""
-    return path.rpartition("/")[0] or "/"
 
 
 def znode_of(image: bytes) -> Znode:

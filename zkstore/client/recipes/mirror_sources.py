@@ -12,16 +12,18 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 import msgpack
 
-from zkstore.client.chroot import Chroot
-from zkstore.client.recipes.mirror_copy import Change, MirrorCopy, Znode, parent_of
+from zkstore.client.chroot import Chroot, parent_of
+from zkstore.client.recipes.mirror_copy import Change, MirrorCopy, Znode
 from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session.frames import PlannedRequest, Reply
+from zkstore.client.session.session import Session
+from zkstore.client.session_lease import SessionLease
 from zkstore.client.watch_table import PathWatch, WatchEvent
 from zkstore.errors import (
     AuthFailedError,
@@ -40,10 +42,6 @@ from zkstore.protocol.mirror import HEAD, MIRROR, MirrorRequest, Status, Verb
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import AddWatchRequest, PathRequest, PathWatchRequest, RemoveWatchesRequest
 from zkstore.protocol.responses import ChildrenResponse, DataResponse
-
-if TYPE_CHECKING:
-    from zkstore.client.session.session import Session
-    from zkstore.client.session_lease import SessionLease
 
 _POLL_INTERVAL_S: Final = 0.25
 _READS_IN_FLIGHT_MAX: Final = 250

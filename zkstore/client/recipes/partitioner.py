@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 from urllib.parse import quote
 
 import anyio
@@ -32,11 +32,9 @@ from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election
 from zkstore.client.recipes.protected import ProtectedZnode, RecipeClient, retry, why_gone
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
+from zkstore.client.session_lease import SessionLease
 from zkstore.errors import BadVersionError, ConfigError, NoNodeError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
-
-if TYPE_CHECKING:
-    from zkstore.client.session_lease import SessionLease
 
 Work = Callable[[Any, Held], Awaitable[object]]
 

@@ -9,13 +9,16 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 import anyio
 
 from zkstore.client.chroot import child_of
+from zkstore.client.operations import Operations
 from zkstore.client.parents import make_within
 from zkstore.client.retrying import TRANSIENT_REJECTIONS
+from zkstore.client.session.state import SessionState
+from zkstore.client.session_lease import SessionLease
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import (
     ClientError,
@@ -30,11 +33,6 @@ from zkstore.errors import (
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import EventType
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
-    from zkstore.client.session.state import SessionState
-    from zkstore.client.session_lease import SessionLease
 
 T = TypeVar("T")
 
@@ -69,7 +67,7 @@ class RecipeClient(Protocol):
     def in_background(self, function: Callable[[], Awaitable[object]]) -> None: ...
 
 
-async def retry(request: Callable[[], Awaitable[T]]) -> T:
+async def retry(request: Callable[[], Awaitable[T]], *, waits_for_room: bool = True) -> T:
     """Repeat `request` until it succeeds or fails with a permanent error. It must be safe to send twice."""
     refusals = 0
     while True:
@@ -78,6 +76,8 @@ async def retry(request: Callable[[], Awaitable[T]]) -> T:
         except ConnectionLossError:
             pass  # No pause is needed: the next request waits for a connection, and the session paces those.
         except TRANSIENT_REJECTIONS as error:
+            if isinstance(error, SystemFailureError) and not waits_for_room:
+                raise
             refusals += 1
             if refusals % _WARN_EVERY_TRIES == _WARN_AFTER_TRIES:
                 why = SERVER_IS_FULL if isinstance(error, SystemFailureError) else error

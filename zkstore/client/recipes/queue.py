@@ -13,13 +13,14 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, Self
+from typing import Final, NamedTuple, Self
 from weakref import WeakKeyDictionary
 
 import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import CommitMarker, WatchGroup, clean_up, delete_if_exists, seconds_of
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import is_loss_error
@@ -27,6 +28,7 @@ from zkstore.client.recipes.protected import RecipeClient, in_any_session, read_
 from zkstore.client.recipes.queue_layout import DEAD_ITEM, FreeItem, delay_name
 from zkstore.client.recipes.queue_search import ConsumerState, ItemSearch, QueueBase, now_ms
 from zkstore.client.recipes.sequence_numbers import oldest_first
+from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import Transaction
 from zkstore.errors import (
     BadVersionError,
@@ -39,10 +41,6 @@ from zkstore.errors import (
     SessionLostError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
-    from zkstore.client.session_lease import SessionLease
 
 _DATA_BYTES_MAX: Final = 1_000_000
 _ERROR_CHARS_MAX: Final = 2000

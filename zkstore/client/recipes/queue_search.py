@@ -18,12 +18,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
 from zkstore.client import arguments
 from zkstore.client.chroot import child_of
+from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import RecipeBase, WatchGroup, delete_if_exists
 from zkstore.client.recipes.protected import RecipeClient, children_or_empty, retry
 from zkstore.client.recipes.queue_layout import Cursor, FreeItem, QueuePaths, item_name, read_delays, time_left_ms
@@ -40,9 +41,6 @@ from zkstore.errors import (
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
 
 STUCK_S = 1.0
 """The waiters count as stuck if the oldest free item stays unclaimed this long. The first one may have been killed."""
@@ -437,25 +435,18 @@ class ItemSearch:
         """Commit a transaction that is safe to resend. If a path in `folders` gets NoNode, create its value first."""
         path, is_first = self._item_path(found.name), not self._sends
 
-        async def send() -> list[str | Stat | None] | SystemFailureError:
+        async def send() -> list[str | Stat | None]:
             nonlocal is_first
             if not is_first:  # If the queue was deleted meanwhile, another item may have this name and version.
                 await self._ops.sync()
                 if (stat := await self._ops.exists(path)) is not None and stat.czxid != found.stat.czxid:
                     raise NoNodeError(path)
             self._sends, is_first = self._sends + 1, False
-            try:
-                return await transaction.commit()
-            except SystemFailureError as error:
-                if waits_for_room:
-                    raise
-                return error  # Otherwise `retry` would catch it.
+            return await transaction.commit()
 
         while True:
             try:
-                if isinstance(results := await retry(send), SystemFailureError):
-                    raise results
-                return results
+                return await retry(send, waits_for_room=waits_for_room)
             except NoNodeError as error:
                 if error.path is None or error.path not in folders:
                     raise

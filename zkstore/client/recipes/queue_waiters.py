@@ -10,17 +10,15 @@ import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkstore.client.chroot import child_of
+from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import delete_if_exists
 from zkstore.client.recipes.protected import children_or_empty, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
 from zkstore.errors import NoNodeError
 from zkstore.model.acl import Acl
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
 
 _PREFIX: Final = "waiter-"
 _WAITER: Final = re.compile(f"{_PREFIX}(?P<number>{NUMBER})")

@@ -16,19 +16,18 @@ import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from types import TracebackType
-from typing import TYPE_CHECKING, Final, NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.chroot import Chroot, child_of, parent_of
 from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.parents import make_parents, make_within
-from zkstore.client.recipes.mirror_copy import parent_of
 from zkstore.client.recipes.mirror_sources import Notifier, while_worth_waiting
 from zkstore.client.recipes.protected import OneShotWatch, RecipeClient, children_or_empty, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
+from zkstore.client.session_lease import SessionLease
 from zkstore.errors import (
     BadVersionError,
     ClientError,
@@ -45,9 +44,6 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
-
-if TYPE_CHECKING:
-    from zkstore.client.session_lease import SessionLease
 
 _DATA_BYTES_MAX: Final = 1_000_000  # By default, a server closes the connection on a longer request.
 _DATA_BYTES_SAFE: Final = 1024
@@ -232,9 +228,7 @@ class Registration(AsyncOnly):
                 raise self._refusal
             await self._moved.wait()
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self._withdraw()
 
     async def _withdraw(self) -> None:

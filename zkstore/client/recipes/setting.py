@@ -8,19 +8,21 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from types import TracebackType
-from typing import TYPE_CHECKING, Final, Generic, NamedTuple, Self, TypeVar
+from typing import Final, Generic, NamedTuple, Self, TypeVar
 
 import anyio
 import anyio.lowlevel
 
-from zkstore.client.chroot import Chroot
+from zkstore.client.chroot import Chroot, parent_of
 from zkstore.client.mistakes import AsyncOnly
+from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents
 from zkstore.client.recipes import setting_codec
 from zkstore.client.recipes.mirror import Mirror
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode, parent_of
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
+from zkstore.client.retrying import SESSION_ERRORS
+from zkstore.client.session.session import Session
 from zkstore.errors import (
     BadVersionError,
     ConnectionLossError,
@@ -28,18 +30,11 @@ from zkstore.errors import (
     NodeExistsError,
     NoNodeError,
     NotReadOnlyError,
-    SessionExpiredError,
-    SessionLostError,
-    SessionMovedError,
     ThrottledOpError,
 )
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import Acl
 from zkstore.model.stat import wrap32
-
-if TYPE_CHECKING:
-    from zkstore.client.operations import Operations
-    from zkstore.client.session.session import Session
 
 T = TypeVar("T")
 
@@ -47,13 +42,7 @@ UNREAD_BYTES_MAX = 16 << 20
 """A reader with more than this unread skips its oldest values, so that it never delays `LiveSetting.value`."""
 
 _VALUE_BYTES: Final = 400  # Python's memory overhead for one value, without its text
-_OUTCOME_UNKNOWN: Final = (
-    ConnectionLossError,
-    SessionExpiredError,
-    SessionLostError,
-    SessionMovedError,
-    ThrottledOpError,
-)
+_OUTCOME_UNKNOWN: Final = (ConnectionLossError, ThrottledOpError, *SESSION_ERRORS)
 _PAUSE_S: Final = 0.05
 # Retries are limited, because a server closes the connection on every request above its jute.maxbuffer.
 _TRIES_MAX: Final = 8
@@ -129,10 +118,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
             raise
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        await self._mirror.__aexit__(kind, error, traceback)
+    async def __aexit__(self, *_: object) -> None:
+        await self._mirror.__aexit__()
 
     # --- reading ----------------------------------------------------------------------------------
 

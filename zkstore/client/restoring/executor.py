@@ -19,6 +19,7 @@ from typing import Final, TypeAlias
 import anyio.to_thread
 
 from zkstore import errors, limits
+from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.restoring import pipelining, planner, subtrees
 from zkstore.client.restoring.planner import OPENING_PERMS, Plan, RecordChange, StepVerb, SubtreeWrite
@@ -69,7 +70,7 @@ def _as_sent(plan: Plan, bytes_max: int) -> Iterator[SubtreeWrite]:
         if all(each is None or acl_of(each) == acls.OPEN_ACL for each in (now, then))
     }
     for step in plan.steps:
-        parent = step.path.rpartition("/")[0] or "/"
+        parent = parent_of(step.path)
         if step.verb is StepVerb.CREATE and step.acl == acls.OPEN_ACL and parent not in open_paths:
             explicit = step._replace(acl=acls.EXPLICIT_OPEN_ACL)
             yield explicit if _request_bytes(explicit) <= bytes_max else step
@@ -187,7 +188,7 @@ class _Run:
         """Collect the counters. Returns the znodes whose ACL restricts the writes, with the permissions needed."""
         needs: defaultdict[str, int] = defaultdict(int)
         for step in self._plan.steps:
-            parent = step.path.rpartition("/")[0] or "/"
+            parent = parent_of(step.path)
             needs[parent] |= _NEEDS.get(step.verb, 0)
             if step.verb is StepVerb.SET:
                 needs[step.path] |= acls.WRITE
@@ -258,13 +259,13 @@ class _Run:
             except errors.RequestError as error:
                 if error.path is None:
                     raise
-                path = error.path.rpartition("/")[0] or "/"
+                path = parent_of(error.path)
                 del behind[path]
                 if not isinstance(error, errors.NoNodeError):  # The server deletes empty containers.
                     failures[path] = f"the server refused a child ({error.name}). Fix that, and run it again"
                 continue
             for step in steps[::2]:
-                path = step.path.rpartition("/")[0] or "/"
+                path = parent_of(step.path)
                 behind[path] -= 1
                 if not behind[path]:
                     del behind[path]

@@ -247,7 +247,8 @@ class Session:
                 await function()
             except Exception as error:  # noqa: BLE001
                 if is_vital:  # For example, a bug in the user's `dial`. The callers get the error.
-                    self._give_up(SessionState.CLOSED, partial(_same, error))
+                    failure = error
+                    self._give_up(SessionState.CLOSED, lambda: failure)
                 elif not isinstance(error, SessionLostError):
                     log().exception("a background task of the client failed")
 
@@ -891,7 +892,3 @@ class Session:
 
 def _has_receiver(sender: Any) -> bool:
     return not sender.closed if isinstance(sender, Mailbox) else bool(sender.statistics().open_receive_channels)
-
-
-def _same(error: Exception) -> Exception:
-    return error

@@ -14,23 +14,21 @@ from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import anyio
 
+from zkstore.client.client import Client
 from zkstore.client.session.frames import CLOSE_S_MAX
 from zkstore.client.threads import exit_hooks, green
 from zkstore.client.threads.callbacks import CallbackQueue
 from zkstore.client.threads.private_loop import PrivateLoop
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
 from zkstore.client.threads.wording import error_for_threads
+from zkstore.client.watch_table import EventReceiver
 from zkstore.common.system import clock_s
 from zkstore.errors import LockLostError, SessionLostError
 from zkstore.model.integers import hex_text
-
-if TYPE_CHECKING:
-    from zkstore.client.client import Client
-    from zkstore.client.watch_table import EventReceiver
 
 CLEAN_UP_S_MAX: Final = CLOSE_S_MAX + 1
 """How long a thread that gives up, or a program that exits, waits for the loop to clean up."""

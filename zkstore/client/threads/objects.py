@@ -7,17 +7,7 @@ import inspect
 import logging
 import random
 import threading
-from collections.abc import (
-    AsyncIterator,
-    Callable,
-    ItemsView,
-    Iterable,
-    Iterator,
-    KeysView,
-    Mapping,
-    Sequence,
-    ValuesView,
-)
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
@@ -35,7 +25,7 @@ from zkstore.client.recipes.groups import Announcement, Group, MemberChange, Mem
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election, Lock
 from zkstore.client.recipes.mirror import Mirror
-from zkstore.client.recipes.mirror_copy import Znode
+from zkstore.client.recipes.mirror_copy import LiveMapping, Znode
 from zkstore.client.recipes.partitioner import Partitioner
 from zkstore.client.recipes.queue import Queue, QueueItem
 from zkstore.client.recipes.registration import Registration
@@ -303,7 +293,7 @@ class BlockingElection(BlockingLock):
                     raise
 
 
-class BlockingMirror(LiveWrapper[Mirror], Mapping[str, Znode]):
+class BlockingMirror(LiveWrapper[Mirror], LiveMapping[Znode]):
     """A `Mirror` for threads. It may change between two look-ups, but `snapshot()` and `items()` are consistent.
 
     with client.mirror("/services") as services:
@@ -345,21 +335,11 @@ class BlockingMirror(LiveWrapper[Mirror], Mapping[str, Znode]):
     def __len__(self) -> int:
         return self._read(len)
 
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._read(list))
-
     @documented_as(Mirror.snapshot)
     def snapshot(self) -> dict[str, Znode]:
         return self._read(dict)
 
-    def keys(self) -> KeysView[str]:
-        return self.snapshot().keys()
-
-    def values(self) -> ValuesView[Znode]:
-        return self.snapshot().values()
-
-    def items(self) -> ItemsView[str, Znode]:
-        return self.snapshot().items()
+    _now = snapshot
 
 
 class BlockingRegistration(OpenableWrapper[Registration]):
@@ -380,7 +360,7 @@ class BlockingAnnouncement(OpenableWrapper[Announcement]):
     update = blocking_method(Announcement.update)
 
 
-class BlockingMembers(LiveWrapper[Members[T]], Mapping[str, T]):
+class BlockingMembers(LiveWrapper[Members[T]], LiveMapping[T]):
     """A group or a service for threads. It may change between two look-ups, but `items()` is consistent."""
 
     path = Forwarded[str]()
@@ -407,21 +387,6 @@ class BlockingMembers(LiveWrapper[Members[T]], Mapping[str, T]):
 
     def __getitem__(self, name: str) -> T:
         return self._now()[name]
-
-    def __len__(self) -> int:
-        return len(self._now())
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._now())
-
-    def keys(self) -> KeysView[str]:
-        return self._now().keys()
-
-    def values(self) -> ValuesView[T]:
-        return self._now().values()
-
-    def items(self) -> ItemsView[str, T]:
-        return self._now().items()
 
     @documented_as(Members.changes, "BlockingIterator")
     def changes(self) -> BlockingIterator[MemberChange[T]]:

@@ -6,15 +6,11 @@ import shutil
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from types import TracebackType
-from typing import Final
 
 from zkstore import limits
 from zkstore.server.service import Service
 from zkstore.testing.ports import HeldPort
-from zkstore.testing.servers.server import START_S_MAX, Server, ServerFailedError, refuse_unknown, wait_for
-
-_HOST: Final = "127.0.0.1"
+from zkstore.testing.servers.server import HOST, START_S_MAX, Server, ServerFailedError, refuse_unknown, wait_for
 
 
 class Ensemble:
@@ -40,7 +36,7 @@ class Ensemble:
         self._held_ports = [HeldPort() for _ in range(3 * count)]
         ports = [port.number for port in self._held_ports]
         lines = ["initLimit=25", "syncLimit=10"]  # Generous, because a test machine may be busy.
-        lines += [f"server.{n}={_HOST}:{ports[3 * n - 3]}:{ports[3 * n - 2]}" for n in numbers]
+        lines += [f"server.{n}={HOST}:{ports[3 * n - 3]}:{ports[3 * n - 2]}" for n in numbers]
         self.servers = {
             n: Server(
                 root / str(n), server_id=n, lines=lines, client_port=ports[3 * n - 1], tick_ms=tick_ms, **settings
@@ -56,7 +52,7 @@ class Ensemble:
         self.start()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def start(self) -> None:

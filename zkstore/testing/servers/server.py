@@ -14,7 +14,6 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import Final, TypeVar
 
 import outcome
@@ -44,7 +43,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 START_S_MAX: Final = 30.0
-_HOST: Final = "127.0.0.1"
+HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.01
 _PEER_PORTS: Final = re.compile(r"^server\.[^;|]*:(\d+):(\d+)")
 
@@ -119,7 +118,7 @@ class Server:
             raise
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def start(self, *, is_waiting: bool = True) -> None:
@@ -200,7 +199,7 @@ class Server:
     @property
     def address(self) -> str:
         """The connection string for clients: `127.0.0.1:PORT`."""
-        return f"{_HOST}:{self.port}"
+        return f"{HOST}:{self.port}"
 
     @property
     def mode(self) -> str:
@@ -318,7 +317,7 @@ class Server:
 
     def _config(self) -> Config:
         values = {
-            "client_host": _HOST,
+            "client_host": HOST,
             "client_port": str(self._port),
             "data_dir": str(self.data_dir),
             **self._settings,
@@ -404,21 +403,12 @@ class _ServerThread:
 
     def run(self, function: Callable[[Service], T]) -> T:
         """Run a function in the server's thread. `trio.from_thread` would fail if the caller also runs trio."""
-        future: Future[T] = Future()
-
-        def call() -> None:
-            """Pass the result or the exception to the calling thread."""
-            result = outcome.capture(function, self.service)
-            if isinstance(result, outcome.Error):
-                future.set_exception(result.error)
-            else:
-                future.set_result(result.value)
-
+        future: Future[outcome.Outcome[T]] = Future()
         if self._token is None:
             raise ServerFailedError(f"the server with its data in {self._config.data_dir} is still starting")
         try:
-            self._token.run_sync_soon(call)
-            return future.result(START_S_MAX)
+            self._token.run_sync_soon(lambda: future.set_result(outcome.capture(function, self.service)))
+            return future.result(START_S_MAX).unwrap()
         except (trio.RunFinishedError, InjectedCrash):
             raise self._failed("it has stopped by itself") from self._failure
 

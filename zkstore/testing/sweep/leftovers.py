@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from zkstore.testing.requests import Created, Request, parent_of, pattern_of
+from zkstore.client.chroot import parent_of
+from zkstore.testing.requests import Created, Request, pattern_of
 
 _Remaining = list[tuple[Request, Created]]
 
