@@ -10,6 +10,7 @@ from __future__ import annotations
 import ctypes
 import json
 import re
+import select
 import shutil
 import socket
 import struct
@@ -31,7 +32,7 @@ from tests.small_disk import fill, small_disk
 from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
 from tools.crash.corruption.scrub_sweep import flip
-from tools.harness.raw_client import RawClient, create, set_data
+from tools.harness.raw_client import RawClient, connect_request, create, set_data
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
 from zkstore.testing.ports import free_ports
@@ -185,7 +186,7 @@ def test_no_leader_commits_behind_a_wrong_mtu(job: Job, monkeypatch: pytest.Monk
     # A socket filter: load the packet's length, and drop the packet if that is above 1,400.
     steps = [(0x80, 0, 0, 0), (0x25, 0, 1, 1400), (6, 0, 0, 0), (6, 0, 0, 0xFFFF)]
     program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
-    ensemble, real_connect = job.ensemble(), socket.socket.connect
+    ensemble, real_connect = job.ensemble(tick_ms=2000), socket.socket.connect
     quorum_ports = {port.number for port in ensemble._held_ports[::3]}
 
     def connect(self: socket.socket, address: tuple[str, int]) -> None:
@@ -194,17 +195,36 @@ def test_no_leader_commits_behind_a_wrong_mtu(job: Job, monkeypatch: pytest.Monk
         real_connect(self, address)
 
     def has_stalled() -> bool:
+        """A leader may step down unseen, and drop the write. So each new connection sends another one."""
+        if not clients or (select.select([clients[-1].socket], [], [], 0)[0] and clients[-1].receive_frame() is None):
+            clients.append(stack.enter_context(RawClient(ensemble.leader().port)))
+            clients[-1].send(connect_request(30_000) + create(1, b"/a", bytes(5000)))
         job.scrapes[:] = [job.scrape()]
-        return any(value for key, value in job.scrapes[0].items() if "no_commits" in key)
+        return any(
+            value > 0 if "no_commits" in key else "tolerated" in key and value < 0
+            for key, value in job.scrapes[0].items()
+        )
 
     monkeypatch.setattr(socket.socket, "connect", connect)
-    with ensemble, RawClient(ensemble.leader().port) as client:
-        client.handshake()
-        client.send(create(1, b"/a", bytes(5000)))
+    clients: list[RawClient] = []
+    with ensemble, ExitStack() as stack:
         wait_until(has_stalled)
     assert "WritesFail" not in job.fired(), "a single stall wakes nobody"
     job.scrapes = [*job.scrapes, {}, {}] * 3
     assert "WritesFail" in job.fired(), "one scrape in three has that fault, whoever leads in between"
+
+
+@pytest.mark.parametrize(("series", "value"), [("failures_tolerated{", -1), ('faults{kind="no_commits",', 1)])
+def test_either_sign_of_a_stall_is_enough_if_leaders_show_it_in_turn(job: Job, series: str, value: int) -> None:
+    def stall(leader: int, uptime: int = 0) -> Scrape:
+        return {f'zkstore_{series}job="zkstore",instance="{leader}"}}': value, 'uptime{job="zkstore"}': uptime}
+
+    job.scrapes = [stall(1), stall(1)]
+    assert "WritesFail" not in job.fired()
+    job.scrapes = [each for leader in (1, 2, 3) for each in (stall(leader), stall(leader), {})]
+    assert "WritesFail" in job.fired()
+    job.scrapes = [each for leader in (1, 2, 3) for each in (stall(leader, uptime=9 - leader), {}, {})]
+    assert ("WritesFail" in job.fired()) == ("no_commits" in series), "restarts explain only a lack of quorum"
 
 
 def test_a_follower_has_a_slow_disk(job: Job) -> None:

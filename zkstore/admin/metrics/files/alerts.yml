@@ -48,13 +48,16 @@ groups:
 
       # The next three rest on the servers' own judgement, which `zkstore status` shows too.
       - alert: ZkstoreWritesFail
-        # A leader that commits nothing steps down, and so may the next one. So that fault is judged by job, over time.
-        # It must come again, because the ensemble gets over a single stall by itself.
+        # A leader that commits nothing steps down, and so may the next one. So the last two terms judge by job, over
+        # time. The trouble must come again, because the ensemble gets over a single stall, or a restart, by itself.
         expr: >-
           zkstore_failures_tolerated < 0
           or (zkstore_faults{kind="memory"} > 0 and on (job, instance) zkstore_leader == 1)
           or (max by (job) (max_over_time(zkstore_faults{kind="no_commits"}[1m])) > 0
           and max by (job) (max_over_time(zkstore_faults{kind="no_commits"}[3m] offset 1m)) > 0)
+          or (min by (job) (min_over_time(zkstore_failures_tolerated[1m])) < 0
+          and min by (job) (min_over_time(zkstore_failures_tolerated[3m] offset 1m)) < 0
+          unless max by (job) (resets(uptime[5m])) > 0)
         for: 30s
         labels: {severity: critical}
         annotations:
