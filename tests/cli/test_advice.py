@@ -6,12 +6,13 @@ import json
 import re
 import shlex
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from tests.interop.processes import ServerProcess
-from tests.storage.histories import History
+from tests.storage.histories import History, create, delete, flip_in_file
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore.cli.main import main
 from zkstore.client import BlockingClient, connect_blocking
@@ -298,3 +299,18 @@ def test_the_commands_of_a_refused_start_save_a_tree_and_keep_the_damaged_files(
     run("verify", new)
     run("diff", store.snapshots.all()[-1].path, new)
     assert {file: file.read_bytes() for file in old.rglob("data.mdb")} == files
+
+
+def test_damage_after_the_wanted_tree_fails_no_restore(
+    server: ServerProcess, client: BlockingClient, run: Run, tmp_path: Path
+) -> None:
+    history = History()
+    txns = [create(b"/a"), create(b"/a/b"), create(b"/later", b"a value that rots"), delete(b"/a/b"), delete(b"/a")]
+    with closing(Store.open(tmp_path)) as store:
+        store.recover()
+        store.append(segments := [history.add(txn) for txn in txns])
+        history.checkpoint(store)
+    flip_in_file(tmp_path / "log" / "data.mdb", b"a value that rots")
+    run("verify", tmp_path, code=1)
+    run("restore", tmp_path, "--at", hex(segments[1].last_zxid), "--subtree", "/a", "--to", f"127.0.0.1:{server.port}")
+    assert client.children("/a") == ["b"]

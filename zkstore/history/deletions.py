@@ -133,6 +133,13 @@ def newest_first(log: TxnLog, below: bytes, zxid: int, exist: Callable[[bytes], 
 
 def under_way(log: TxnLog, top: bytes, zxid: int) -> Deletion | None:
     """Return the deletion of `top` if it had begun at `zxid`, so that the tree there lacks a part of the subtree."""
+    known = len(damage := log.info.report.damage)
+    deletion = _under_way(log, top, zxid)
+    del damage[known:]  # The caller's tree does not rest on the txns that were searched.
+    return deletion
+
+
+def _under_way(log: TxnLog, top: bytes, zxid: int) -> Deletion | None:
     last_ms = 0
     for txn in (writes_of(at, each, top) for at, each in log.txns(zxid, log.info.end.zxid) if at > zxid):
         if txn.time_ms - (last_ms := last_ms or txn.time_ms) > _WINDOW_MS:
