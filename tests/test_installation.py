@@ -195,6 +195,11 @@ def test_a_python_without_optional_modules_loses_only_what_needs_them(tmp_path: 
     assert re.findall(r"this needs the module (\w+), .* apt install lib\1-dev", done.stderr) == list(lost)
 
 
+def test_lmdb_is_installed_again_into_the_python_that_lacks_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "executable", "/my venv/python")
+    assert "pip --python '/my venv/python' install" in installation.explain(ImportError(name="lmdb"))
+
+
 def test_other_errors_are_not_blamed_on_lmdb() -> None:
     with pytest.raises(ImportError) as raised:
         __import__("no_such_package")

@@ -60,7 +60,7 @@ def explain(error: BaseException) -> str | None:
         return None
     return (
         f"the Python package lmdb is missing, or its C module cannot be loaded ({error}).\n{_LMDB_ADVICE}\n"
-        f"Then run: python3 -m pip --python {sys.executable} install --force-reinstall 'lmdb>=3,<4'"
+        f"Then run: python3 -m pip --python {shlex.quote(sys.executable)} install --force-reinstall 'lmdb>=3,<4'"
     )
 
 

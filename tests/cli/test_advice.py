@@ -54,11 +54,13 @@ cli/common/credentials.py | chmod 600 | cli/common/test_credentials.py | file_th
 control/takeover/remote_script.py | systemctl disable | control/takeover/test_old_machines.py | disabled_and_enabled
 control/takeover/remote_script.py | docker rm | control/takeover/test_old_machines.py | disabled_and_enabled
 storage/directory.py | to start with an empty tree | storage/test_directory.py | interrupted_import
-offline/apache/importing.py | --ignore-digests to take
-server/cluster/apache_peers.py | ... --new`
-server/host/disk_tasks.py | and then delete it
-cli/init.py | systemctl disable --now
-client/profile.py | chown -R
+storage/directory.py | there while no server runs | storage/test_store.py | log_left_in_the_data_directory
+offline/apache/startup.py | and all older logs away | offline/apache/test_startup.py | cure_that_loses_nothing
+offline/apache/importing.py | --ignore-digests to take | cli/test_import.py | as_it_is_with_the_advised_flag
+server/cluster/apache_peers.py | ... --new` | cli/test_observe.py | starts_empty_as_advised
+server/host/disk_tasks.py | Delete it once | server/host/test_disk.py | compared_and_deleted_as_advised
+cli/init.py | systemctl disable --now | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
+client/profile.py | a copy of the profile | client/test_profile.py | another_users_profile_is_copied
 installation.py | --force-reinstall
 native/__init__.py | --force-reinstall
 storage/lmdb_version.py | --force-reinstall

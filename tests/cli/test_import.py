@@ -326,3 +326,20 @@ def test_lines_are_no_configuration_though_a_znode_holds_one(tmp_path: Path, enc
     lines = '{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n{"path": "/hbase", "data": "dataDir=/old"}\n'
     (tmp_path / "tree.jsonl").write_text(lines, encoding)
     assert import_.main([str(tmp_path / "tree.jsonl"), str(tmp_path / "new")]) == 0
+
+
+@pytest.mark.parametrize("name", ["apache", "downloaded"])
+def test_a_tree_that_fails_its_digest_is_taken_as_it_is_with_the_advised_flag(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
+) -> None:
+    nodes, new = [*formats.RESERVED, formats.node("/a", b"kept")], tmp_path / "new"
+    log = formats.log([formats.body(1, formats.CREATE_SESSION, formats.i32(30_000), digest=12345)])
+    formats.place(tmp_path / "apache", {"snapshot.0": formats.snapshot(nodes), "log.1": log})
+    (tmp_path / "downloaded").write_bytes(formats.snapshot(nodes, digest=(1, 12345), last_zxid=1))
+    command = ["import", str(tmp_path / name), str(new)]
+    assert main.main(command) == 1
+    [flag] = re.findall(r"(--[\w-]+) to take (?:it|the tree) as it is", capsys.readouterr().err)
+    assert main.main([*command, flag]) == 0
+    assert "digest" in capsys.readouterr().err
+    assert main.main(["verify", str(new)]) == main.main(["inspect", str(new), "get", "/a"]) == 0
+    assert "kept" in capsys.readouterr().out.split()

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import re
 import socket
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 import trio
 
-from tests.server.cluster.apache_voter import Voter, voter  # noqa: F401
+from tests.server.cluster.apache_voter import Voter, is_same, records, voter  # noqa: F401
+from tests.waiting import wait_until
+from tools.harness.fake_apache.ensemble import Ensemble
 from zkstore.cli import observe
 from zkstore.cli.serve import program as serve
 from zkstore.client import connect
 from zkstore.control import observing
+from zkstore.offline.inspection.source import open_source
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
 from zkstore.testing.ports import free_ports
@@ -212,6 +216,31 @@ def test_an_observers_own_directory_is_used_again(tmp_path: Path, started: list[
     with Server(tmp_path, observe=voter.address):
         pass
     assert observe.main([voter.address, "--data-dir", str(tmp_path), "--admin-enabled", "false"]) == 0
+
+
+@pytest.mark.thorough
+def test_an_observer_of_another_ensemble_starts_empty_as_advised_and_keeps_its_old_data(
+    tmp_path: Path,
+    started: list[Config],
+    voter: Voter,  # noqa: F811
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with Server(tmp_path, observe=voter.address) as server:
+        wait_until(lambda: is_same(server, voter.ensemble))
+        before = records(server)
+    with closing(Voter(Ensemble(8))) as other:
+        other.ensemble.run(90)
+        with closing(Server(tmp_path, observe=other.address)) as server:
+            server.start(is_waiting=False)
+            wait_until(lambda: "comes from another ensemble" in caplog.text)
+            [flag] = re.findall(r"`zkstore observe \.\.\. (\S+)`", caplog.text)
+            command = [other.address, "--data-dir", str(tmp_path), "--admin-enabled", "false", flag]
+            assert observe.main(command) == 1 and not list(tmp_path.glob("former-*")), "the server still runs"
+        assert observe.main(command) == 0
+        with Server(tmp_path, observe=other.address) as server:
+            wait_until(lambda: is_same(server, other.ensemble))
+    with open_source(*tmp_path.glob("former-*")) as old:
+        assert dict(old.view().znodes(b"/")) == before
 
 
 def test_the_web_ui_moves_to_another_port_unless_the_taken_one_was_requested(

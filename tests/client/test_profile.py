@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import shutil
 from pathlib import Path
 
 import pytest
@@ -37,3 +39,17 @@ def test_a_flaw_is_named_without_the_password(tmp_path: Path, text: str, message
     with pytest.raises(ConfigError, match=f"profile.toml: .*{message}") as error:
         read_profile(tmp_path)
     assert "hunter2" not in str(error.value)
+
+
+def test_another_users_profile_is_copied_and_no_folder_changes_hands(tmp_path: Path) -> None:
+    def refuse(*_: object) -> None:
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    (folder := tmp_path / "ensemble/client-shop").mkdir(parents=True)
+    (folder / "profile.toml").write_text('server = "a"')
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Path, "is_dir", refuse)  # Only its owner can enter the folder with the ensemble's keys.
+        with pytest.raises(ConfigError, match="give this user a copy of the profile") as error:
+            read_profile(folder)
+    assert "chown" not in str(error.value)
+    assert read_profile(shutil.copytree(folder, tmp_path / "copy")) == read_profile(folder)

@@ -92,7 +92,8 @@ def test_a_build_without_our_engine_is_refused_before_anything_is_written(
         return 1, 0, 2
 
     monkeypatch.setattr(lmdb, "version", version)
-    with pytest.raises(StorageError, match=r"built here with LMDB 1\.0\.2 alone.*pip install"):
+    monkeypatch.setattr("sys.executable", "/my venv/python")  # A bare `pip` may belong to another Python.
+    with pytest.raises(StorageError, match=r"LMDB 1\.0\.2 alone.*pip --python '/my venv/python' install .*<4'"):
         Store.open(tmp_path / "data")
     assert not (tmp_path / "data").exists()
 

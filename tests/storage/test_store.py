@@ -185,8 +185,12 @@ def test_a_missing_part_of_a_store_is_damage_which_peers_may_repair(
 
 def test_a_log_left_in_the_data_directory_is_noticed(tmp_path: Path) -> None:
     opened(tmp_path / "data").close()
-    with pytest.raises(DirectoryUnusableError, match="there is a log here"):
+    with pytest.raises(DirectoryUnusableError, match="there is a log here") as refused:
         Store.open(tmp_path / "data", log_directory=tmp_path / "logs")
+    Path(str(refused.value).partition("Move ")[2].partition(" there while")[0]).rename(tmp_path / "logs" / "log")
+    store = opened(tmp_path / "data", log_directory=tmp_path / "logs")
+    store.close()
+    assert not store.is_new
 
 
 def test_another_server_s_log_is_refused(tmp_path: Path, history: History) -> None:

@@ -82,8 +82,8 @@ def load(name: str | os.PathLike[str]) -> Profile:
             content = file.read(_BYTES_MAX + 1)
     except OSError as error:
         advice = "name a client's folder that `zkstore init` wrote, or its profile"
-        if isinstance(error, PermissionError):
-            advice = "give its folder to this user with chown -R"
+        if isinstance(error, PermissionError):  # The folder above may be /etc, or have the ensemble's keys.
+            advice = "run this as its owner, or give this user a copy of the profile and the files that it names"
         raise ConfigError(f"{path.absolute()}: cannot be read ({error.strerror}); {advice}") from None
     fields = {}
     for written, value in _table(content, path).items():

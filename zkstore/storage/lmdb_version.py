@@ -10,8 +10,10 @@ A file in another format is not corrupt, and `lmdb_conversion` converts it.
 from __future__ import annotations
 
 import os
+import sys
 from functools import cache
 from pathlib import Path
+from shlex import quote
 from struct import Struct
 from typing import Any, Final
 
@@ -98,5 +100,6 @@ def _choice() -> dict[str, Any]:
     raise StorageError(
         f"the Python package lmdb {lmdb.__version__} was built here with LMDB {installed} alone, and zkstore's files"
         " are those of LMDB 0.9",
-        advice="Install the package as it comes: pip install --force-reinstall --only-binary lmdb lmdb",
+        advice=f"Install the package as it comes: python3 -m pip --python {quote(sys.executable)} install"
+        " --force-reinstall --only-binary lmdb 'lmdb>=3,<4'",
     )

@@ -12,6 +12,8 @@ import pytest
 
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
+from tools.harness.fake_apache.server import copy_tree
+from zkstore.apache import conversion
 from zkstore.server.service import Service
 from zkstore.testing.servers.server import Server
 
@@ -94,6 +96,10 @@ def voter() -> Iterator[Voter]:
 
 def records(server: Server) -> dict[bytes, bytes]:
     return server.run(lambda service: dict(service.replica.tree.records))
+
+
+def is_same(server: Server, ensemble: Ensemble) -> bool:
+    return records(server) == dict(conversion.records(copy_tree(ensemble.trees[-1]), lambda _: None))
 
 
 def forget_stat(service: Service, path: bytes) -> None:

@@ -11,22 +11,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.server.cluster.apache_voter import Voter, forget_stat, records, voter  # noqa: F401
+from tests.server.cluster.apache_voter import Voter, forget_stat, is_same, records, voter  # noqa: F401
 from tests.waiting import wait_until
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
-from tools.harness.fake_apache.server import copy_tree
-from zkstore.apache import conversion
 from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.errors import DiskFullError
 from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import apache_peers
 from zkstore.storage.store import Store
 from zkstore.testing.servers.server import Server
-
-
-def is_same(server: Server, ensemble: Ensemble) -> bool:
-    return records(server) == dict(conversion.records(copy_tree(ensemble.trees[-1]), lambda _: None))
 
 
 def test_a_diverged_tree_is_reported_and_repaired(

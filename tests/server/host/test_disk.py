@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import select
 import shlex
 import shutil
 import threading
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -223,6 +225,27 @@ def test_a_tree_of_perhaps_another_history_is_installed_only_once_the_old_data_i
     old = Store.open(kept)
     assert old.recover().tree.zxid == history.segments[0].last_zxid
     old.close()
+
+
+@pytest.mark.parametrize("has_log_directory", [False, True])
+def test_the_old_data_is_compared_and_deleted_as_advised(
+    tmp_path: Path, history: History, has_log_directory: bool, caplog, capsys
+) -> None:
+    own, root, logs = History(), tmp_path / "my data", tmp_path / "my logs" if has_log_directory else None
+    with (
+        closing(Store.open(root, log_directory=logs)) as store,
+        closing(Disk(RealMachine(store), WriterThread)) as disk,
+    ):
+        store.recover()
+        *parts, end = arriving(history.tree, history.tree.digest)
+        disk.submit([Append(own.add(create(b"/only-here"))), *parts, end._replace(continues=False)])
+        assert not any(report.error for report in finish(disk, 5))
+        kept, command = re.search(r"set aside in (.*); `zkstore (.*)` marks with \+", caplog.text).groups()
+        assert main(shlex.split(command)) == 1
+        assert capsys.readouterr().out.splitlines() == ["- /a", "- /b", "- /c", "- /d", "+ /only-here"]
+        shutil.rmtree(*shlex.split(kept))
+    with closing(Store.open(root, log_directory=logs)) as store:
+        assert store.recover().tree.records == history.tree.records
 
 
 def test_a_tree_that_is_in_memory_is_written_from_there(store: Store, disk: Disk, history: History) -> None:

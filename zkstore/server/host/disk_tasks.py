@@ -206,7 +206,7 @@ class Writer:
         """Copy the data that a snapshot of perhaps another history replaces. Without room for that, refuse it."""
         logger.warning(
             "the leader's snapshot of %#x replaces this server's data up to %#x, and does not provably continue it. The"
-            " old data is set aside in %s; compare it with `zkstore diff`, and then delete it",
+            " old data is set aside in %s. Delete it once you need none of that",
             zxid,
             self._store.log.end.zxid,
             self._machine.set_data_aside(),

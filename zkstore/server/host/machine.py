@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from functools import partial
-from pathlib import Path
+from shlex import quote
 from typing import final
 
 import trio
@@ -47,10 +47,11 @@ class RealMachine:
 
         repair.rebuild_log(self.store, Pacer(self.urgency))
 
-    def set_data_aside(self) -> Path:
+    def set_data_aside(self) -> str:
         from zkstore.storage import history_archive
 
-        return history_archive.copy_all(self.store.directory)
+        kept = quote(str(history_archive.copy_all(self.store.directory)))
+        return f"{kept}; `{self.store.directory.command('diff')} {kept}` marks with + or ~ what only the old data has"
 
     def open_marker(self) -> MarkerWriter:
         """Keep the file `committed` up to date, so that a member still knows its commit point after a crash.
