@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -66,6 +68,21 @@ def test_the_chart_passes_helms_lint(values: tuple[str, ...]) -> None:
 def test_a_wrong_value_is_refused(values: tuple[str, ...], said: str) -> None:
     done = helm("template zkstore", *values)
     assert (done.returncode, said in done.stderr) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "has_tls", "is_refused"),
+    [(3, 1, False, True), (5, 3, False, True), (5, 4, False, False), (6, 3, True, True), (5, 4, True, False)],
+)
+def test_an_upgrade_does_not_remove_a_majority(
+    tmp_path: Path, before: int, after: int, has_tls: bool, is_refused: bool
+) -> None:
+    checks = shutil.copytree(FILES / "chart", tmp_path / "chart") / "templates/checks.yaml"
+    lines = "".join(f"server.{number}=pod:2888:3888\n" for number in range(1, after + 1)) * has_tls
+    live = {"data": {"zoo.cfg": base64.b64encode(lines.encode()).decode()}, "spec": {"replicas": before}}
+    checks.write_text(re.sub(r":= lookup .* }}", f":= fromJson `{json.dumps(live)}` }}}}", checks.read_text()))
+    done = helm("template zkstore", f"replicas={after}", *(() if has_tls else PLAIN), chart=tmp_path / "chart")
+    assert (done.returncode, "lose its majority" in done.stderr) == (is_refused, is_refused), done.stderr
 
 
 def test_a_copy_works_as_a_subchart_with_a_condition(tmp_path: Path) -> None:

@@ -19,7 +19,8 @@
 {{- /* The pods start or stop all at once, and one more is down while the others restart. `zkstore init` has this rule too. */}}
 {{- $growsTooFast := gt $replicas (mul 2 $before) }}
 {{- $shrinksTooFast := gt (sub $before $replicas) (max 0 (sub $replicas 2)) }}
-{{- if and $before (not $settings) (or $growsTooFast $shrinksTooFast) }}
+{{- /* A Secret has passed that rule, but several runs of `zkstore init` can add up to half of the pods. */}}
+{{- if and $before (or (le (mul 2 $replicas) $before) (and (not $settings) (or $growsTooFast $shrinksTooFast))) }}
 {{- fail (printf "from %d pods to %d, the ensemble would lose its majority; change one pod at a time, and do not shrink below three" $before $replicas) }}
 {{- end }}
 {{- if not (kindIs "bool" .Values.backup.enabled) }}
