@@ -160,6 +160,18 @@ def test_a_replaced_server_stops_without_a_spare_one_only_if_two_servers_run(
     assert (deploy()[0] == 0) == Path("zk3/stopped").exists() == is_stopped
 
 
+def test_a_replaced_server_stops_also_if_its_successor_has_had_a_server_before() -> None:
+    deploy()
+    Path("zk1", RUNS).symlink_to("its id")
+    for name in "zkstore", "zkstore-change":
+        shutil.copy(f"zk1/{name}", "zk4")
+    change("--replace zk1 zk4")
+    Path("sudo").write_text(f'#!/bin/sh\n[ "$2" != -c ] || exec rm {RUNS}\n{STAND_INS["sudo"]}\n')
+    assert deploy(says="zk1: stopped, because zk4 replaces it\ninstalled zk4") == (0, "zk4 zk2 zk3")
+    Path("zk1", RUNS).symlink_to("its id")  # It is back, but cannot keep zk4 from being repaired.
+    assert deploy()[0] == 0 and Path("zk1", RUNS).is_symlink()
+
+
 def test_an_installer_recognises_its_lines_in_the_spelling_of_the_ensemble() -> None:
     script = Path("ensemble/server-zk1/install.sh").read_text()
     functions = script[script.index("server_lines()") : script.index("read_members()")]
@@ -178,12 +190,13 @@ def test_an_installer_recognises_its_lines_in_the_spelling_of_the_ensemble() -> 
 
 
 def test_the_former_password_is_kept_and_named_until_all_servers_have_the_new_one() -> None:
-    login, former = Path("ensemble/private/super.auth").read_text(), Path("ensemble/private/former-super.auth")
+    logins, former = "", Path("ensemble/private/former-super.auth")
     for _ in range(2):
+        logins += Path("ensemble/private/super.auth").read_text()  # Some servers may have restarted with it.
         change("--rotate password")
         Path("zk1/next-exit-code").write_text("5\n5")
         assert deploy(says=f"--auth-file {former.absolute()}")[0] == 1
-        assert former.read_text() == login
+        assert former.read_text() == logins
     assert deploy()[0] == 0 and not former.exists()
 
 

@@ -191,7 +191,8 @@ class Folder:
     def rotate_password(self) -> None:
         """Make a new password for super."""
         if not self.inventory.namespace:
-            self._files.put_if_missing(keys.FORMER_LOGIN, self._files.read(keys.LOGIN) or b"")
+            logins = (self._files.read(name) or b"" for name in (keys.FORMER_LOGIN, keys.LOGIN))
+            self._files.put(keys.FORMER_LOGIN, b"".join(logins))
         self._files.put(keys.LOGIN, keys.new_login())
 
     def set_program(self, new: wheels.Wheels | None) -> None:

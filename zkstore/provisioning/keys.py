@@ -5,7 +5,7 @@ former-authority.pem   after a recovery, the certificate of the lost authority, 
 issued.json            the serial numbers of all certificates so far, by folder; a renewed one stays valid
 crl.pem                the list of revoked certificates
 secret, super.auth     the ensemble's secret and super's login
-former-super.auth      the login that servers have until they restart; deploy.sh deletes it
+former-super.auth      the logins that servers may have until they restart; deploy.sh deletes it
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ late='@LATE@'
 patience='-o ConnectTimeout=10 -o ServerAliveInterval=10'
 copy=.zkstore-deploy
 former_login=private/former-super.auth
+runs='test -L /run/systemd/units/invocation:zkstore.service' # Without D-Bus, only root could ask systemctl.
 disable='systemctl disable --now zkstore zkstore-backup.timer'
 
 fail() {
@@ -44,15 +45,16 @@ record_edits() {
     echo "Your edits are change $number. Update your copy of this folder."
 }
 
-# Prints the removed or replaced hosts that still run a server of this ensemble; with a host, only those that it replaces.
+# Prints the removed or replaced hosts that still run a server of this ensemble; with a host, only those that it replaces;
+# with a number too, only those that have that change or a later one.
 still_running() {
     for folder in server-*/; do
         old=${folder#server-} && old=${old%/}
         ! is_in "$old" "$all" && { [ $# = 0 ] || cmp -s "$folder/myid" "server-$1/myid"; } || continue
-        # Without D-Bus, only root could ask systemctl.
-        said=$(ssh -n $patience "$old" \
-            "sh -c 'test -L /run/systemd/units/invocation:zkstore.service && echo has-zkstore \`cat /etc/zkstore-change\`'" 2> /dev/null)
-        case $said in *has-zkstore*) ! grep -qF -e "$(change_in "$said")" server-*/key-changes || printf ' %s' "$old" ;; esac
+        said=$(ssh -n $patience "$old" "sh -c '$runs && echo has-zkstore \`cat /etc/zkstore-change\`'" 2> /dev/null)
+        change=$(change_in "$said") && number=${change%% *}
+        [ "${number:-0}" -ge "${2:-0}" ] || continue
+        case $said in *has-zkstore*) ! grep -qF -e "$change" server-*/key-changes || printf ' %s' "$old" ;; esac
     done
 }
 
@@ -63,12 +65,15 @@ change_in() { printf '%s\n' "$1" | sed -n 's/.*has-zkstore \([0-9][0-9]* [0-9A-Z
 survey() {
     ranks=
     for each in $all; do
-        said=$(ssh -n $patience "$each" "sh -c 'test -e /etc/zkstore && echo has-zkstore \`cat /etc/zkstore-change 2> /dev/null\`'")
+        said=$(ssh -n $patience "$each" \
+            "sh -c '$runs && echo runs-zkstore; test -e /etc/zkstore && echo has-zkstore \`cat /etc/zkstore-change 2> /dev/null\`'")
         [ $? != 255 ] || { down="$down $each" said=; }
         last=$(change_in "$said")
         [ -z "$last" ] || is_in --accept-older "$options" || grep -qF -e "$last" "server-$each/key-changes" ||
             fail "$each has change ${last%% *} (${last#* * }), which this folder lacks, so no host was changed. Repeat your" \
                 "change in the newest copy of that ensemble's folder. If that copy is lost, see \`zkstore manual service\`"
+        # A host that has yet to replace a running server is new, even if it has had a server before.
+        case $said in *runs-zkstore* | '') ;; *) [ -z "$(still_running "$each" "${last%% *}")" ] || said= ;; esac
         case $said in
         *has-zkstore*) rank=${last%% *} && ranks="$ranks ${rank:-0},$(count $ranks),$each" ;;
         *) empty="$empty $each" ;;
@@ -102,7 +107,8 @@ stop_replaced() {
     for old in $(still_running "$host"); do
         ssh $terminal $patience "$old" "sudo sh -c '$check && $disable'" ||
             fail "$old still runs, and the others could not go on without it, so $host does not replace it yet. Run this" \
-                "again when the other servers are in sync, or after \`zkstore init --replace OLD NEW\` if a host is gone for good"
+                "again when the other servers are in sync, or after \`zkstore init --replace OLD NEW\` if a host is gone for good." \
+                "If \`zkstore status --ok-to-stop $(cat "server-$host/myid")\` succeeds on another host, run \`sudo $disable\` on $old"
         echo "$old: stopped, because $host replaces it"
     done
 }

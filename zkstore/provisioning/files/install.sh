@@ -32,6 +32,7 @@ last_change=/etc/zkstore-change # deploy.sh reads it without sudo.
 originals=$conf/.installed
 new=$conf/.new
 former=$conf/.former
+after_reconfig="If you have used reconfig, make the same change with \`zkstore init\`, or in each zoo.cfg of this folder"
 nl='
 '
 
@@ -119,6 +120,7 @@ await_members() {
     until [ -e $conf/zoo.cfg ] && are_committed; do
         if [ "$(date +%s)" -ge $deadline ]; then
             env -i $program status >&2 || true
+            [ -z "$members" ] || say "the ensemble has the members$nl$members${nl}but this folder has$nl$wanted$nl$after_reconfig"
             return 1
         fi
         [ -z "$members" ] || take_lead
