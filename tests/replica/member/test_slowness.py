@@ -96,6 +96,18 @@ def test_a_session_resumes_at_a_follower_whose_leader_is_far_away(voters: int, r
     assert ms_to_resume(ensemble, client, FOLLOWER) <= round_trips * 2 * delay_ms + 200
 
 
+def test_a_client_that_has_waited_long_for_its_session_keeps_its_connection() -> None:
+    ensemble = LateEnsemble(1, 2, 3)
+    client, again = ensemble[OTHER].client(timeout_ms=4_000), ensemble[FOLLOWER].raw_client()
+    ensemble.delay_ms = lambda sender, receiver, is_gossip: 1_950 * ((sender, receiver, is_gossip) == (3, 1, False))
+    again.send_connect(session_id=client.session_id, password=client.password, timeout_ms=4_000)
+    assert ms_until(ensemble, lambda: client.session_id in ensemble[FOLLOWER].replica.by_session) > 3_700
+    ensemble.pass_time(1_400)
+    again.send.exists(b"/")
+    ensemble.pass_time(500)
+    assert not again.is_ended
+
+
 def test_clients_that_wait_for_a_late_leader_hold_up_no_other_clients_lease() -> None:
     ensemble = LateEnsemble(1, 2, 3)
     *moving, staying = (ensemble[each].client(timeout_ms=4_000) for each in (*[OTHER] * 8, FOLLOWER))

@@ -116,6 +116,8 @@ def admit(
     replica.by_session[session_id] = connection
     connection.session_id = session_id
     connection.timeout_ms = timeout_ms
+    if replica.now_ms > connection.lease_ms:  # The leader was late. The first ping would come too late for a renewal.
+        replica.keep_alive.tell_voters(session_id)
     replica.role.on_identified(connection)
     connection.state = _SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
     connection.stats.last_opcode, connection.stats.last_xid = _CREATE_SESSION, 0
