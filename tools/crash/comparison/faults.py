@@ -29,6 +29,7 @@ _LONG: Final = 7.5
 """This outlasts `syncLimit` and the short session timeout, but not the long one, so that old writes can come back."""
 
 _LONGEST: Final = 15
+_ROLL_STEP: Final = 3
 _SLOW_SYNC: Final = 0.4
 _LASTING: Final = 20
 """A dead client's lock should go well within this time, although the fault goes on."""
@@ -60,10 +61,12 @@ async def _cut(others: slice, way: str, ticks: float, scene: Scene) -> None:
 
 
 async def _roll(scene: Scene) -> None:
+    """Keep the same pace for all programs, because each new leader restarts the timeouts that are still running."""
     for server_id in reversed(scene.ids):
+        next_s = trio.current_time() + _ROLL_STEP * scene.tick_s
         await inject(scene.ensemble.servers[server_id], "restart", 0)
         await trio.to_thread.run_sync(scene.ensemble.wait_until_serving)
-        await trio.sleep(scene.tick_s)
+        await trio.sleep_until(max(next_s, trio.current_time() + scene.tick_s))
 
 
 async def _slow_disks(count: int, scene: Scene, *, kills: bool = False) -> None:

@@ -29,8 +29,13 @@ KNOWN_TICKS: Final = {
     ("all-stall-in-turn", RELEASE): 3,
     ("leader-distant", RELEASE): 2,
     ("leader-link-narrow", RELEASE): 2,
+    ("leader-killed-disks-slow", WAIT): 2,
+    ("leader-killed-disks-slow", RELEASE): 2,
 }
 """By how much these cells may be worse than on Apache. "Elections and sessions" in `differences.md` says why."""
+
+_KNOWN_RELEASES: Final = {("leader-killed-disks-slow", "da9ba56c")}
+"""The faults in which that holds for a release too. Release 0.7.0 needed fewer syncs for an election."""
 
 Runs = Mapping[str, Sequence[Suffered]]
 """The runs of one fault, by program. This code is the first."""
@@ -47,9 +52,10 @@ class Mark(NamedTuple):
     theirs: float
 
     def is_known(self, fault: str, tick_s: float) -> bool:
-        """Return whether this is a documented difference from Apache, and no larger than it should be."""
+        """Return whether this is a documented difference, and no larger than it should be."""
         ticks = KNOWN_TICKS.get((fault, self.column))
-        return self.other == "Apache" and ticks is not None and self.ours - self.theirs <= ticks * tick_s
+        is_documented = self.other == "Apache" or (fault, self.other) in _KNOWN_RELEASES
+        return is_documented and ticks is not None and self.ours - self.theirs <= ticks * tick_s
 
     def __str__(self) -> str:
         group = f"{self.size} clients ({', '.join(self.traits) or 'all'})"
