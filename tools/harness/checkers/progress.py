@@ -34,6 +34,7 @@ class ProgressChecker:
         self._history = history
         self._periods = periods
         self._observer = observer
+        self._has_short_epochs = case.epoch_counter_max < EPOCH_COUNTER_MAX
         self._tick_us = case.tick_ms * 1000
         self._sync_us = case.sync_limit * self._tick_us
         self._delay_us = delay_us + case.disk_us
@@ -50,8 +51,14 @@ class ProgressChecker:
         for server_id, began_us, ended_us in self._history.connects:
             self._observer.counts["S7"] += 1
             count, since_us = 0, began_us + 2 * self._tick_us  # A lost report is repeated within that time.
-            for returned_us, called_us in sorted(writes[server_id]) if since_us < ended_us else ():
-                if since_us <= called_us and returned_us <= ended_us:
+            until_us = ended_us
+            for old, new in pairwise(self._periods) if since_us < ended_us else ():
+                if began_us < new.since_us < until_us and server_id not in new.reachable:
+                    until_us = new.since_us  # After a power cut, the client waits for a process that is gone.
+                elif new.since_us < until_us and new.latest_epoch > old.latest_epoch and self._has_short_epochs:
+                    since_us = max(since_us, new.since_us)  # The writes that have waited can use up a whole epoch.
+            for returned_us, called_us in sorted(writes[server_id]) if since_us < until_us else ():
+                if since_us <= called_us and returned_us <= until_us:
                     count, since_us = count + 1, returned_us
             if count > _WRITES_PER_CONNECT:
                 text = f"has answered {count} writes in a row while a client waited, from {began_us} to {ended_us} us"
@@ -114,7 +121,7 @@ class ProgressChecker:
 
     def check_elections(self) -> None:
         """Check S9, unless the case's epochs are so short that they run out."""
-        if self._is_tolerable and self._case.epoch_counter_max == EPOCH_COUNTER_MAX:
+        if self._is_tolerable and not self._has_short_epochs:
             for _, _, elections_us in self._undisturbed():
                 self._observer.counts["S9"] += 1
                 if len(elections_us) > _ELECTIONS_MAX:

@@ -57,6 +57,7 @@ class ServingReplica(ObservedReplica):
 
     context: HostContext
     window_growth_ns = 0  # The largest so far.
+    is_stopping = False  # A leader that stops hurries with the sessions that are closing.
 
     def _report_work(self, what: str, began_ns: int) -> None:
         context = self.context
@@ -80,7 +81,7 @@ class ServingReplica(ObservedReplica):
         self._report_work("ns of work for a tick", began_ns)
 
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
-        if isinstance(self.role, LeaderRole):
+        if isinstance(self.role, LeaderRole) and not self.is_stopping:
             closed = sum(len(paths_of(each.txn)) for each in proposals if _ends_session(each))
             what = "ephemerals that one segment deletes"
             more = self.settings.closing_batch_paths * self.window_growth_ns // limits.TURN_NS
@@ -138,6 +139,11 @@ class MemberHost(SimulatedHost):
         return replica
 
     # --- the node's calls -------------------------------------------------------------------------
+
+    async def resign(self) -> None:
+        assert isinstance(self.replica, ServingReplica)
+        self.replica.is_stopping = True
+        await super().resign()
 
     @property
     def next_turn_us(self) -> int | None:
