@@ -229,6 +229,14 @@ def test_unknown_keys_are_not_given_to_an_item_on_a_guess(stored: Any, new: Any)
         with_unknown_keys(Older, encode(Older, Older(hosts=new)), json.dumps({"hosts": stored}).encode())
 
 
+@settings(max_examples=60, derandomize=True)
+@given(st.lists(st.integers(0, 65535), min_size=8))
+def test_the_order_of_a_set_costs_no_unknown_key(ports: list[int]) -> None:
+    model, stored = pydantic.create_model("Model", ports=(set[int], ...)), json.dumps({"ports": ports} | EAST).encode()
+    data = encode(model, decode(model, stored))
+    assert json.loads(with_unknown_keys(model, data, stored)) == json.loads(data) | EAST
+
+
 @dataclass
 class NewerPool(Pool):
     zone: str = "east"

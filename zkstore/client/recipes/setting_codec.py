@@ -96,13 +96,14 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     except ValueError:  # One of them is a bare word.
         return data
     unknown = list(_unknown_keys(old, _plain(decode(kind, stored)), new))
+    expected = _plain(decode(kind, data))  # Reading may reorder a set.
     # A model may read a key that it does not write, such as a former name. That must not override the new value.
     for keys in (unknown, *([each] for each in unknown)):
         keys = [(home, key, value) for home, key, value in keys if key not in home]
         for home, key, value in keys:
             home[key] = value
         with suppress(ValueError):
-            if not keys or _plain(_typed(kind, new)) == json.loads(data):
+            if not keys or _plain(_typed(kind, new)) == expected:
                 continue
         for home, key, _ in keys:
             del home[key]
