@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -289,6 +289,38 @@ def test_a_consumer_does_not_finish_a_new_item_of_the_same_name(port: int, fault
                     await theirs.__aexit__(None, None, None)
 
     asyncio.run(main())
+
+
+async def run_with_namesake(method: str, harness: Harness, case: Case) -> Run:
+    """The queue is recreated in the gap, or without a fault after the call. Then the call is made again."""
+    rival, theirs = harness.admin, list[Tree]()
+
+    async def recreate() -> None:
+        await delete_all(rival)
+        await kill_an_item(rival)
+        theirs.append(await tree_of(rival, "/r/dead") | await tree_of(rival, "/r/errors"))
+
+    await kill_an_item(rival)
+    (dead,) = await rival.queue("/r").dead()
+    async with faulty(harness, case, recreate) as (client, proxy):
+        call = partial(getattr(client.queue("/r"), method), dead)
+        with suppress(*([ConnectionLossError, NoNodeError] if case else [])):
+            await call()
+        requests = proxy.requests.copy()
+        await client.retry(client.sync)
+        if not theirs:
+            await recreate()
+        with pytest.raises(NoNodeError) if method == "put_back" else nullcontext():
+            await call()
+        await until_nothing_is_left(client)
+    assert theirs == [await tree_of(rival, "/r/dead") | await tree_of(rival, "/r/errors")]
+    return Run(case, requests=requests)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("method", ["discard", "put_back"])
+def test_a_new_dead_item_of_the_same_name_is_left_alone(port: int, method: str) -> None:  # noqa: F811
+    sweep(port, partial(run_with_namesake, method), LOSSES)
 
 
 @pytest.mark.thorough

@@ -69,6 +69,7 @@ class DeadItem(_IdAndData):
     """
 
     error: str = ""
+    _czxid = 0  # of its znode and its error's, if `dead()` has read it
 
     def __new__(cls, id: str, data: bytes, error: str = "") -> Self:
         item = super().__new__(cls, id, data)
@@ -77,6 +78,19 @@ class DeadItem(_IdAndData):
 
     def __repr__(self) -> str:
         return f"DeadItem(id={self.id!r}, data={self.data!r}, error={self.error!r})"
+
+    async def _is_at(self, ops: Operations, path: str) -> bool:
+        """Return False if the znode is known to be gone or a namesake, since a recreated queue reuses its names."""
+        return not self._czxid or ((stat := await ops.exists(path)) is not None and stat.czxid == self._czxid)
+
+    async def _delete(self, folder: str, ops: Operations) -> None:
+        async def attempt() -> None:
+            await ops.sync()
+            if await self._is_at(ops, path := child_of(folder, self.id)):
+                await ops.delete(path)
+
+        with suppress(NoNodeError):
+            await retry(attempt)
 
 
 class QueueItem(Held):
@@ -293,6 +307,7 @@ class Queue(QueueBase):
                 text, error_stat = errors.get(name, (b"", stat))
                 error = (text or b"").decode(errors="replace") if error_stat.czxid == stat.czxid else ""
                 found.append(DeadItem(name, data or b"", error))
+                found[-1]._czxid = stat.czxid
             with suppress(NoAuthError):
                 for name in orphans:
                     await delete_if_exists(ops, child_of(folders.errors, name))
@@ -312,11 +327,15 @@ class Queue(QueueBase):
 
         Raises NoNodeError if it is no longer among the dead items.
         """
-        await self._write_once(
-            self.path, partial(self._append, _checked(dead).data, child_of(self._queue_paths.dead, dead.id))
-        )
-        error = child_of(self._queue_paths.errors, dead.id)
-        await clean_up(self._client, partial(in_any_session, self._client, partial(delete_if_exists, path=error)))
+
+        async def move(marker: CommitMarker) -> None:
+            if not await retry(partial(dead._is_at, marker.ops, path)):  # From now on, the marker guards the queue.
+                raise NoNodeError(path)
+            await self._append(dead.data, path, marker)
+
+        path, errors = child_of(self._queue_paths.dead, _checked(dead).id), self._queue_paths.errors
+        await self._write_once(self.path, move)
+        await clean_up(self._client, partial(in_any_session, self._client, partial(dead._delete, errors)))
 
     async def discard(self, dead: DeadItem) -> None:
         """Delete a dead item, if it is still there.
@@ -324,7 +343,7 @@ class Queue(QueueBase):
         await queue.discard(dead)
         """
         for folder in (self._queue_paths.dead, self._queue_paths.errors):
-            await in_any_session(self._client, partial(delete_if_exists, path=child_of(folder, _checked(dead).id)))
+            await in_any_session(self._client, partial(_checked(dead)._delete, folder))
 
 
 def _checked(dead: object) -> DeadItem:
