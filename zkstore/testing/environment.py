@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import sys
 from pathlib import Path
 
@@ -22,7 +23,8 @@ def harmful_patch() -> str:
     """Return why no server can run inside this process, and what to do; or "" if one can."""
     if type(os).__module__.startswith("pyfakefs"):
         return "pyfakefs has replaced the files that a test server needs; start the server before the fixture `fs`"
-    if any(map(green.is_patched, ("select", "_thread"))):  # Patched sockets alone do no harm.
+    # Patched sockets alone do no harm, but trio needs real threads, and epoll or kqueue.
+    if green.is_patched("_thread") or (green.is_patched("select") and {"epoll", "kqueue"}.isdisjoint(vars(select))):
         name = "gevent" if getattr(sys.modules.get("gevent.monkey"), "saved", None) else "eventlet"
         return (
             f"{name} has monkey-patched the threads and sockets that a test server needs; run `zkstore serve` in a"
