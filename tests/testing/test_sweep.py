@@ -200,8 +200,13 @@ PID = os.getpid()
 """
 _COORDINATION = """
 import os
+from app.metrics import calls
 from zkstore.client import connect_blocking
 client = connect_blocking(os.environ["ZK"]).open()
+"""
+_METRICS = """
+import prometheus_client
+calls = prometheus_client.Counter("calls", "A second one of this name raises an error.")
 """
 _PLUGIN = """
 import pytest
@@ -404,6 +409,7 @@ def test_the_run_for_shared_fixtures_breaks_no_ordinary_test(tmp_path: Path) -> 
     (tmp_path / "test_app.py").write_text(_ORDINARY_TESTS)
     (tmp_path / "app").mkdir()
     (tmp_path / "app" / "coordination.py").write_text(_COORDINATION)
+    (tmp_path / "app" / "metrics.py").write_text(_METRICS)
     done = python(tmp_path, "pytest", "--basetemp=tmp")
     assert done.returncode == 0 and "7 passed" in done.stdout, done.stdout
     assert "its shared fixtures saw no run, because it leaves the service running" in done.stdout

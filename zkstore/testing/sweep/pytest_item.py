@@ -17,6 +17,9 @@ import threading
 from collections.abc import Callable, Generator
 from contextlib import nullcontext
 from functools import partial
+from importlib import import_module
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 from types import FunctionType, ModuleType
@@ -107,13 +110,32 @@ def _forget_modules(item: pytest.Function, before: set[str]) -> None:
     ports = item.stash.get(_PORTS, [])
     for _ in range(_DEPTH_MAX):
         if any(type(each) in (int, str) and str(port) in str(each) for each in found for port in ports):
+            sys.meta_path.insert(0, _Forgotten({name: sys.modules.pop(name) for name in new}))
             for name in new:
                 parent, _, child = name.rpartition(".")
                 getattr(sys.modules.get(parent), "__dict__", {}).pop(child, None)
-                sys.modules.pop(name, None)
             return
         inner = [each for each in found if not issubclass(type(each), ModuleType | FunctionType | logging.Logger)]
         found = list({id(each): each for each in gc.get_referents(*inner)}.values())
+
+
+class _Forgotten(Loader):
+    """An import hook that brings a forgotten module back if it cannot run twice, like one that registers metrics."""
+
+    def __init__(self, modules: dict[str, ModuleType]) -> None:
+        self._modules = modules
+
+    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        return ModuleSpec(name, self) if name in self._modules else None
+
+    def exec_module(self, module: ModuleType) -> None:
+        former = self._modules.pop(name := module.__name__)
+        del sys.modules[name]
+        try:
+            import_module(name)
+        except Exception:
+            logging.getLogger(__name__).warning("%s cannot be imported again, so it stays", name, exc_info=True)
+            sys.modules[name] = former
 
 
 def attach(item: pytest.Item, proxy: Proxy) -> None:
