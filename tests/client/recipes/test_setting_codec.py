@@ -237,6 +237,14 @@ def test_the_order_of_a_set_costs_no_unknown_key(ports: list[int]) -> None:
     assert json.loads(with_unknown_keys(model, data, stored)) == json.loads(data) | EAST
 
 
+@pytest.mark.parametrize("hosts", [[A | EAST, B | WEST], [B | WEST, A | EAST]])
+def test_items_that_a_model_reorders_keep_their_own_unknown_keys(hosts: Any) -> None:
+    host = pydantic.create_model("Frozen", __config__={"frozen": True}, name=(str, ...), weight=(int, ...))
+    model, stored = pydantic.RootModel[frozenset[host]], json.dumps(hosts).encode()
+    data = with_unknown_keys(model, encode(model, decode(model, stored)), stored)
+    assert sorted(json.loads(data), key=str) == [A | EAST, B | WEST]
+
+
 @dataclass
 class NewerPool(Pool):
     zone: str = "east"

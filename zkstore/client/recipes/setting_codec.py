@@ -120,7 +120,7 @@ def _unknown_keys(stored: Any, known: Any, new: Any) -> Iterator[tuple[dict[str,
         added, changed, lost = defaultdict[str, list[int]](list), [], list[str]()
         for at in reversed(range(len(new))):
             added[repr(new[at])].append(at)
-        for raw, item in zip(stored, known, strict=True):
+        for raw, item in zip(_in_order_of(known, stored), known, strict=True):
             if places := added[repr(item)]:
                 yield from _unknown_keys(raw, item, new[places.pop()])
             else:
@@ -137,6 +137,14 @@ def _unknown_keys(stored: Any, known: Any, new: Any) -> Iterator[tuple[dict[str,
                 f"a list's item has the unknown key {lost[0]!r}, and its first field does not show whether you have"
                 " changed or replaced it; add that key to your type, or remove the item in an update of its own"
             )
+
+
+def _in_order_of(known: list[Any], stored: list[Any]) -> list[Any]:
+    """Return the stored objects in the order in which they were read, which a set or a validator may change."""
+    key = next((key for item in known if isinstance(item, dict) for key in item), None)
+    by_name = {repr(raw.get(key)): raw for raw in stored if isinstance(raw, dict)}
+    ordered = [by_name.pop(name) for name in map(_first_field, known) if name in by_name]
+    return ordered if len(ordered) == len(stored) else stored
 
 
 def _first_field(item: Any) -> str:
