@@ -86,7 +86,7 @@ anything = st.one_of(
     st.builds(m.NewLeader, st.just(m.NEW_LEADER), epochs, zxids, crcs),
     st.builds(m.NewLeaderAck, st.just(m.NEW_LEADER_ACK), epochs),
     st.builds(m.Enrol, st.just(m.ENROL), epochs),
-    st.builds(m.UpToDate, st.just(m.UP_TO_DATE), epochs, zxids),
+    st.builds(m.UpToDate, st.just(m.UP_TO_DATE), epochs, zxids, st.none() | counts),
     st.builds(m.Ack, st.just(m.ACK), zxids),
     st.builds(m.LeaderAck, st.just(m.LEADER_ACK), zxids),
     st.builds(m.Commit, st.just(m.COMMIT), zxids),
@@ -126,6 +126,12 @@ def test_a_cut_or_lengthened_message_is_refused(message: Message, data: st.DataO
 def test_a_touched_of_each_protocol_version_keeps_its_bytes(sample: str, config_version: int | None) -> None:
     touched = m.Touched(m.TOUCHED, 7, 3, config_version)
     assert codec.encode(touched).hex() == sample and codec.decode(bytes.fromhex(sample)) == touched
+
+
+@pytest.mark.parametrize(("sample", "patient_ms"), [("930d0307", None), ("940d0307cd2710", 10_000)])
+def test_an_up_to_date_of_each_protocol_version_keeps_its_bytes(sample: str, patient_ms: int | None) -> None:
+    up_to_date = m.UpToDate(m.UP_TO_DATE, 3, 7, patient_ms)
+    assert codec.encode(up_to_date).hex() == sample and codec.decode(bytes.fromhex(sample)) == up_to_date
 
 
 @given(data=st.binary(max_size=60))

@@ -286,6 +286,7 @@ _OPTIONAL: Final[dict[int, Callable[[type, Any], Any]]] = {
     messages.JOIN: decode_lineage,
     messages.NEW_EPOCH: decode_lineage,
     messages.SNAPSHOT_BEGIN: _count,
+    messages.UP_TO_DATE: _count,
     messages.REVALIDATED: _count,
     messages.TOUCHED: _count,
 }

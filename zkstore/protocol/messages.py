@@ -253,11 +253,15 @@ class NewLeaderAck(NamedTuple):
 
 
 class UpToDate(NamedTuple):
-    """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`."""
+    """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`.
+
+    From version 9 on, `patient_ms` is how much longer the leader is patient (`consensus.suspicion`), if it is.
+    """
 
     kind: int
     epoch: int
     committed_zxid: int
+    patient_ms: int | None = None
 
 
 class Ack(NamedTuple):

@@ -64,7 +64,7 @@ RELEASE_0_7: Final = 8
 """The version from which a server without writes gives way to data, and knows OVERTAKEN. It changes no file."""
 
 RELEASE_0_8: Final = 9
-"""The version from which a Touched says which members its sender knows. It changes no file."""
+"""The version from which a Touched says which members its sender knows, and an UpToDate has `patient_ms`."""
 
 ENSEMBLE_VERSION_MAX: Final = OVERFLOWING
 """The last version that changed what is stored. Switching to a later one would only lock older releases out."""

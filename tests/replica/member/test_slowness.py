@@ -189,6 +189,23 @@ def test_a_writer_stays_connected_to_a_patient_follower(
     assert xid in [reply.xid for reply in writer.replies()] and patient.peer.state.epoch == epoch
 
 
+@pytest.mark.parametrize("is_older", [False, True], ids=["this release", "0.7.0"])
+def test_a_follower_that_restarts_between_two_stalls_is_patient_too(is_older: bool) -> None:
+    older = DEFAULT_SUPPORT._replace(versions=DEFAULT_SUPPORT.versions._replace(most=RELEASE_0_7))
+    abilities = {FOLLOWER: older if is_older else DEFAULT_SUPPORT, OTHER: DEFAULT_SUPPORT, LEADER: DEFAULT_SUPPORT}
+    ensemble = Ensemble(1, 2, 3, abilities=abilities)
+    list(stall(ensemble, LEADER, 3_000))
+    ensemble.pass_time(2 * TICK_MS)
+    ensemble.crash(FOLLOWER)
+    ensemble.start(FOLLOWER)
+    ensemble.pass_time(TICK_MS)
+    writer, steps = ensemble[FOLLOWER].client(timeout_ms=10_000), stall(ensemble, ensemble.leader().server_id, 6_000)
+    next(steps)
+    writer.send.create(b"/a")
+    ms_to_expire(ensemble, writer, steps, writer)
+    assert writer.is_ended is is_older  # An older release would not understand the field.
+
+
 def test_a_quorum_that_is_lost_again_and_again_keeps_no_dead_clients_session(ensemble: Ensemble) -> None:
     def steps() -> Iterator[None]:
         for _ in count():

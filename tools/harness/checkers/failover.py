@@ -114,10 +114,6 @@ class FailoverChecker:
                 continue  # Its server cannot tell that the session has outlived the handshake.
             if self._was_patient(lost_us) and self._has_waited(channel, session.timeout_us // 3):
                 continue  # Rule 5 sends it away. On ZooKeeper it may have left by now too.
-            if all(
-                each.silent_epoch for each in self._during(lost_us - self._sync_us + self._tick_us, lost_us - 10_000)
-            ):
-                continue  # A server that has restarted is not patient like the others, so rule 3 applies.
             # If the leader is lost just as a session moves, nobody can tell whose writes the history has.
             moving = self._during(channel.opened_us, channel.opened_us + self._commit_us)
             was_moving = channel is not session.connections[0] and not all(period.epoch for period in moving)

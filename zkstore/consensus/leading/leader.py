@@ -47,6 +47,7 @@ from zkstore.protocol.messages import (
     UpToDate,
 )
 from zkstore.protocol.segment import Segment
+from zkstore.protocol.versions import RELEASE_0_8
 
 DISCOVERING: Final = 0
 SYNCING: Final = 1
@@ -346,7 +347,9 @@ class Leader:
         handle.is_up_to_date = True
         committed = min(self.core.known_committed, handle.committed_limit)
         handle.sent_committed = max(handle.sent_committed, committed)
-        self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed))
+        patient_ms = self.core.evidence.patient_until_ms - self.core.running_ms  # A new process has seen no stall.
+        is_told = patient_ms > 0 and self.core.version_with(handle.server_id) >= RELEASE_0_8
+        self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed, patient_ms if is_told else None))
         self.core.log(f"server {handle.server_id} is in sync")
         self._enrol(handle)
 

@@ -465,6 +465,8 @@ class Learner:
 
     def _up_to_date(self, message: UpToDate) -> str | None:
         self.stage = SERVING
+        if message.patient_ms is not None:
+            self.core.evidence.patient_until_ms = self.core.running_ms + message.patient_ms
         self._serve_from_zxid = message.committed_zxid
         problem = self._committed(message.committed_zxid)
         if problem is None:
