@@ -212,7 +212,7 @@ class RunHistory:
         txns: every committed txn with its zxid, in order.
         segment_ends: the index in `txns` after each segment's last txn.
         sessions: the sessions by id.
-        connects: (server id, from, until) of each wait for the reply to a ConnectRequest.
+        connects: (server id, from, until) of each wait for the reply to a ConnectRequest, while its session lived.
         shown_zxid: the highest zxid that any client has seen.
         segment_ends_us: when each segment was first applied.
         calm_us: the time of the last fault or leader change. Session timers have run undisturbed since then.

@@ -135,7 +135,7 @@ def no_time_to_move(patches: Patches) -> None:
 
 @_slow("a follower that misses a change of voters renews leases", violates={"S3"}, needs=_misses_change)
 def lease_by_old_voters(patches: Patches) -> None:
-    """A quorum of the old voters renewed the lease, while the new voters agreed to the session's expiry."""
+    """A quorum of the old voters renewed the lease. Meanwhile the new voters agreed to the session's expiry."""
     patches.set(PeerState, "newest_config_version", 0)
 
 
@@ -153,13 +153,13 @@ def repeat_overtakes_leader(patches: Patches) -> None:
 
 @_slow("each stall of the leader brings an election", violates={"S9"}, needs=_has(STALLS))
 def no_patience(patches: Patches) -> None:
-    """Each election restarted all timeouts, so a dead client's lock never went."""
+    """Each election restarted all timeouts. So a dead client's lock never went."""
     patches.set(Suspicion, "_be_patient", lambda self: None)
 
 
 @_slow("a leader that is always late stretches all timeouts", violates={"S8"}, needs=_has(ALWAYS_LATE))
 def pauses_add_up(patches: Patches) -> None:
-    """Sessions were timed by the running clock, which counted only a small part of each pause."""
+    """Sessions were timed by the running clock. That counted only a small part of each pause."""
 
     def as_if_long(self: Replica, paused_ms: int, *, is_long: bool) -> None:
         on_paused(self, paused_ms, is_long=True)

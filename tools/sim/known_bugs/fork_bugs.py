@@ -133,7 +133,7 @@ def voters_yield_to_observer(patches: Patches) -> None:
     "a server forces its lines on voters that it refuses",
     origin="zkstore 0.7.0",
     violates={"F5"},
-    seeds_max=250,
+    seeds_max=200,
     is_bare=False,
     bias=starts.random_steps,
 )
