@@ -7,11 +7,12 @@ import json
 from dataclasses import dataclass, field
 from datetime import date, timedelta
 from pathlib import Path
-from typing import Any, Literal
+from random import Random
+from typing import Annotated, Any, Literal
 
 import pydantic
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from zkstore.client.recipes.setting_codec import check_type, decode, encode, with_unknown_keys
@@ -243,6 +244,105 @@ def test_items_that_a_model_reorders_keep_their_own_unknown_keys(hosts: Any) -> 
     model, stored = pydantic.RootModel[frozenset[host]], json.dumps(hosts).encode()
     data = with_unknown_keys(model, encode(model, decode(model, stored)), stored)
     assert sorted(json.loads(data), key=str) == [A | EAST, B | WEST]
+
+
+class Node(pydantic.BaseModel, frozen=True):
+    name: str
+    size: int
+    port: int
+
+
+def validated(function: Any) -> Any:
+    return Annotated[list[Node], pydantic.AfterValidator(function)]
+
+
+class Site(pydantic.BaseModel):
+    main: Node | None = pydantic.Field(None, validation_alias=pydantic.AliasChoices("main", "primary"))
+    spare: Node | None = None
+    by_name: dict[Annotated[str, pydantic.AfterValidator(str.lower)], Node] = {}
+    listed: list[Node] = []
+    ranked: validated(lambda nodes: sorted(nodes, key=lambda node: -node.port)) = []
+    filtered: validated(lambda nodes: [node for node in nodes if node.size]) = []
+    unordered: frozenset[Node] = frozenset()
+
+
+PLACES = ["main", "spare", "by_name/x", "by_name/y", "listed", "ranked", "filtered", "unordered"]
+
+
+def site_of(nodes: list[tuple[str, dict[str, Any]]]) -> dict[str, Any]:
+    site: dict[str, Any] = {}
+    for place, node in nodes:
+        if place.startswith("by_name/"):
+            site.setdefault("by_name", {})[place[-1]] = node
+        else:
+            site[place] = [*site.get(place, []), node] if place.endswith("ed") else node
+    return site
+
+
+def nodes_in(value: Any) -> list[dict[str, Any]]:
+    if isinstance(value, dict) and "port" in value:
+        return [value]
+    return [node for part in (value.values() if isinstance(value, dict) else value or ()) for node in nodes_in(part)]
+
+
+@settings(max_examples=300, derandomize=True, deadline=None)
+@given(st.randoms(use_true_random=True))
+def test_an_update_leaves_each_unknown_key_with_its_object_or_raises(random: Random) -> None:
+    """A node's port never changes, so it shows whose key is whose. Objects are changed, moved, removed and added."""
+    places = random.sample(PLACES, 2)
+    spelling = random.choice([{}, {}, {"main": "primary", "by_name/x": "by_name/X"}])
+    before, after = [], []
+    for port in random.sample(range(9), random.randint(1, 4)):
+        place, node = random.choice(places), {"name": random.choice("abcd"), "size": random.randrange(3), "port": port}
+        if not place.endswith("ed") and spelling.get(place, place) in dict(before):
+            continue
+        before.append((spelling.get(place, place), node | random.choice([{}, *[{"owner": port}] * 3])))
+        renamed, resized = node | {"name": random.choice("abcd")}, node | {"size": random.randrange(3)}
+        steps = [(place, node), (place, renamed), (place, resized), (random.choice(places), node)]
+        if place != "filtered" or node["size"]:  # Otherwise the program does not see it.
+            after += random.choice([[], *([step] for step in steps)])
+    if (place := random.choice(places)).endswith("ed") and random.random() < 0.3:
+        after.append((place, {"name": "new", "size": 1, "port": 9}))
+    random.shuffle(after)
+    was = {(place, node["port"]): node for place, node in before}
+    ports = {node["port"] for node in nodes_in(Site(**site_of(after)).model_dump(mode="json"))}
+    for place, node in after:
+        for (former, port), old in was.items():
+            # To replace a removed object under its name, or its first field, is to change it.
+            is_namesake = former == spelling.get(place, place) and (
+                not place.endswith("ed") or old["name"] == node["name"]
+            )
+            assume(not is_namesake or port in ports)
+    data, owned = encode(Site, Site(**site_of(after))), {node["port"] for _, node in before if "owner" in node}
+    try:
+        result = json.loads(with_unknown_keys(Site, data, json.dumps(site_of(before) | EAST).encode()))
+    except ValueError as error:
+        assert "unknown key 'owner'" in str(error)
+        return
+    assert result.pop("zone") == "east" and Site(**result) == decode(Site, data)
+    for node in nodes_in(result):
+        assert node.get("owner") == (node["port"] if node["port"] in owned else None)
+
+
+@settings(max_examples=100, derandomize=True, deadline=None)
+@given(st.randoms(use_true_random=True), st.sampled_from(["listed", "ranked", "unordered"]), st.booleans())
+def test_one_changed_or_removed_item_with_a_name_is_never_refused(random: Random, place: str, is_removed: bool) -> None:
+    nodes = [{"name": name, "size": random.randrange(2), "port": random.randrange(2), "owner": name} for name in "abcd"]
+    new = [*nodes[1:], *[nodes[0] | {"size": random.randrange(3)}] * (not is_removed)]
+    stored = json.dumps({place: random.sample(nodes, 4)}).encode()
+    data = with_unknown_keys(Site, encode(Site, Site(**{place: random.sample(new, len(new))})), stored)
+    assert sorted(json.loads(data)[place], key=str) == sorted(new, key=str)
+
+
+@pytest.mark.parametrize("new", [[A], [A | HEAVY, A]])
+def test_equal_items_do_not_get_each_others_keys(new: Any) -> None:
+    with pytest.raises(ValueError, match="unknown key 'zone'"):
+        with_unknown_keys(Older, encode(Older, Older(hosts=new)), json.dumps({"hosts": [A | EAST, A | WEST]}).encode())
+
+
+def test_a_former_name_is_not_taken_for_an_unknown_key() -> None:
+    stored, data = b'{"hosts": [{"name": "a", "share": 2}]}', encode(Older, Older(hosts=[B]))
+    assert with_unknown_keys(Older, data, stored) == data
 
 
 @dataclass

@@ -9,12 +9,12 @@ import json
 import math
 import reprlib
 import warnings
-from collections import Counter, defaultdict
-from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+
+from zkstore.client.recipes import unknown_keys
 
 _BOOLEANS: Final = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 _EXPECTED: Final[dict[Any, str]] = {
@@ -95,60 +95,8 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
         new, old = json.loads(data), _parse(_text_of(stored).strip())
     except ValueError:  # One of them is a bare word.
         return data
-    unknown = list(_unknown_keys(old, _plain(decode(kind, stored)), new))
-    expected = _plain(decode(kind, data))  # Reading may reorder a set.
-    # A model may read a key that it does not write, such as a former name. That must not override the new value.
-    for keys in (unknown, *([each] for each in unknown)):
-        keys = [(home, key, value) for home, key, value in keys if key not in home]
-        for home, key, value in keys:
-            home[key] = value
-        with suppress(ValueError):
-            if not keys or _plain(_typed(kind, new)) == expected:
-                continue
-        for home, key, _ in keys:
-            del home[key]
+    unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)))
     return json.dumps(new, ensure_ascii=False).encode()
-
-
-def _unknown_keys(stored: Any, known: Any, new: Any) -> Iterator[tuple[dict[str, Any], str, Any]]:
-    """Yield (the object in `new` where it belongs, key, value) for each key that `stored` has and `known` lacks."""
-    if isinstance(stored, dict) and isinstance(known, dict) and isinstance(new, dict):
-        for key, value in stored.items():
-            yield from _unknown_keys(value, known[key], new.get(key)) if key in known else [(new, key, value)]
-    elif isinstance(stored, list) and isinstance(known, list) and isinstance(new, list) and len(stored) == len(known):
-        # Items may have moved. One that has changed is recognised by its first field, unless others have the same.
-        added, changed, lost = defaultdict[str, list[int]](list), [], list[str]()
-        for at in reversed(range(len(new))):
-            added[repr(new[at])].append(at)
-        for raw, item in zip(_in_order_of(known, stored), known, strict=True):
-            if places := added[repr(item)]:
-                yield from _unknown_keys(raw, item, new[places.pop()])
-            else:
-                changed.append((raw, item))
-        left = {_first_field(new[at]): new[at] for places in added.values() for at in places}
-        counts = Counter(map(_first_field, known)) | Counter(map(_first_field, new))
-        for raw, item in changed:
-            if (name := _first_field(item)) in left and counts[name] == 1:
-                yield from _unknown_keys(raw, item, left.pop(name))
-            else:
-                lost += [key for _, key, _ in _unknown_keys(raw, item, item)]
-        if left and lost:
-            raise ValueError(
-                f"a list's item has the unknown key {lost[0]!r}, and its first field does not show whether you have"
-                " changed or replaced it; add that key to your type, or remove the item in an update of its own"
-            )
-
-
-def _in_order_of(known: list[Any], stored: list[Any]) -> list[Any]:
-    """Return the stored objects in the order in which they were read, which a set or a validator may change."""
-    key = next((key for item in known if isinstance(item, dict) for key in item), None)
-    by_name = {repr(raw.get(key)): raw for raw in stored if isinstance(raw, dict)}
-    ordered = [by_name.pop(name) for name in map(_first_field, known) if name in by_name]
-    return ordered if len(ordered) == len(stored) else stored
-
-
-def _first_field(item: Any) -> str:
-    return repr(next(iter(item.values()), None)) if isinstance(item, dict) else ""
 
 
 def _encode(kind: Any, value: Any) -> bytes:

@@ -1,0 +1,187 @@
+"""Carries the keys that a setting's type ignores from the stored JSON to the JSON that replaces it.
+
+Each such key stays with its object, and goes only if that object goes. If that cannot be ensured, ValueError is raised.
+An object is followed in two steps: from the `stored` value to the `known` one that the type reads, and on to the `new`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+_Object = dict[str, Any]
+_Key = tuple[_Object, str, int, _Object | None]  # a stored object, its key, its depth, and the known object if certain
+_UNCLEAR: Final = object()
+_PROBE: Final = "a value that nobody stores"
+
+
+def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
+    """Add the unknown keys of `stored` to `new`. `read` returns what the type makes of a JSON value, as JSON."""
+    known = read(stored)
+    if known == stored:
+        return
+    successors, unknown = _successors(known, new), []
+    doubts, parents = list[_Key](), defaultdict[str, list[tuple[_Object, _Object]]](list)
+    for raw, key, depth, item in _unknown_keys(stored, known, 0):
+        if item is None or (home := successors.get(id(item))) is _UNCLEAR:
+            doubts.append((raw, key, depth, None))
+        elif home is not None:
+            unknown.append((home, key, raw[key]))
+            if any(_objects(raw[key], 0)):
+                parents[key].append((raw, item))
+    for key, pairs in parents.items():  # Below a former name, nothing shows which field an object has become.
+        if _is_read(stored, key, [raw for raw, _ in pairs], read):
+            doubts += [each for raw, item in pairs for each in _strange_keys([raw[key]], list(item.values()), 0)]
+    groups = defaultdict[tuple[str, int], list[_Object]](list)
+    for raw, key, depth, _ in doubts:
+        groups[key, depth].append(raw)
+    for (key, _), raws in groups.items():
+        if not _is_read(stored, key, raws, read):
+            raise ValueError(
+                f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
+                " to your type, or change or remove one object in each update"
+            )
+    expected = read(new)  # Reading may reorder a set.
+    # A model may read a key that it does not write, such as a former name. That must not override the new value.
+    for keys in (unknown, *([each] for each in unknown)):
+        keys = [(home, key, value) for home, key, value in keys if key not in home]
+        for home, key, value in keys:
+            home[key] = value
+        with suppress(ValueError):
+            if not keys or read(new) == expected:
+                continue
+        for home, key, _ in keys:
+            del home[key]
+
+
+def _is_read(stored: Any, key: str, raws: list[_Object], read: Callable[[Any], Any]) -> bool:
+    """Return whether the type looks at this key of these objects, by giving it another value for a moment."""
+    values = [raw[key] for raw in raws]
+    for raw in raws:
+        raw[key] = _PROBE
+    try:
+        return _PROBE in repr(read(stored)).lower()
+    except Exception:  # noqa: BLE001 - A user's validator may raise anything.
+        return True
+    finally:
+        for raw, value in zip(raws, values, strict=True):
+            raw[key] = value
+
+
+def _objects(value: Any, depth: int) -> Iterator[tuple[_Object, int]]:
+    if isinstance(value, dict):
+        yield value, depth
+    for part in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        yield from _objects(part, depth + 1)
+
+
+def _unknown_keys(stored: Any, known: Any, depth: int) -> Iterator[_Key]:
+    if isinstance(stored, dict) and isinstance(known, dict):
+        for key, value in stored.items():
+            yield from _unknown_keys(value, known[key], depth + 1) if key in known else [(stored, key, depth, known)]
+    elif isinstance(stored, list) and isinstance(known, list) and (raws := _in_order_of(known, stored)) is not None:
+        for raw, item in zip(raws, known, strict=True):
+            yield from _unknown_keys(raw, item, depth + 1)
+    else:
+        yield from _strange_keys(stored, known, depth)
+
+
+def _strange_keys(stored: Any, known: Any, top: int) -> list[_Key]:
+    """Return the keys that no known object has at their depth, for values whose objects cannot be paired."""
+    names = {(key, depth) for item, depth in _objects(known, top) for key in item}
+    return [(raw, key, at, None) for raw, at in _objects(stored, top) for key in raw if (key, at) not in names]
+
+
+def _leaves(value: Any, path: tuple[Any, ...] = ()) -> set[tuple[Any, ...]]:
+    if not isinstance(value, dict | list):
+        return {(*path, value)}
+    parts = value.items() if isinstance(value, dict) else enumerate(value)
+    return {leaf for key, part in parts for leaf in _leaves(part, (*path, key))}
+
+
+def _in_order_of(known: list[Any], stored: list[Any]) -> list[Any] | None:
+    """Return the stored items in the order of reading, which a set or validator may change; or None if unclear."""
+    before, after = list(map(_leaves, stored)), list(map(_leaves, known))
+    counts = Counter(leaf for each in before for leaf in each)
+    intact = {leaf for leaf, count in Counter(leaf for each in after for leaf in each).items() if counts[leaf] == count}
+    raws, ordered, seen = defaultdict[frozenset[Any], list[Any]](list), [], dict[frozenset[Any], Any]()
+    for raw, leaves in zip(reversed(stored), reversed(before), strict=True):
+        raws[frozenset(leaves & intact)].append(raw)
+    for item, leaves in zip(known, after, strict=True):
+        if not raws[sign := frozenset(leaves & intact)] or seen.setdefault(sign, item) != item:
+            return None
+        ordered.append(raws[sign].pop())
+    return None if any(raws[sign] for sign in seen) else ordered  # Other items were filtered out.
+
+
+def _successors(known: Any, new: Any) -> dict[int, Any]:
+    """Return what each known object has become, by its id: an object of `new`, None, or _UNCLEAR."""
+    pairs = list(_pairs(known, new))
+    arrived = Counter(_content(each) for each, _ in _objects(new, 0))
+    arrived -= Counter(_content(item) for item, home in pairs if _content(item) == _content(home))
+    # An object that has left its place and is found in another may have moved, as when a spare becomes the primary.
+    return {
+        id(item): _UNCLEAR if _content(item) != _content(home) and arrived[_content(item)] else home
+        for item, home in pairs
+    }
+
+
+def _content(value: Any) -> str:
+    """Return a text for comparisons that ignores order, since each reading may reorder a set."""
+    if isinstance(value, dict):
+        return "{" + ",".join(sorted(f"{key!r}:{_content(part)}" for key, part in value.items())) + "}"
+    return "[" + ",".join(sorted(map(_content, value))) + "]" if isinstance(value, list) else repr(value)
+
+
+def _pairs(known: Any, new: Any) -> Iterator[tuple[_Object, Any]]:
+    if isinstance(known, dict) and isinstance(new, dict):
+        yield known, new
+        for key, value in known.items():
+            yield from _pairs(value, new.get(key))
+    elif isinstance(known, list) and isinstance(new, list):
+        for item, successor in _item_pairs(known, new):
+            yield from _pairs(item, successor)
+    else:
+        yield from ((item, new if new is _UNCLEAR else None) for item, _ in _objects(known, 0))
+
+
+def _item_pairs(known: list[Any], new: list[Any]) -> Iterator[tuple[Any, Any]]:
+    """Pair items, which may have moved. A changed one keeps its first field, and no other field points elsewhere."""
+    twins, equals = Counter(map(repr, known)), defaultdict[str, list[Any]](list)
+    for item in reversed(new):
+        equals[repr(item)].append(item)
+    same, changed = {text for text, count in twins.items() if len(equals[text]) == count}, []
+    for item in known:
+        if repr(item) in same:
+            yield item, equals[repr(item)].pop()
+        else:
+            changed.append(item)
+    left = [item for items in equals.values() for item in items]
+    before, after = _owners(changed), _owners(left)
+    links = {(at, after[field]) for field, at in before.items() if field in after}
+    sources, targets = Counter(at for at, _ in links), Counter(to for _, to in links)
+    counts = Counter(map(_first_field, known)) | Counter(map(_first_field, new))
+    found = {
+        at: left[to]
+        for at, to in links
+        if sources[at] == targets[to] == counts[name := _first_field(changed[at])] == 1
+        and name == _first_field(left[to])
+    }
+    for at, item in enumerate(changed):
+        yield item, found.get(at, _UNCLEAR if len(found) < len(left) else None)
+
+
+def _fields(item: Any) -> list[str]:
+    return list(map(repr, item.items())) if isinstance(item, dict) else [""]
+
+
+def _first_field(item: Any) -> str:
+    return next(iter(_fields(item)), "")
+
+
+def _owners(items: list[Any]) -> dict[str, int]:
+    """Return the index of the item that has a field's value, for the values that only one item has."""
+    counts = Counter(field for item in items for field in _fields(item))
+    return {field: at for at, item in enumerate(items) for field in _fields(item) if counts[field] == 1}
