@@ -160,7 +160,7 @@ def test_last():
     pass
 """
 _ORDINARY_TESTS = """
-import os, threading, pytest
+import os, runpy, threading, pytest
 
 pytestmark = pytest.mark.zk_sweep(faults="request-lost")
 
@@ -172,7 +172,8 @@ def seen():
 @pytest.fixture
 def client(zk_proxy, monkeypatch):
     monkeypatch.setenv("ZK", zk_proxy.address)
-    from app import coordination
+    runpy.run_module("app.tool")
+    from app import coordination, tool
     coordination.client.retry(coordination.client.exists, "/")
 
 def test_capsys(client, seen, capsys):
@@ -409,6 +410,7 @@ def test_the_run_for_shared_fixtures_breaks_no_ordinary_test(tmp_path: Path) -> 
     (tmp_path / "test_app.py").write_text(_ORDINARY_TESTS)
     (tmp_path / "app").mkdir()
     (tmp_path / "app" / "coordination.py").write_text(_COORDINATION)
+    (tmp_path / "app" / "tool.py").touch()
     (tmp_path / "app" / "metrics.py").write_text(_METRICS)
     done = python(tmp_path, "pytest", "--basetemp=tmp")
     assert done.returncode == 0 and "7 passed" in done.stdout, done.stdout

@@ -16,6 +16,7 @@ import tempfile
 import threading
 from collections.abc import Callable, Generator
 from contextlib import nullcontext
+from copy import copy
 from functools import partial
 from importlib import import_module
 from importlib.abc import Loader
@@ -126,7 +127,10 @@ class _Forgotten(Loader):
         self._modules = modules
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
-        return ModuleSpec(name, self) if name in self._modules else None
+        if (spec := copy(getattr(self._modules.get(name), "__spec__", None))) is not None:
+            spec.loader = copy(spec.loader)  # runpy and pkgutil need its other methods.
+            vars(spec.loader).update(create_module=self.create_module, exec_module=self.exec_module)
+        return spec
 
     def exec_module(self, module: ModuleType) -> None:
         former = self._modules.pop(name := module.__name__)
