@@ -272,6 +272,8 @@ class Life:
                     self.run(f"zkstore init --replace {host} {self.spare[0]}")
                 else:
                     self.switch_on(host)
+            elif not serves and self.down == self.dead and "remove the empty servers too" in output:
+                self.run(f"zkstore init --remove {' '.join(self.servers.keys() - before.keys())}")
             elif not serves and self.down == self.dead and (advice := re.search(GIVE_UP, output)):
                 for host in advice[2].split():  # The quorum is dead, so no leader will come.
                     self.run(f"ssh -t {host} '{advice[1]}'")

@@ -32,6 +32,8 @@ last_change=/etc/zkstore-change # deploy.sh reads it without sudo.
 originals=$conf/.installed
 new=$conf/.new
 former=$conf/.former
+after_loss="an empty server cannot vote while a removed one is missing. If that host is gone for good, remove the empty \
+servers too with \`zkstore init --remove\`, deploy, and then add hosts"
 after_reconfig="If you have used reconfig, make the same change with \`zkstore init\`, or in each zoo.cfg of this folder"
 nl='
 '
@@ -119,7 +121,9 @@ await_members() {
     deadline=$(($(date +%s) + patience))
     until [ -e $conf/zoo.cfg ] && are_committed; do
         if [ "$(date +%s)" -ge $deadline ]; then
-            env -i $program status >&2 || true
+            said=$(env -i $program status 2>&1) || true
+            printf '%s\n' "$said" >&2
+            case $said in *"without a vote"*"lines of server $id leave it out"*) say "$after_loss" ;; esac
             [ -z "$members" ] || say "the ensemble has the members$nl$members${nl}but this folder has$nl$wanted$nl$after_reconfig"
             return 1
         fi
