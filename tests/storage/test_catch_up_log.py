@@ -6,11 +6,13 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from tests.storage.histories import History, create, rewrite_segment
 from tests.waiting import DEADLINE_S, wait_until
+from zkstore.errors import DamageError
 from zkstore.protocol.segment import Segment
 from zkstore.storage.catch_up_log import CatchUpLog
 from zkstore.storage.damage import LOG
@@ -179,3 +181,15 @@ def test_a_checkpoint_can_end_with_a_damaged_segment(tmp_path: Path, history: Hi
         store.begin_checkpoint()
         store.finish_checkpoint(damaged.last_zxid, 0, {})
         assert store.checkpoint_mark.crc == damaged.crc and store.damage.places == [LOG]
+
+
+def test_damage_that_names_a_zxid_beyond_the_log_spoils_no_later_segment(
+    log: Log, history: History, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A flipped bit in a row's key does that. No learner could have caught up with this leader again."""
+    found, end = CatchUpLog(log, lambda complaint: None), log.end
+    with monkeypatch.context() as patch:
+        patch.setattr(Log, "read_some", Mock(side_effect=DamageError("a key is wrong", zxid=end.zxid | 1 << 25)))
+        assert found.read(0, 1 << 20) == []
+    assert found.end_at_or_before(EPOCH + 3) is None
+    assert found.end_at_or_before(end.zxid) == end

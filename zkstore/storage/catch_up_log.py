@@ -122,7 +122,8 @@ class CatchUpLog:
             return []
 
     def _report_damage(self, error: DamageError) -> None:
-        damaged_zxid = error.zxid or self._log.end.zxid  # A damaged page does not say which segments it held.
+        # A damaged page does not say which segments it held, and a damaged key may name any zxid.
+        damaged_zxid = min(error.zxid or self._log.end.zxid, self._log.end.zxid)
         if damaged_zxid > self._damaged_zxid:
             self._damage = self._log.generation, damaged_zxid
             self._on_damage(
