@@ -328,10 +328,13 @@ check_majority() {
     runs $program && ask=$program || ask=$new_program
     lines=$(server_lines zoo.cfg)
     moved=$(server_lines $conf/zoo.cfg | grep -vxF "$lines" | ids | grep -xF "$(echo "$lines" | ids)" || true)
-    # Each of two servers with one id could complete a quorum.
-    if [ -n "$moved" ] && env -i "$ask" status 2>&1 | grep 'two servers have the id' >&2; then
-        refuse "a replaced server still runs. Stop it once \`zkstore status --ok-to-stop\` allows that, and run this again"
-    fi
+    # Each of two servers with one id could complete a quorum. One that has just died counts until a call to it has failed.
+    deadline=$(($(date +%s) + 15))
+    while [ -n "$moved" ] && said=$(env -i "$ask" status 2>&1 | grep 'two servers have the id'); do
+        [ "$(date +%s)" -lt $deadline ] || refuse "${said%%"$nl"*}: a replaced server still runs. Stop it once" \
+            "\`zkstore status --ok-to-stop\` allows that, and run this again"
+        sleep 1
+    done
     # Fewer than three servers cannot restart without a pause.
     if [ -n "$force" ] || [ "$(server_lines $conf/zoo.cfg | wc -l)" -lt 3 ] || [ "$(echo "$lines" | wc -l)" -lt 3 ]; then
         has_no_leader || say "writes may pause during this restart"
