@@ -31,9 +31,10 @@ _BLOCKED_US_MAX: Final = 5_000_000
 
 
 class ManualOperator:
-    """One pass over all servers. It ends when all are replaced, a downgrade stays blocked, or the faults end."""
+    """One pass over all servers. It ends when all are replaced, a downgrade stays blocked, or another pass begins."""
 
     def __init__(self, world: World, fault: fx.Roll) -> None:
+        self.is_called_off = False
         self._world = world
         self._fault = fault
         self._ability = NEWER if fault.is_later else OLDER
@@ -46,7 +47,7 @@ class ManualOperator:
 
     def _soon(self, action: Callable[[], None]) -> None:
         world = self._world
-        world.scheduler.call_in(_POLL_US, lambda: None if world.is_calm else action())
+        world.scheduler.call_in(_POLL_US, lambda: None if world.is_calm or self.is_called_off else action())
 
     # --- zkstore downgrade ------------------------------------------------------------------------
 

@@ -161,6 +161,7 @@ class ServingWorld(World):
         self.may_lose_sessions = case.plan != CLEAN_CHANGES
         has_older = case.older or any(isinstance(one, Replace | Roll) and not one.is_later for one in case.faults)
         self._keeps_connections = not (has_older or case.disconnecting)
+        self._upgrader: ManualOperator | None = None
         stalled = SlowServers(self).stalled
         self._health = Health(self, self.client_network, stalled) if case.clients and len(case.servers) > 1 else None
         self.observer.on_reconfig = self._look
@@ -311,7 +312,10 @@ class ServingWorld(World):
         """See `World`."""
         if not self.case.go_over_ms:
             return False
-        ManualOperator(self, fault).begin()
+        if self._upgrader is not None:
+            self._upgrader.is_called_off = True  # Two passes could stop two servers at once.
+        self._upgrader = ManualOperator(self, fault)
+        self._upgrader.begin()
         return True
 
     # --- one run ----------------------------------------------------------------------------------
