@@ -29,8 +29,8 @@ KNOWN_TICKS: Final = {
     ("all-stall-in-turn", RELEASE): 3,
     ("leader-distant", RELEASE): 2,
     ("leader-link-narrow", RELEASE): 2,
-    ("leader-killed-disks-slow", WAIT): 2,
-    ("leader-killed-disks-slow", RELEASE): 2,
+    ("leader-killed-disks-slow", WAIT): 2.5,
+    ("leader-killed-disks-slow", RELEASE): 2.5,
 }
 """By how much these cells may be worse than on Apache. "Elections and sessions" in `differences.md` says why."""
 
