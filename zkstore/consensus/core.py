@@ -500,9 +500,9 @@ class Core:
     def _commit_config(self, membership: Membership) -> None:
         before, self.config = self.config, membership
         self.config_changes += 1
-        clients_decide = self.settings.reconfig_enabled
+        clients_decide, newest = self.settings.reconfig_enabled, self.evidence.config_version
         if self.local_members and local_config.is_superseded(
-            self.local_members, before, membership, clients_decide=clients_decide
+            self.local_members, before, membership, clients_decide=clients_decide, newest_version=newest
         ):
             self.local_members = None
 

@@ -27,11 +27,12 @@ class Evidence:
         patient_until_ms: Until when a leader may be silent for `sync_ms`; see `suspicion`.
         led_ms: The last time at which this server had a leader, or as the leader, a quorum.
         paused_ms: How long this process has stood still since then.
+        config_version: The version of the newest membership that another server's vote has named.
     """
 
     __slots__ = (
-        "_lost", "_resumed_ms", "_settings", "_stuck_ms", "failed_leader", "leader_heard_ms", "led_ms", "link_heard_ms",
-        "looking_ms", "patient_until_ms", "paused_ms", "silent_leaders",
+        "_lost", "_resumed_ms", "_settings", "_stuck_ms", "config_version", "failed_leader", "leader_heard_ms",
+        "led_ms", "link_heard_ms", "looking_ms", "patient_until_ms", "paused_ms", "silent_leaders",
     )  # fmt: skip
 
     def __init__(self, settings: PeerSettings, running_ms: int) -> None:
@@ -40,7 +41,7 @@ class Evidence:
         self.looking_ms: dict[int, int] = {}
         self.failed_leader: int | None = None
         self.silent_leaders: dict[int, int] = {}
-        self.paused_ms = 0
+        self.paused_ms = self.config_version = 0
         self._settings = settings
         self._lost: dict[int, tuple[int, int]] = {}  # when each follower's link has ended, and after what silence
         self._stuck_ms: dict[int, int] = {}

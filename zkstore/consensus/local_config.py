@@ -26,15 +26,19 @@ Addresses: TypeAlias = dict[int, list[tuple[str, int]]]
 """The (host, port) pairs to dial for each server id, in the order in which they are tried."""
 
 
-def is_superseded(named: Membership, before: Membership, now: Membership, *, clients_decide: bool) -> bool:
+def is_superseded(
+    named: Membership, before: Membership, now: Membership, *, clients_decide: bool, newest_version: int = 0
+) -> bool:
     """Return whether the local lines stop applying, now that the membership has changed to `now`.
 
-    With `clients_decide`, clients may reconfigure the ensemble, and their changes are newer than the lines.
+    With `clients_decide`, clients may reconfigure the ensemble, and their changes are newer than the lines. A server
+    that catches up also replays the memberships before `newest_version`, and its lines may be going back to one.
     """
     if not now.version:
         return False
     is_news = now.version > before.version
-    return now.has_same_members(named) or (clients_decide and is_news and not all_addresses_differ(named, now))
+    is_done = now.has_same_members(named) and now.version >= newest_version
+    return is_done or (clients_decide and is_news and not all_addresses_differ(named, now))
 
 
 def is_agreed(named: Membership, committed: Membership, agreeing: Set[int], removed: Set[int]) -> bool:

@@ -226,6 +226,7 @@ class Peer:
         if self._fork_notices.is_of_fork(vote, leads=leads):
             self._advance()
             return
+        state.evidence.config_version = max(state.evidence.config_version, vote.config_version)
         if state.learner is not None:
             state.learner.on_vote(vote, leads=leads)
         if vote.sender == self._last_leader and vote.state == LOOKING and vote.adopted_epoch < 0:

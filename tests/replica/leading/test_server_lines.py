@@ -78,6 +78,21 @@ def test_servers_that_are_in_no_line_any_more_leave(ensemble: Ensemble) -> None:
     ensemble.check()
 
 
+def test_a_new_disk_keeps_its_lines_although_the_ensemble_has_once_had_the_same() -> None:
+    ensemble, first = Ensemble(1, 2), harness.members(1, 2)
+    add(ensemble, 3, grown := harness.members(1, 2, observers=[3]))
+    for server_id in (1, 2):
+        restart(ensemble, server_id, grown)
+    assert 3 in ensemble.leader().peer.state.config.by_id
+    ensemble.crash(1)
+    node = Host(ensemble, 1, first)
+    node.settings = node.settings._replace(local_members=first)
+    ensemble.join(node)
+    ensemble.pass_time(3_000)
+    restart(ensemble, 2, first)
+    assert 3 not in ensemble.leader().peer.state.config.by_id
+
+
 def test_lines_that_differ_between_servers_change_nothing(ensemble: Ensemble) -> None:
     add(ensemble, 4, FIVE)
     add(ensemble, 5, FIVE)
