@@ -367,6 +367,10 @@ class Workload:
         rarely = list(accumulate(idle))
         self.actors: list[Actor] = []
 
+        def resolve(chance: Random) -> int:
+            """Pick any server, as DNS does. In the end, the operator has deleted the records of those that are gone."""
+            return balancer(chance) if balancer and history.rested_us >= 0 else chance.choice(servers)
+
         def add(kind: type[Actor], logins: Sequence[bytes | None], think_us: int, mix: list[int] = added_up) -> None:
             timeout_ms = min(timeouts_ms) if kind is Master else random.choice(timeouts_ms)
             settings = ClientSettings(timeout_ms, random.choice(logins), are_loyal)
@@ -374,7 +378,7 @@ class Workload:
                 settings = settings._replace(
                     repeats_xids=random.random() < _REPEATS_XIDS,
                     habits=random.choice(LIBRARIES),
-                    one_address=random.choice((None, None, None, balancer, lambda chance: chance.choice(servers))),
+                    one_address=random.choice((None, None, None, balancer, resolve)),
                 )
             self.actors.append(kind(world, history, Random(random.getrandbits(64)), servers, settings, think_us, mix))
             self.actors[-1].patience_us = random.choice((0, 300 * timeout_ms)) if balancer and kind is Actor else 0
