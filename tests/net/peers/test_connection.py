@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import select
 import socket
+import tracemalloc
 from collections.abc import Iterator
 
 import pytest
@@ -40,6 +41,26 @@ def test_all_that_was_queued_goes_out_in_one_piece(pair: tuple[PeerConnection, s
     assert connection.unsent_bytes > 0
     assert (connection.flush(), connection.unsent_bytes) == (IN, 0)
     assert list(FrameReader(100).read(theirs.recv(1 << 16))) == [message_codec.encode(message) for message in sent]
+
+
+def test_short_messages_arrive_without_a_large_allocation(pair: tuple[PeerConnection, socket.socket]) -> None:
+    """A large block that is shrunk for each message makes the C heap grow for weeks."""
+    connection, theirs = pair
+
+    def receive(body: bytes) -> list[bytes]:
+        theirs.sendall(frames_of(body)[0])
+        assert select.select([connection.socket], [], [], DEADLINE_S)[0]
+        return list(connection.receive())
+
+    first = receive(b"first")
+    tracemalloc.start()
+    try:
+        second = receive(b"second")
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert (first, second) == ([b"first"], [b"second"])
+    assert peak_bytes < 1 << 17
 
 
 def test_what_the_kernel_does_not_accept_stays_queued(pair: tuple[PeerConnection, socket.socket]) -> None:

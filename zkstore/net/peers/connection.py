@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import socket
 import ssl
+import threading
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -39,6 +40,16 @@ _RTO_MS_MAX: Final = 1_000
 # sessions per Pong, at 9 bytes each; an urgent message must be short
 _TOUCHED_MAX: Final = limits.PEER_PART_BYTES_MAX // 16
 _CONGESTED_BYTES: Final[i64] = limits.PEER_PART_BYTES_MAX  # with more than this queued, heartbeats skip the queue
+
+
+class _ReceiveBuffer(threading.local):
+    """A buffer to copy from. `recv` would allocate the full size and shrink it, which fragments the C heap."""
+
+    def __init__(self) -> None:
+        self.view = memoryview(bytearray(_SEND_BYTES))
+
+
+_buffer: Final = _ReceiveBuffer()
 
 
 @compiled
@@ -196,7 +207,8 @@ class PeerConnection:
             raise PeerGoneError(self.reason)
         try:
             failpoints.hit("peer.receive")
-            data = self.socket.recv(_SEND_BYTES)
+            view = _buffer.view
+            data = view[: self.socket.recv_into(view)].tobytes()
         except BlockingIOError:
             return ()
         except OSError as error:
