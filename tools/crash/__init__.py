@@ -9,6 +9,7 @@ powercut/    recovery from the disk images that a power cut can leave
 failpoints/  triggers each failpoint in turn
 corruption/  corrupts a data directory in each way in turn
 endurance    latency, memory and disk use during a long run
+churn        its second mode: an ensemble's memory during a month's work, which `churn_clients` does
 
 In each folder, `cli` is the command line.
 """

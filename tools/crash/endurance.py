@@ -2,13 +2,16 @@
 
     python -m tools test-endurance --minutes 20
     python -m tools test-endurance --minutes 20 --rate 3000 --size 1000 --history 512M
+    python -m tools test-endurance --churn --minutes 30
 
 The tool starts its own server in a temporary directory. Each connection creates, sets and deletes its own znodes, at
 full speed or at a given rate. With a rate, latency counts from when a request was due, so that a stalled server is also
 charged for the requests that it delayed (no coordinated omission).
 
 Exits with 0 if the last minute's p99 is at most 1.5 times the second minute's, disk use stayed within its budget, and
-memory did not grow in the second half. Otherwise it exits with 1.
+memory did not grow in the second half. Otherwise it exits with 1, or with 2 if the run is too short to judge.
+
+With --churn, the tool checks the memory of an ensemble whose clients come and go instead; see `churn`.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from typing import Final
 
 from tools.bench.workloads.session import Counts, PlainSession
 from tools.bench.workloads.sockets import Clients, connected
+from tools.crash import churn
 from tools.harness import load
 from tools.harness.load_requests import create_request, delete_request, set_request
 from tools.harness.servers import under_test
@@ -36,6 +40,7 @@ from zkstore.storage.durable_files import disk_usage_bytes
 _ROOT: Final = b"/endurance"
 _MIX: Final = ("set", "set", "set", "create", "delete")
 _MIB: Final = 1 << 20
+_WRITE_OPTIONS: Final = ("connections", "depth", "nodes", "size", "history", "interval")
 
 P99_GROWTH_MAX: Final = 1.5
 MEMORY_GROWTH_MAX: Final = 1.1
@@ -140,7 +145,7 @@ class EnduranceVerdict:
 
 
 def verdict(minutes: Sequence[Minute], budget_mib: float) -> EnduranceVerdict:
-    """Evaluate a run of at least two minutes."""
+    """Evaluate a run of at least three minutes."""
     second, middle, last = minutes[1], minutes[len(minutes) // 2], minutes[-1]
     # Use anonymous memory. Resident memory includes the mapped log, which grows until history reaches its limit.
     growth = last.anonymous_mib / middle.anonymous_mib
@@ -162,9 +167,15 @@ def budget_bytes(options: argparse.Namespace) -> int:
 
 
 def main(arguments: Sequence[str]) -> int:
-    options = _parser().parse_args(arguments)
-    if round(options.minutes * 60 / options.interval) < 2:
-        print("endurance: run at least two minutes: the last one is compared with the second", file=sys.stderr)
+    parser = _parser()
+    options = parser.parse_args(arguments)
+    for name in _WRITE_OPTIONS if options.churn else ("days",):
+        if getattr(options, name) != parser.get_default(name):
+            parser.error(f"--{name} has no effect {'with' if options.churn else 'without'} --churn")
+    if options.churn:
+        return churn.run(options.days, options.minutes, options.rate, options.work_dir, options.json)
+    if round(options.minutes * 60 / options.interval) < 3:
+        print("endurance: run at least three minutes: the last one is compared with the second", file=sys.stderr)
         return 2
     minutes = []
     try:
@@ -198,9 +209,25 @@ def _parser() -> argparse.ArgumentParser:
         description="Write for a long time, and check that latency, memory and disk use stay flat.",
         epilog="example: python -m tools test-endurance --minutes 20 --rate 3000",
     )
-    parser.add_argument("--minutes", type=float, default=20.0, metavar="M", help="duration (default 20)")
     parser.add_argument(
-        "--rate", type=float, default=0.0, metavar="N", help="total requests per second (default: unlimited)"
+        "--minutes", type=float, default=20.0, metavar="M", help="duration; with --churn, its limit (default 20)"
+    )
+    parser.add_argument(
+        "--churn", action="store_true", help="check the memory of three servers whose clients come and go instead"
+    )
+    parser.add_argument(
+        "--days",
+        type=float,
+        default=churn.MONTH_DAYS,
+        metavar="N",
+        help=f"with --churn, the days of a small service's work to do (default {churn.MONTH_DAYS})",
+    )
+    parser.add_argument(
+        "--rate",
+        type=float,
+        default=0.0,
+        metavar="N",
+        help="total requests per second; with --churn, sessions per second (default: unlimited)",
     )
     parser.add_argument(
         "--connections", type=load.positive, default=32, metavar="N", help="client connections (default 32)"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import ssl
 import struct
 from typing import Final, NamedTuple
 
@@ -62,20 +63,27 @@ class Reply(NamedTuple):
 
 
 class RawClient:
-    """One socket to a server.
+    """One socket to a server, from the loopback address `source`.
 
     Attributes:
         name: this end's address, as it appears in the server's log.
         session_id, password: the session's credentials, set by the handshake.
     """
 
-    def __init__(self, port: int, *, receive_buffer: int | None = None) -> None:
+    def __init__(
+        self,
+        port: int,
+        *,
+        receive_buffer: int | None = None,
+        source: str = "127.0.0.1",
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
         self.socket = socket.socket()
         if receive_buffer is not None:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         self.socket.settimeout(TIMEOUT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.socket.bind(("127.0.0.1", 0))
+        self.socket.bind((source, 0))
         host, own_port = self.socket.getsockname()
         self.name = f"{host}:{own_port}"
         self._is_refused = False
@@ -83,6 +91,8 @@ class RawClient:
             self.socket.connect(("127.0.0.1", port))
         except ConnectionResetError:  # the server may reject the connection before `connect` returns
             self._is_refused = True
+        if tls is not None and not self._is_refused:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
         self.session_id = 0
         self.password = bytes(16)
         self._received = bytearray()

@@ -29,9 +29,11 @@ def test_a_short_run_writes_and_reports_every_interval(disk_path: Path, capsys: 
 
 
 def test_the_given_rate_is_not_exceeded(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    flags = ["--minutes", "0.04", "--interval", "1.2", "--connections", "2", "--rate", "100"]
+    flags = ["--minutes", "0.06", "--interval", "1.2", "--connections", "2", "--rate", "100"]
     endurance.main([*flags, "--work-dir", str(tmp_path)])
-    for line in capsys.readouterr().out.splitlines()[1:3]:
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0] == endurance.HEAD
+    for line in lines[1:4]:
         assert float(line.split()[1]) <= 105
 
 
@@ -58,6 +60,6 @@ def test_a_server_that_gets_slower_or_larger_fails(number: int, changes: dict[st
     assert text in found.text()
 
 
-def test_a_run_of_one_minute_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
-    assert endurance.main(["--minutes", "1"]) == 2
-    assert "run at least two minutes" in capsys.readouterr().err
+def test_a_run_of_two_minutes_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    assert endurance.main(["--minutes", "2"]) == 2
+    assert "run at least three minutes" in capsys.readouterr().err

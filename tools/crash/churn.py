@@ -1,0 +1,123 @@
+"""`test-endurance --churn`: does a month's work of a small service on three servers, and judges their memory.
+
+The tool prints each server's anonymous memory after each day's work. The first half of the run fills the caches. A
+server is flat if, in the second half, it grows neither steadily nor by more than a few steps.
+
+Exits with 0 if all servers were flat for at least a month's work, and with 1 if one was not, or if a request failed.
+Exits with 2 if less than a month's work was done.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from http.client import HTTPException
+from itertools import pairwise
+from pathlib import Path
+from statistics import median
+from typing import Final, NamedTuple
+
+from tools.crash.churn_clients import HOUR, SmallService, small_service
+from tools.harness.load import LoadError
+from tools.harness.servers.under_test import ServerUnderTestError, scratch
+from zkstore.replica.load.accounting import MINUTES
+
+MONTH_DAYS: Final = 30
+DAY_HOURS: Final = 24
+MONTH: Final = {**{kind: count * DAY_HOURS * MONTH_DAYS for kind, count in HOUR.items()}, "elections": MONTH_DAYS}
+
+NOISE_MIB: Final = 2.0
+CHART_MIB_PER_MINUTE: Final = 0.1
+"""The chart of the last hour's load fills by the clock, however much work is done."""
+STEPS_MIB: Final = 16.0
+"""The C library keeps about 5 MiB for each worker thread from the first large job on, which may come on any day."""
+
+HEAD: Final = "  day  minutes   sessions  anonymous MiB of each server"
+
+
+class Sample(NamedTuple):
+    """Each server's anonymous memory after an hour's work, and the minutes that the run has taken until then."""
+
+    minutes: float
+    anonymous_mib: Sequence[float]
+
+
+class ChurnVerdict(NamedTuple):
+    """The exit code, and the last line that explains it."""
+
+    code: int
+    text: str
+
+
+def verdict(hours: Sequence[Sample], done: Counter[str]) -> ChurnVerdict:
+    """Judge the second half of a run. The steady growth is the median change per day, times the days."""
+    percent = min(100 * done[kind] // count for kind, count in MONTH.items())
+    work = f"{percent} % of a month's work"
+    if percent < 100:
+        return ChurnVerdict(2, f"too short to judge: {work} is done")
+    starts = range(len(hours) // DAY_HOURS // 2 * DAY_HOURS - DAY_HOURS, len(hours) - DAY_HOURS + 1, DAY_HOURS)
+    days = [hours[start : start + DAY_HOURS] for start in starts]
+    began, ended = (min(day[-1].minutes, MINUTES) for day in (days[0], days[-1]))
+    allowed = NOISE_MIB + CHART_MIB_PER_MINUTE * (ended - began)
+    changes = [[after - before for before, after in pairwise(mib)] for mib in zip(*map(_medians, days), strict=True)]
+    steady, total = [median(each) * len(each) for each in changes], [sum(each) for each in changes]
+    found = (
+        f"in the second half of {work}, the servers grew steadily by {_figures(steady, allowed)},"
+        f" and in all by {_figures(total, allowed + STEPS_MIB)}"
+    )
+    if max(steady) > allowed or max(total) > allowed + STEPS_MIB:
+        return ChurnVerdict(1, f"memory grows: {found}")
+    return ChurnVerdict(0, f"no leak found: {found}")
+
+
+def _figures(growths_mib: Sequence[float], allowed_mib: float) -> str:
+    return f"{', '.join(f'{growth:.1f}' for growth in growths_mib)} MiB (allowed: {allowed_mib:.1f})"
+
+
+def _medians(hours: Sequence[Sample]) -> list[float]:
+    """Return each server's typical memory, without the peaks of checkpoints and history reads."""
+    return [median(column) for column in zip(*(each.anonymous_mib for each in hours), strict=True)]
+
+
+def _work(service: SmallService, hours: int, minutes_max: float, rate: float) -> Iterator[Sample]:
+    began_s = time.monotonic()
+    servers = [member.running for member in service.ensemble.servers.values() if member.running]
+    for hour in range(hours):
+        if service.done["elections"] <= hour // DAY_HOURS:
+            service.elect()
+        service.work_an_hour()
+        if rate:
+            time.sleep(max(0, began_s + service.done["sessions"] / rate - time.monotonic()))
+        minutes = (time.monotonic() - began_s) / 60
+        yield Sample(minutes, [server.memory().anonymous_mib for server in servers])
+        if minutes >= minutes_max:
+            return
+
+
+def run(days: float, minutes_max: float, rate: float, work_dir: Path | None, report: Path | None) -> int:
+    """Work until `days` are done or `minutes_max` have passed, at up to `rate` sessions a second unless that is 0."""
+    hours: list[Sample] = []
+    try:
+        with scratch(work_dir) as home, small_service(home.resolve()) as service:
+            print(HEAD, flush=True)
+            for sample in _work(service, round(days * DAY_HOURS), minutes_max, rate):
+                hours.append(sample)
+                if len(hours) % DAY_HOURS == 0:
+                    memory = "".join(f"{mib:>8.1f}" for mib in _medians(hours[-DAY_HOURS:]))
+                    day, sessions = len(hours) // DAY_HOURS, service.done["sessions"]
+                    print(f"{day:>5} {sample.minutes:>8.1f} {sessions:>10,}{memory}", flush=True)
+            service.wait_for_expiries()
+    except (ServerUnderTestError, LoadError, HTTPException, OSError) as error:
+        print(f"endurance: {error}", file=sys.stderr)
+        return 1
+    for kind, count in MONTH.items():
+        print(f"{kind}: {service.done[kind]:,} of a month's {count:,}")
+    found = verdict(hours, service.done)
+    print(found.text)
+    if report:
+        figures = {"hours": [each._asdict() for each in hours], "done": service.done, "verdict": found._asdict()}
+        report.write_text(json.dumps(figures, indent=1) + "\n")
+    return found.code
