@@ -75,6 +75,11 @@ def new_poller() -> Poller:
     return poller
 
 
+def has_kernel_poller() -> bool:
+    """Return whether `select` has epoll or kqueue, one of which trio needs. A monkey patch can remove them."""
+    return hasattr(select, "epoll") or hasattr(select, "kqueue")
+
+
 def readable(descriptors: Iterable[int]) -> list[int]:
     """Return those descriptors that can be read without waiting."""
     poller = select.poll()

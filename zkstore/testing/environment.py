@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import select
 import sys
 from pathlib import Path
 
 import zkstore
 from zkstore import native
 from zkstore.client.threads import green
+from zkstore.common import system
 
 _SERVER_PREFIXES = ("ZKSTORE_", "ZOO_", "NOTIFY_")
 
@@ -23,8 +23,8 @@ def harmful_patch() -> str:
     """Return why no server can run inside this process, and what to do; or "" if one can."""
     if type(os).__module__.startswith("pyfakefs"):
         return "pyfakefs has replaced the files that a test server needs; start the server before the fixture `fs`"
-    # Patched sockets alone do no harm, but trio needs real threads, and epoll or kqueue.
-    if green.is_patched("_thread") or (green.is_patched("select") and {"epoll", "kqueue"}.isdisjoint(vars(select))):
+    # Patched sockets alone do no harm, but trio needs real threads, and a poller.
+    if green.is_patched("_thread") or (green.is_patched("select") and not system.has_kernel_poller()):
         name = "gevent" if getattr(sys.modules.get("gevent.monkey"), "saved", None) else "eventlet"
         return (
             f"{name} has monkey-patched the threads and sockets that a test server needs; run `zkstore serve` in a"
