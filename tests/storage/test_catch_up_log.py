@@ -14,6 +14,7 @@ from tests.storage.histories import History, create, rewrite_segment
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.errors import DamageError
 from zkstore.protocol.segment import Segment
+from zkstore.storage import row_chunks
 from zkstore.storage.catch_up_log import CatchUpLog
 from zkstore.storage.damage import LOG
 from zkstore.storage.log import Log
@@ -193,3 +194,21 @@ def test_damage_that_names_a_zxid_beyond_the_log_spoils_no_later_segment(
         assert found.read(0, 1 << 20) == []
     assert found.end_at_or_before(EPOCH + 3) is None
     assert found.end_at_or_before(end.zxid) == end
+
+
+@pytest.mark.parametrize("bit", [0, 1, 3, 25, 32])
+@pytest.mark.parametrize("number", [5, 8])
+def test_each_learner_gets_segments_or_a_snapshot_if_a_key_is_damaged(tmp_path: Path, number: int, bit: int) -> None:
+    history = History()
+    for each in range(12):
+        history.add(create(b"/%d" % each), epoch=3)
+    with closing(Log(tmp_path)) as log:
+        log.append(history.segments)
+    file, zxid = tmp_path / "data.mdb", history.segments[number].first_zxid
+    key, damaged = (bytes([row_chunks.KEY_BYTES, 0]) + row_chunks.key_of(each) for each in (zxid, zxid ^ 1 << bit))
+    assert key in file.read_bytes()  # LMDB stores a key after its length.
+    file.write_bytes(file.read_bytes().replace(key, damaged))
+    with closing(Log(tmp_path)) as log:
+        for segment in history.segments[:-1]:
+            found = CatchUpLog(log, lambda complaint: None)
+            assert found.read(segment.last_zxid, 1 << 20) or found.end_at_or_before(segment.last_zxid) is None

@@ -118,12 +118,13 @@ class CatchUpLog:
             return self._log.read_some(after_zxid, bytes_max)
         except DamageError as error:
             if after_zxid >= self._log.stored_start().zxid:
-                self._report_damage(error)
+                self._report_damage(error, after_zxid)
             return []
 
-    def _report_damage(self, error: DamageError) -> None:
+    def _report_damage(self, error: DamageError, after_zxid: int = 0) -> None:
         # A damaged page does not say which segments it held, and a damaged key may name any zxid.
-        damaged_zxid = min(error.zxid or self._log.end.zxid, self._log.end.zxid)
+        end_zxid = self._log.end.zxid
+        damaged_zxid = error.zxid if error.zxid and after_zxid < error.zxid <= end_zxid else end_zxid
         if damaged_zxid > self._damaged_zxid:
             self._damage = self._log.generation, damaged_zxid
             self._on_damage(

@@ -272,8 +272,9 @@ class Log(MetadataTable):
         if zxid <= self.start.zxid:
             return self.start if zxid == self.start.zxid else None
         # This segment holds the next zxid, so its predecessor ends at the boundary.
-        holder = self.read_some(zxid, 0)[0]
-        return SegmentEnd(holder.prev_zxid, holder.prev_crc)
+        for holder in self.read_some(zxid, 0):
+            return SegmentEnd(holder.prev_zxid, holder.prev_crc)
+        raise DamageError(f"a damaged key hides the segment after {zxid:#x}", where=self.path, advice=ADVICE)
 
     def crc_at(self, zxid: int) -> int | None:
         """Return the CRC at `zxid`, or None if `zxid` is neither the end of a segment nor the log's start."""
