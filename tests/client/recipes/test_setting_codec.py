@@ -152,6 +152,7 @@ class Login(pydantic.BaseModel):
     [
         (pydantic.SecretStr, pydantic.SecretStr("tea"), '"it": "tea"'),
         (pydantic.SecretBytes, pydantic.SecretBytes(b"tea"), '"it": "tea"'),
+        (set[pydantic.SecretStr], {pydantic.SecretStr("tea")}, '"it": ["tea"]'),
         (dict[str, list[Login]], {"db": [Login(password="tea")]}, '"it": {"db": [{"password": "tea"}]}'),
         (pydantic.RootModel[list[Login]], [{"password": "tea"}], '"it": [{"password": "tea"}]'),
         (pydantic.HttpUrl, "http://shop.test", '"it": "http://shop.test/"'),
@@ -343,6 +344,27 @@ def test_equal_items_do_not_get_each_others_keys(new: Any) -> None:
 def test_a_former_name_is_not_taken_for_an_unknown_key() -> None:
     stored, data = b'{"hosts": [{"name": "a", "share": 2}]}', encode(Older, Older(hosts=[B]))
     assert with_unknown_keys(Older, data, stored) == data
+
+
+class Renamed(pydantic.BaseModel, populate_by_name=True):
+    page_size: int = pydantic.Field(1, alias="pageSize")
+    password: str = pydantic.Field("new", validation_alias=pydantic.AliasChoices("password", "pw"))
+    slugs: dict[Annotated[str, pydantic.AfterValidator(str.lower)], int] = {"a": 1}
+    retries: int = pydantic.Field(0, exclude=True)
+    token: str = pydantic.Field("", exclude=True)
+    main: Host = Host(name="a")
+
+
+@pytest.mark.parametrize("stored", [{"page_size": 3}, {"pw": "old"}, {"slugs": {"A": 1}}, {"retries": 4}])
+def test_a_key_that_a_model_reads_but_does_not_write_leaves_no_stale_copy(stored: Any) -> None:
+    data, main = encode(Renamed, Renamed()), {"main": A | {"page_size": 9, "pw": "its own"}}
+    result = with_unknown_keys(Renamed, data, json.dumps(stored | main | EAST).encode())
+    assert json.loads(result) == json.loads(data) | main | EAST
+
+
+def test_a_kept_key_never_undoes_the_update() -> None:
+    with pytest.raises(ValueError, match="at 'token': '' would be read back as 'old'"):
+        with_unknown_keys(Renamed, encode(Renamed, Renamed()), b'{"token": "old"}')
 
 
 @dataclass

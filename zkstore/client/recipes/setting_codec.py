@@ -96,6 +96,7 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     except ValueError:  # One of them is a bare word.
         return data
     unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)))
+    _check_same(decode(kind, data), _typed(kind, new), is_in_model=False)  # A field may be excluded from dumps.
     return json.dumps(new, ensure_ascii=False).encode()
 
 
@@ -149,7 +150,7 @@ def _readable(value: Any, dumped: Any) -> Any:
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
         return dict(zip(dumped, map(_readable, value.values(), dumped.values()), strict=True))
-    if isinstance(value, list | tuple) and isinstance(dumped, list) and len(value) == len(dumped):
+    if isinstance(value, list | tuple | set | frozenset) and isinstance(dumped, list) and len(value) == len(dumped):
         return list(map(_readable, value, dumped))
     return dumped
 

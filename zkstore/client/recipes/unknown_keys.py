@@ -14,7 +14,7 @@ from typing import Any, Final
 _Object = dict[str, Any]
 _Key = tuple[_Object, str, int, _Object | None]  # a stored object, its key, its depth, and the known object if certain
 _UNCLEAR: Final = object()
-_PROBE: Final = "a value that nobody stores"
+_PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
 
 
 def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
@@ -23,28 +23,29 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
     if known == stored:
         return
     successors, unknown = _successors(known, new), []
-    doubts, parents = list[_Key](), defaultdict[str, list[tuple[_Object, _Object]]](list)
+    doubts, alike = list[_Key](), defaultdict[tuple[str, int], list[tuple[_Object, _Object, _Object]]](list)
     for raw, key, depth, item in _unknown_keys(stored, known, 0):
         if item is None or (home := successors.get(id(item))) is _UNCLEAR:
             doubts.append((raw, key, depth, None))
         elif home is not None:
-            unknown.append((home, key, raw[key]))
-            if any(_objects(raw[key], 0)):
-                parents[key].append((raw, item))
-    for key, pairs in parents.items():  # Below a former name, nothing shows which field an object has become.
-        if _is_read(stored, key, [raw for raw, _ in pairs], read):
-            doubts += [each for raw, item in pairs for each in _strange_keys([raw[key]], list(item.values()), 0)]
-    groups = defaultdict[tuple[str, int], list[_Object]](list)
+            alike[key, hash(tuple(item))].append((raw, item, home))  # Another class may treat the key differently.
+    is_any_read = _is_read(stored, [(raw, key) for (key, _), found in alike.items() for raw, _, _ in found], read)
+    for (key, _), found in alike.items():
+        if not is_any_read or not _is_read(stored, [(raw, key) for raw, _, _ in found], read):
+            unknown += [(home, key, raw[key]) for raw, _, home in found]
+        else:  # It is a former name, and goes. Nothing shows which field an object below it has become.
+            doubts += [each for raw, item, _ in found for each in _strange_keys([raw[key]], list(item.values()), 0)]
+    groups = defaultdict[tuple[str, int], list[tuple[_Object, str]]](list)
     for raw, key, depth, _ in doubts:
-        groups[key, depth].append(raw)
-    for (key, _), raws in groups.items():
-        if not _is_read(stored, key, raws, read):
+        groups[key, depth].append((raw, key))
+    for (key, _), places in groups.items():
+        if not _is_read(stored, places, read):
             raise ValueError(
                 f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
-                " to your type, or change or remove one object in each update"
+                " to your type, or change or remove one object in each update. `set` drops all unknown keys"
             )
     expected = read(new)  # Reading may reorder a set.
-    # A model may read a key that it does not write, such as a former name. That must not override the new value.
+    # A model may read a key only if another one is empty. That must not override the new value.
     for keys in (unknown, *([each] for each in unknown)):
         keys = [(home, key, value) for home, key, value in keys if key not in home]
         for home, key, value in keys:
@@ -56,17 +57,17 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
             del home[key]
 
 
-def _is_read(stored: Any, key: str, raws: list[_Object], read: Callable[[Any], Any]) -> bool:
-    """Return whether the type looks at this key of these objects, by giving it another value for a moment."""
-    values = [raw[key] for raw in raws]
-    for raw in raws:
+def _is_read(stored: Any, places: list[tuple[_Object, str]], read: Callable[[Any], Any]) -> bool:
+    """Return whether the type looks at one of these objects' keys, by giving them another value for a moment."""
+    values = [raw[key] for raw, key in places]
+    for raw, key in places:
         raw[key] = _PROBE
     try:
         return _PROBE in repr(read(stored)).lower()
     except Exception:  # noqa: BLE001 - A user's validator may raise anything.
         return True
     finally:
-        for raw, value in zip(raws, values, strict=True):
+        for (raw, key), value in zip(places, values, strict=True):
             raw[key] = value
 
 

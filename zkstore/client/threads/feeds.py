@@ -209,7 +209,7 @@ class BlockingIterator(BlockingFeed[T]):
             client.states().on_each(print)
 
         It takes turns with the client's other callbacks, but those of `states()` have a thread of their own. The
-        callback may use the client, and its errors are logged.
+        callback may use the client, and its errors are logged. A second callback needs a second iterator.
         """
         loop, earlier, room = self._loop, self._next, asyncio.Semaphore(_AHEAD_MAX)
         loop.check_process()
