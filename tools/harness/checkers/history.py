@@ -194,6 +194,7 @@ class SessionClose(NamedTuple):
     cxid: int
     leader_us: int
     heard_us: int
+    is_tombstone: bool = False
 
 
 class RecordedViolation(NamedTuple):
@@ -212,7 +213,7 @@ class RunHistory:
         txns: every committed txn with its zxid, in order.
         segment_ends: the index in `txns` after each segment's last txn.
         sessions: the sessions by id.
-        connects: (server id, from, until) of each wait for the reply to a ConnectRequest, while its session lived.
+        connects: (server id, from, until) of each wait for the reply to a ConnectRequest, until a tombstone at most.
         shown_zxid: the highest zxid that any client has seen.
         segment_ends_us: when each segment was first applied.
         calm_us: the time of the last fault or leader change. Session timers have run undisturbed since then.
@@ -370,9 +371,8 @@ class RunHistory:
             if session is None:
                 return  # Its client never received the session.
             heard = [heard_us for heard_us in session.heard_us if heard_us <= now_us - self.report_us]
-            self.closings.append(
-                SessionClose(session.session_id, zxid, now_us, txn.cxid, session.leader_us, max(heard, default=-1))
-            )
+            close = SessionClose(session.session_id, zxid, now_us, txn.cxid, session.leader_us, max(heard, default=-1))
+            self.closings.append(close._replace(is_tombstone=closing_id is not None))
         elif isinstance(txn, CreateSessionTxn):
             self.sessions_created[zxid >> 32] += 1
             session = self.sessions.get(txn.session_id)

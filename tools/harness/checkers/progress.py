@@ -51,11 +51,10 @@ class ProgressChecker:
         for server_id, began_us, ended_us in self._history.connects:
             self._observer.counts["S7"] += 1
             count, since_us = 0, began_us + 2 * self._tick_us  # A lost report is repeated within that time.
-            until_us = ended_us
-            for old, new in pairwise(self._periods) if since_us < ended_us else ():
-                if began_us < new.since_us < until_us and server_id not in new.reachable:
-                    until_us = new.since_us  # After a power cut, the client waits for a process that is gone.
-                elif new.since_us < until_us and new.latest_epoch > old.latest_epoch and self._has_short_epochs:
+            # After a power cut, the client waits for a process that is gone.
+            until_us = min([ended_us, *(at for at in self._history.stopped_us.get(server_id, ()) if at > began_us)])
+            for old, new in pairwise(self._periods) if self._has_short_epochs and since_us < until_us else ():
+                if new.since_us < until_us and new.latest_epoch > old.latest_epoch:
                     since_us = max(since_us, new.since_us)  # The writes that have waited can use up a whole epoch.
             for returned_us, called_us in sorted(writes[server_id]) if since_us < until_us else ():
                 if since_us <= called_us and returned_us <= until_us:

@@ -415,7 +415,8 @@ class RecordingClient:
     def _note_connect(self) -> None:
         if self._accepted_us is not None:
             # A session that ends in slices is reported as expired only once all of its ephemerals are gone.
-            closing_us = (each.applied_us for each in self._history.closings if each.session_id == self.session_id)
+            tombstones = (each for each in self._history.closings if each.is_tombstone)
+            closing_us = (each.applied_us for each in tombstones if each.session_id == self.session_id)
             self._history.connects.append((self.server_id, self._accepted_us, next(closing_us, self._world.now_us)))
 
     @property
