@@ -43,6 +43,15 @@ def test_normal_work_leaves_no_line() -> None:
     assert (world.replica.client_log.take_lines(), world.replica.client_log.departed) == ([], {})
 
 
+def test_the_leader_names_the_timeout_with_which_a_session_was_last_resumed() -> None:
+    ensemble = Ensemble(1, 2, 3)
+    own, other = ensemble.followers()
+    client = own.client(timeout_ms=40_000)
+    other.client(session_id=client.session_id, password=client.password, timeout_ms=6_000).disconnect()
+    ensemble.pass_time(10_000)
+    assert "expired: its timeout is 6000 ms" in "".join(ensemble.leader().replica.client_log.take_lines())
+
+
 def test_the_clients_server_and_the_leader_report_an_expiry() -> None:
     ensemble = Ensemble(1, 2, 3)
     own, other = ensemble.followers()

@@ -67,3 +67,12 @@ def test_refusals_are_counted_by_the_first_part_of_the_path() -> None:
     client.multi(world.ops.create(b"/free"), world.ops.create(b"/app/b"))
     client.create(b"/none/b")
     assert world.replica.stats.quotas_exceeded == {"app": 3}
+
+
+def test_only_the_names_that_have_exceeded_a_quota_last_keep_their_counter() -> None:
+    stats = World().replica.stats
+    for number in range(10_100):
+        stats.note_quota(f"/tenant-{number}/a")
+        stats.note_quota("/app/a")
+    assert len(stats.quotas_exceeded) == 10_000 and stats.quotas_exceeded["app"] == 10_100
+    assert "tenant-10099" in stats.quotas_exceeded and "tenant-0" not in stats.quotas_exceeded

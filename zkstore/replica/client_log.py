@@ -23,6 +23,7 @@ from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.paths import text_of
 from zkstore.model.tree import Tree
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.leases.keep_alive import KeepAlive
 from zkstore.replica.load.sampling import operation_name
 from zkstore.replica.local_sessions import LocalSessions
 
@@ -59,6 +60,7 @@ class _Host(Protocol):
     now_ms: int
     tree: Tree
     by_session: dict[int, ClientConnection]
+    keep_alive: KeepAlive
     local_sessions: LocalSessions
 
 
@@ -137,8 +139,8 @@ class ClientLog:
             return
         if not self.admits(_EXPIRED, session_id, _EXPIRY_WINDOW_MS) or self._is_ended_by_operator(session_id):
             return
-        session = self._replica.tree.sessions.get(session_id)
-        timeout_ms, sign = session.timeout_ms if session else 0, "no server has heard from it for that long"
+        timeout_ms = self._replica.keep_alive.timeout_ms(session_id) if session_id in self._replica.tree.sessions else 0
+        sign = "no server has heard from it for that long"
         address = origins.make(*origin).address if origin else ""
         if departure is not None:
             (host, port), timeout_ms, answered_ms, left_ms = departure

@@ -14,6 +14,7 @@ from zkstore.replica.connection import ClientConnection
 _UNKNOWN: Final = int(Opcode.ERROR)
 _FIRST: Final = int(min(Opcode))
 _LAST: Final = int(max(Opcode))
+_QUOTA_NAMES_MAX: Final = 10_000
 
 
 @compiled
@@ -185,7 +186,9 @@ class Stats:
     def note_quota(self, path: str) -> None:
         """Count a write to `path` that was refused for a quota."""
         name = path[1:].partition("/")[0]
-        self.quotas_exceeded[name] = self.quotas_exceeded.get(name, 0) + 1
+        self.quotas_exceeded[name] = self.quotas_exceeded.pop(name, 0) + 1
+        if len(self.quotas_exceeded) > _QUOTA_NAMES_MAX:
+            del self.quotas_exceeded[next(iter(self.quotas_exceeded))]
 
     @compiled
     def note_event(self, event_type: EventType, watchers: int, frame_bytes: int) -> None:
