@@ -87,11 +87,11 @@ class Suspicion:
         heard_ms = role.heard_ms if isinstance(role, Leader) else core.evidence.leader_heard_ms
         if role.is_established and heard_ms is not None:
             core.evidence.on_led(heard_ms)
-            silent_ms = core.running_ms - heard_ms + paused_ms
+            silent_ms, was_patient = core.running_ms - heard_ms + paused_ms, heard_ms < core.evidence.patient_until_ms
             if isinstance(role, Leader) and silent_ms >= core.settings.sync_ms:
                 core.evidence.patient_until_ms = 0
-            elif isinstance(role, Leader) and silent_ms >= core.settings.suspicion_ms:
-                self._be_patient()  # If it has been replaced meanwhile, it will follow beside patient servers.
+            elif isinstance(role, Leader) and silent_ms >= core.settings.suspicion_ms and was_patient:
+                self._be_patient()  # So do its followers. It passes that on to the servers that join it.
         return heard_ms
 
     def check(self, role: Leader | Learner | None, newest: Vote | None) -> None:
@@ -110,6 +110,9 @@ class Suspicion:
         if not is_silent or not core.keeps_connections or core.leaving is not None:
             return
         if newest is not None and newest.adopted_epoch > role.epoch > 0:
+            away_ms = core.running_ms - core.evidence.led_ms + core.evidence.paused_ms
+            if isinstance(role, Leader) and away_ms < core.settings.sync_ms:
+                self._be_patient()  # It may join its successor before that knows that it is back.
             core.leave(Reason.LATER_LEADER, newest.sender, newest.adopted_epoch)
         elif isinstance(role, Learner) and self.suspects(role):
             self._ask_voters(role)

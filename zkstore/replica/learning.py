@@ -249,7 +249,9 @@ class LearnerRole:
         """Ask the leader to create a session, under an id that this server chooses."""
         connection.state = ConnectionState.CONNECTING
         replica = self._replica
-        self._forward_session(connection, sessions.new_session_id(replica), timeout_ms, replica.make_password())
+        session_id = sessions.new_session_id(replica)
+        replica.keep_alive.renew_while_connecting(connection, session_id, timeout_ms)
+        self._forward_session(connection, session_id, timeout_ms, replica.make_password())
 
     def propose_session(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
         """Ask the leader to create a session that an earlier leader has not."""

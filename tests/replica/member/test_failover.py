@@ -364,6 +364,16 @@ def test_a_connect_at_a_server_that_does_not_know_the_session_yet_moves_it_unles
     assert not kept.is_ended and ensemble[LEADER].leading.sessions.owners[client.session_id] == kept.world.server_id
 
 
+def test_connects_that_were_given_up_refuse_nobody_once_the_servers_go_without_leases() -> None:
+    ensemble = started()
+    client = ensemble[OTHER].client().reconnect()
+    ensemble[LEADER].leading.sessions.announce([0], FOLLOWER)
+    for node in ensemble.nodes.values():
+        node.peer.set_abilities(dict.fromkeys(ensemble.nodes, DEFAULT_SUPPORT._replace(keeps_connections=False)))
+    ensemble.pass_time(1_000)
+    assert ensemble[FOLLOWER].client(session_id=client.session_id, password=client.password).create(b"/a").code == 0
+
+
 def test_a_wrong_password_is_refused_also_after_the_session_has_moved() -> None:
     ensemble = started()
     client, stranger = ensemble[OTHER].client().reconnect(), ensemble[FOLLOWER].raw_client()

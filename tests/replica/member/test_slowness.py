@@ -96,6 +96,50 @@ def test_a_session_resumes_at_a_follower_whose_leader_is_far_away(voters: int, r
     assert ms_to_resume(ensemble, client, FOLLOWER) <= round_trips * 2 * delay_ms + 200
 
 
+@pytest.mark.parametrize("is_new", [False, True], ids=["resumed", "new"])
+@pytest.mark.parametrize("stall_ms", [3_000, 5_500, 8_000])
+def test_a_handshake_may_outlast_its_timeout_while_the_leader_stalls(is_new: bool, stall_ms: int) -> None:
+    ensemble = Ensemble(1, 2, 3)
+    list(stall(ensemble, LEADER, 3_000))
+    ensemble.pass_time(2 * TICK_MS)
+    here, there = ensemble.followers()
+    client, waiting = there.client(timeout_ms=4_000), here.raw_client()
+    steps = stall(ensemble, ensemble.leader().server_id, stall_ms)
+    next(steps)
+    session = {} if is_new else {"session_id": client.session_id, "password": client.password}
+    waiting.send_connect(timeout_ms=4_000, **session)
+    list(steps)
+    assert not here.replica.by_session
+    ensemble.pass_time(1_400)
+    assert here.replica.by_session and not waiting.is_ended
+
+
+@pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
+def test_a_new_session_may_take_longer_than_its_timeout_to_commit(ensemble: Ensemble, server_id: int) -> None:
+    for node in ensemble.nodes.values():
+        node.is_slow = True
+    waiting = ensemble[server_id].raw_client()
+    waiting.send_connect(timeout_ms=4_000)
+    ensemble.pass_time(6_000)
+    assert not ensemble[server_id].replica.by_session
+    for node in ensemble.nodes.values():
+        node.is_slow = False
+    ensemble.pass_time(1_400)
+    assert ensemble[server_id].replica.by_session and not waiting.is_ended
+
+
+def test_a_server_that_stalls_in_a_handshake_confirms_no_session_that_has_expired_meanwhile() -> None:
+    ensemble = LateEnsemble(1, 2, 3)
+    client, again = ensemble[OTHER].client(timeout_ms=4_000), ensemble[FOLLOWER].raw_client()
+    ensemble.delay_ms = lambda sender, receiver, is_gossip: 100 * ((sender, receiver, is_gossip) == (3, 1, False))
+    again.send_connect(session_id=client.session_id, password=client.password, timeout_ms=4_000)
+    ms_until(ensemble, lambda: ensemble[LEADER].leading.sessions.owners[client.session_id] == FOLLOWER)
+    list(stall(ensemble, FOLLOWER, 7_000))
+    assert is_gone(ensemble, client)
+    ensemble.pass_time(500)
+    assert again.is_ended and again.connection.stats.sent == 0
+
+
 def test_a_client_that_has_waited_long_for_its_session_keeps_its_connection() -> None:
     ensemble = LateEnsemble(1, 2, 3)
     client, again = ensemble[OTHER].client(timeout_ms=4_000), ensemble[FOLLOWER].raw_client()
@@ -204,6 +248,19 @@ def test_a_follower_that_restarts_between_two_stalls_is_patient_too(is_older: bo
     writer.send.create(b"/a")
     ms_to_expire(ensemble, writer, steps, writer)
     assert writer.is_ended is is_older  # An older release would not understand the field.
+
+
+def test_followers_that_have_hung_and_restart_replace_a_silent_leader_as_soon_as_ever(ensemble: Ensemble) -> None:
+    ensemble.mute(LEADER)
+    ensemble[FOLLOWER].is_up = ensemble[OTHER].is_up = False
+    ensemble.pass_time(3_000)
+    ensemble[FOLLOWER].is_up = ensemble[OTHER].is_up = True
+    for step in (ensemble.crash, lambda _: ensemble.heal(), ensemble.start):
+        step(FOLLOWER), step(OTHER)
+    ensemble.pass_time(2 * TICK_MS)
+    assert ensemble[FOLLOWER].peer.state.epoch == 1
+    list(stall(ensemble, LEADER, 3_000))
+    assert ensemble[FOLLOWER].peer.state.epoch == 2
 
 
 def test_a_quorum_that_is_lost_again_and_again_keeps_no_dead_clients_session(ensemble: Ensemble) -> None:

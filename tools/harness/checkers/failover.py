@@ -110,8 +110,6 @@ class FailoverChecker:
                 continue
             if session.habits.pings == "idle" and lost_us - channel.heard_us >= session.timeout_us * 2 // 3:
                 continue  # The client has not asked for a sign of life.
-            if (channel.server_id, channel.opened_us) in self._connects_over(session.timeout_us):
-                continue  # Its server cannot tell that the session has outlived the handshake.
             if self._was_patient(lost_us) and self._has_waited(channel, session.timeout_us // 3):
                 continue  # Rule 5 sends it away. On ZooKeeper it may have left by now too.
             # If the leader is lost just as a session moves, nobody can tell whose writes the history has.
@@ -221,16 +219,13 @@ class FailoverChecker:
                 continue  # No server can help a reply that the network delivers late.
             lost_us = channel.closed_us if channel.closed_us >= 0 else self._history.ended_us
             text = f"has expired at {end_us} us; {channel!r} had a reply at {heard_us} us, and lasted to {lost_us} us"
-            self._check("S3", all(call.returned_us <= end_us + error_us for call in channel.calls), session, text)
+            replies_us = [channel.opened_us, *(call.returned_us for call in channel.calls)]
+            self._check("S3", max(replies_us) <= end_us + error_us, session, text)
             is_running = self._is_reachable(server_id, lost_us - timeout_us, lost_us)
             if session.habits.pings_in_time and (is_running or session.habits.gives_up == "reply"):
                 self._check("S3", lost_us <= end_us + error_us, session, text)
             if session.habits.pings_in_time and is_running:
                 self._check("S2", lost_us + timeout_us // 3 <= end_us + error_us + self._tick_us // 4, session, text)
-
-    def _connects_over(self, for_us: int) -> set[tuple[int, int]]:
-        """Return the server and the end of each handshake that has taken longer than that."""
-        return {(server_id, end_us) for server_id, at_us, end_us in self._history.connects if end_us - at_us > for_us}
 
     def _was_patient(self, at_us: int) -> bool:
         """Return whether the leader is silent, and not for the first time. It then gets syncLimit."""

@@ -19,6 +19,7 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ConnectRequest, ConnectResponse
 from zkstore.replica.clients.authentication import is_authenticated
 from zkstore.replica.connection import ClientConnection
+from zkstore.replica.leases.renewal import end_if_outdated
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Hold
 
@@ -109,6 +110,8 @@ def admit(
 
     Requests that arrived in the meantime are processed in its next turn.
     """
+    if end_if_outdated(connection, timeout_ms, replica.now_ms):
+        return  # This server has stood still, so what the leader has said may no longer be true.
     replica.pending_connections.pop(connection, None)
     previous = replica.by_session.get(session_id)
     if previous is not None:  # Two connections waited for the leader at once, so `connect` could not close the first.

@@ -33,6 +33,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leading.closing import SessionCloser
 from zkstore.replica.leading.proposal_queue import ProposalQueue
 from zkstore.replica.leading.syncs import LeaderSyncs
+from zkstore.replica.leases.keep_alive import NoLeases
 from zkstore.replica.proposal import Proposal, RemoteRequester, Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
@@ -121,6 +122,7 @@ class LeaderSessions:
             return
         self._queue.log_origin(session_id, connection.identities, connection.peer[1])
         connection.state = _CONNECTING
+        self._replica.keep_alive.renew_while_connecting(connection, session_id, timeout_ms)
         self._propose_session(connection, session_id, timeout_ms, self._replica.make_password())
 
     def open_again(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
@@ -218,7 +220,7 @@ class LeaderSessions:
 
     def is_overtaken(self, session_id: int, password: bytes, server_id: int) -> bool:
         """Count a learner's Revalidate, and return whether its client may have gone to another server since."""
-        if not self._attempts[server_id]:
+        if not self._attempts[server_id] or isinstance(self._replica.keep_alive, NoLeases):
             return False  # That learner has no leases, so it announces nothing.
         self._attempts[server_id] -= 1
         is_elsewhere = server_id not in self._announced.get(session_id, (server_id,))

@@ -33,6 +33,10 @@ class NoLeases:
     def begin(self, connection: ClientConnection, timeout_ms: int, since_ms: int) -> None:
         """Leave the connection without a lease."""
 
+    @compiled
+    def renew_while_connecting(self, connection: ClientConnection, session_id: int, timeout_ms: int) -> None:
+        """Do nothing: the leader renews the session when it replies."""
+
     def hold(self, connection: ClientConnection, *, is_ping: bool = False) -> None:
         """Hold nothing, and owe no reply."""
 

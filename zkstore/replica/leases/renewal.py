@@ -52,7 +52,7 @@ class _Report:
     message: Touch
     sent_ms: int
     repeated_ms: int
-    connections: list[ClientConnection] = field(default_factory=list)
+    timeouts_ms: dict[ClientConnection, int] = field(default_factory=dict)
     newcomers: list[_Newcomer] = field(default_factory=list)
     pass_back: Callable[[], None] | None = None
     epochs: dict[int, int] = field(default_factory=dict)
@@ -72,8 +72,8 @@ class Leases:
     """
 
     __slots__ = (
-        "_confirmed", "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_replica", "_report_ms", "_reports",
-        "_tickets", "_touched", "_unconfirmed_since_ms", "expiry", "round_trip_ms", "rounding_ms",
+        "_confirmed", "_connecting", "_due_ms", "_newcomers", "_owed_pings", "_passed_on", "_replica", "_report_ms",
+        "_reports", "_tickets", "_touched", "_unconfirmed_since_ms", "expiry", "round_trip_ms", "rounding_ms",
     )  # fmt: skip
 
     def __init__(self, replica: LeaseHost, expiry: Expiry) -> None:
@@ -90,6 +90,7 @@ class Leases:
         self._confirmed: dict[int, _Report] = {}  # Their newcomers still wait for the leader, however late it is.
         self._passed_on: dict[int, _Report] = {}
         self._newcomers: list[_Newcomer] = []
+        self._connecting: dict[int, tuple[ClientConnection, int]] = {}  # By session, with the timeout.
         self._owed_pings: dict[ClientConnection, int] = {}
 
     def start(self) -> None:
@@ -101,6 +102,7 @@ class Leases:
         """Let all connections go on without a lease, including those that wait for their session."""
         newcomers = self.take_newcomers()
         self._reports.clear()
+        self._connecting.clear()
         self._admit(newcomers, self._replica.now_ms)
         for connection in list(self._replica.connections):
             connection.lease_ms = NEVER_MS
@@ -111,8 +113,17 @@ class Leases:
     @compiled
     def begin(self, connection: ClientConnection, timeout_ms: int, since_ms: int) -> None:
         """Give a connection a lease, because a quorum knows that its client was active at that time."""
-        if not connection.is_local:
-            connection.lease_ms = since_ms + self.expiry.grace_ms + timeout_ms // 3
+        lease_ms = since_ms + self.expiry.grace_ms + timeout_ms // 3
+        if not (
+            connection.is_local or lease_ms < connection.lease_ms < NEVER_MS
+        ):  # A later report may have come first.
+            connection.lease_ms = lease_ms
+
+    @compiled
+    def renew_while_connecting(self, connection: ClientConnection, session_id: int, timeout_ms: int) -> None:
+        """Keep a session alive while its handshake waits for the leader, because its client cannot ping yet."""
+        self.begin(connection, timeout_ms, self._replica.now_ms)  # A quorum will have confirmed that before the reply.
+        self._connecting[session_id] = connection, timeout_ms
 
     def hold(self, connection: ClientConnection, *, is_ping: bool = False) -> None:
         """Ask for a renewal, and let the connection's new requests, or the reply to a ping, wait for `release`."""
@@ -141,6 +152,8 @@ class Leases:
         learner sends that report through the leader. On a stuck link, a Revalidate would outlast the client's patience.
         """
         connection.state = ConnectionState.CONNECTING
+        if session_id:
+            self.renew_while_connecting(connection, session_id, timeout_ms)
         self._newcomers.append(_Newcomer(connection, session_id, timeout_ms, proceed))
 
     def take_newcomers(self) -> list[_Newcomer]:
@@ -161,18 +174,15 @@ class Leases:
                 proceed()
 
     @compiled
-    def renew(self, connections: list[ClientConnection], since_ms: int) -> None:
+    def renew(self, timeouts_ms: dict[ClientConnection, int], since_ms: int) -> None:
         """Renew the leases that a report of that time has asked for."""
         now_ms = self._replica.now_ms
         connection: ClientConnection
-        for connection in connections:
+        for connection, timeout_ms in timeouts_ms.items():
             before_ms = connection.lease_ms
-            if now_ms - before_ms >= 2 * connection.timeout_ms // 3:
-                connection.end("its session may have expired")  # The leader may have checked before this report.
+            if end_if_outdated(connection, timeout_ms, now_ms):  # The leader may have checked before this report.
                 continue
-            self.begin(connection, connection.timeout_ms, since_ms)
-            if connection.lease_ms < before_ms < NEVER_MS:
-                connection.lease_ms = before_ms  # A later report has overtaken this one.
+            self.begin(connection, timeout_ms, since_ms)
             if now_ms > before_ms:
                 self.release(connection)
 
@@ -238,7 +248,7 @@ class Leases:
     def _report(self, voters: Voters) -> None:
         replica, now_ms = self._replica, self._replica.now_ms
         by_timeout: defaultdict[int, list[int]] = defaultdict(list)
-        connections = []
+        timeouts_ms = {}
         newcomers, self._newcomers = self._newcomers[:SESSIONS_PER_MESSAGE], self._newcomers[SESSIONS_PER_MESSAGE:]
         for newcomer in newcomers:
             if newcomer.session_id:
@@ -247,9 +257,11 @@ class Leases:
         for session_id in list(islice(self._touched, SESSIONS_PER_MESSAGE)):
             del self._touched[session_id]
             connection = replica.by_session.get(session_id)
-            if connection is not None and not connection.is_local:
-                by_timeout[connection.timeout_ms].append(session_id)
-                connections.append(connection)
+            client = self._connecting.get(session_id) if connection is None else (connection, connection.timeout_ms)
+            if client is not None and not client[0].is_local:
+                connection, timeout_ms = client
+                timeouts_ms[connection] = timeout_ms
+                by_timeout[timeout_ms].append(session_id)
             elif session_id in replica.tree.sessions:
                 by_timeout[self.timeout_ms(session_id)].append(session_id)
         if not (self._touched or self._newcomers):
@@ -259,7 +271,7 @@ class Leases:
             message = Touch(TOUCH, next(self._tickets), 0, sessions, tuple(each.session_id for each in newcomers))
             if not self._reports:
                 self._unconfirmed_since_ms = replica.running_ms()
-            self._reports[message.ticket] = report = _Report(message, now_ms, now_ms, connections, newcomers)
+            self._reports[message.ticket] = report = _Report(message, now_ms, now_ms, timeouts_ms, newcomers)
             report.tickets.append(message.ticket)
             if newcomers and voters.state.role != LEADING:
                 voters.send_on_links(message)
@@ -283,6 +295,11 @@ class Leases:
         since_ms = now_ms - voters.state.settings.sync_ms
         self._passed_on = {ticket: each for ticket, each in self._passed_on.items() if each.sent_ms >= since_ms}
         self._newcomers = _still_waiting(self._newcomers)
+        for session_id, (connection, _) in list(self._connecting.items()):
+            if connection.state is not ConnectionState.CONNECTING:
+                del self._connecting[session_id]
+            elif now_ms > connection.lease_ms:
+                self._touched[session_id] = None
         if self.unconfirmed_ms >= voters.state.settings.suspicion_ms:
             self.forget_departed()
 
@@ -350,11 +367,20 @@ class Leases:
                 del self._reports[report.message.ticket]
                 self._unconfirmed_since_ms = self._replica.running_ms()
                 self.round_trip_ms = min(self._replica.now_ms - report.sent_ms, state.settings.sync_ms // 2)
-                self.renew(report.connections, report.sent_ms)
+                self.renew(report.timeouts_ms, report.sent_ms)
             if is_of_quorum or (is_current and state.role == LEADING):
                 self._admit(report.newcomers, report.sent_ms)
             elif report.newcomers:
                 self._confirmed[report.message.ticket] = report
+
+
+@compiled
+def end_if_outdated(connection: ClientConnection, timeout_ms: int, now_ms: int) -> bool:
+    """End a connection, and return True, if the grants behind its lease may have run out."""
+    is_outdated = now_ms - connection.lease_ms >= 2 * timeout_ms // 3
+    if is_outdated:
+        connection.end("its session may have expired")
+    return is_outdated
 
 
 def _still_waiting(newcomers: list[_Newcomer]) -> list[_Newcomer]:
