@@ -362,6 +362,27 @@ def test_a_key_that_a_model_reads_but_does_not_write_leaves_no_stale_copy(stored
     assert json.loads(result) == json.loads(data) | main | EAST
 
 
+def test_a_large_dict_whose_keys_a_model_converts_is_not_read_once_for_each_key() -> None:
+    seen = []
+
+    class Hosts(pydantic.BaseModel):
+        hosts: dict[str, Host]
+
+        @pydantic.field_validator("hosts")
+        @classmethod
+        def lower(cls, hosts: dict[str, Host]) -> dict[str, Host]:
+            seen.extend(hosts)
+            return {key.lower(): host for key, host in hosts.items()}
+
+    hosts = {f"Host{number}": A for number in range(300)}
+    stored = json.dumps({"hosts": hosts} | EAST).encode()
+    data = encode(Hosts, decode(Hosts, stored))
+    assert json.loads(with_unknown_keys(Hosts, data, stored)) == json.loads(data) | EAST
+    assert len(seen) < 20 * len(hosts)
+    with pytest.raises(ValueError, match="unknown key 'zone'"):
+        with_unknown_keys(Hosts, data, json.dumps({"hosts": hosts | {"Host7": A | EAST}}).encode())
+
+
 def test_a_kept_key_never_undoes_the_update() -> None:
     with pytest.raises(ValueError, match="at 'token': '' would be read back as 'old'"):
         with_unknown_keys(Renamed, encode(Renamed, Renamed()), b'{"token": "old"}')

@@ -15,6 +15,7 @@ _Object = dict[str, Any]
 _Key = tuple[_Object, str, int, _Object | None]  # a stored object, its key, its depth, and the known object if certain
 _UNCLEAR: Final = object()
 _PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
+_RENAMED_MAX: Final = 100  # An object with more is a dict whose keys the type converts. To probe each takes too long.
 
 
 def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
@@ -80,6 +81,9 @@ def _objects(value: Any, depth: int) -> Iterator[tuple[_Object, int]]:
 
 def _unknown_keys(stored: Any, known: Any, depth: int) -> Iterator[_Key]:
     if isinstance(stored, dict) and isinstance(known, dict):
+        if len(stored) == len(known) and len(stored.keys() - known.keys()) > _RENAMED_MAX:
+            yield from _strange_keys(list(stored.values()), list(known.values()), depth)
+            return
         for key, value in stored.items():
             yield from _unknown_keys(value, known[key], depth + 1) if key in known else [(stored, key, depth, known)]
     elif isinstance(stored, list) and isinstance(known, list) and (raws := _in_order_of(known, stored)) is not None:
