@@ -123,7 +123,7 @@ await_members() {
         if [ "$(date +%s)" -ge $deadline ]; then
             said=$(env -i $program status 2>&1) || true
             printf '%s\n' "$said" >&2
-            case $said in *"without a vote"*"lines of server $id leave it out"*) say "$after_loss" ;; esac
+            case $said in *"without a vote"*"lines of server"*" $id"*" leave it out"*) say "$after_loss" ;; esac
             [ -z "$members" ] || say "the ensemble has the members$nl$members${nl}but this folder has$nl$wanted$nl$after_reconfig"
             return 1
         fi
