@@ -90,7 +90,7 @@ def quota_usage(nodes: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
             if usage is not None:
                 usage[0] += 1
                 usage[1] += max(int.from_bytes(raw[:4], "big", signed=True), 0)
-            above = _parent(above)
+            above = above.rpartition(b"/")[0]
     return {
         QUOTA_ROOT + path + STATS_NAME: quotas.usage_text(count, data_bytes)
         for path, (count, data_bytes) in used.items()
@@ -181,10 +181,6 @@ def _extras(tree: ApacheTree, path: bytes, key: int, owner: int, shown_owner: in
         raise DamageError(f"the ACL of {path[:80]!r} is number {key}, which the files do not hold")
     stat = Stat(0, 0, 0, 0, 0, 0, 0, shown_owner, 0, 0, 0)
     return records_.make(None, stat, acl, owner, has_overflowed=has_overflowed)[records_.IMAGE_OVERHEAD :]
-
-
-def _parent(path: bytes) -> bytes:
-    return path.rpartition(b"/")[0]
 
 
 def sessions(tree: ApacheTree) -> dict[int, SessionRecord]:

@@ -207,7 +207,7 @@ def write_back(descriptor: int, at: int, length: int) -> bool:
 
     The file must be open for reading and writing. Only `sync_data` makes the range durable.
     """
-    if not _is_on_overlayfs(descriptor):
+    if _file_system_of(descriptor) != _OVERLAYFS:
         return _sync_file_range(descriptor, at, length, _RANGE_WRITE_AND_WAIT)
     # On overlayfs, sync_file_range succeeds without doing anything. msync on a mapping reaches the real file.
     import ctypes
@@ -233,10 +233,6 @@ def _sync_file_range(descriptor: int, at: int, length: int, flags: int) -> bool:
 def is_in_memory(descriptor: int) -> bool:
     """Return whether a file is known to be on tmpfs or ramfs, where a sync does nothing."""
     return _file_system_of(descriptor) in _IN_MEMORY
-
-
-def _is_on_overlayfs(descriptor: int) -> bool:
-    return _file_system_of(descriptor) == _OVERLAYFS
 
 
 def _file_system_of(descriptor: int) -> int:

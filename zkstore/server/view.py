@@ -140,16 +140,13 @@ class ServerView:
             latency_avg_ms=round(stats.update_total_ms / max(1, stats.received), 4),
             latency_max_ms=stats.latency_max_ms,
             received=stats.received,
-            sent=self._sent(),
+            sent=self._replica.stats.sent + sum(connection.stats.sent for connection in self._replica.connections),
             connections=len(self.port.clients),
             outstanding=self._replica.role.outstanding_count,
             zxid=self._replica.tree.zxid,
             mode=self._mode(),
             node_count=len(self._replica.tree.records) + 1,  # ZooKeeper counts the root twice
         )
-
-    def _sent(self) -> int:
-        return self._replica.stats.sent + sum(connection.stats.sent for connection in self._replica.connections)
 
     def _mode(self) -> str:
         if self._config.ensemble is None:

@@ -244,7 +244,7 @@ def znodes(env: Environment) -> Iterator[tuple[bytes, bytes]]:
 def sessions(env: Environment) -> dict[int, SessionRecord]:
     """Return all sessions of an image."""
     with env.view() as view:
-        return _sessions(env, view)
+        return decode_sessions(view.get(b"sessions", db=env.databases[b"meta"]))
 
 
 @contextmanager
@@ -273,7 +273,3 @@ def _items(env: Environment, view: Any) -> Iterable[tuple[bytes, bytes]]:
     """Return the znodes through LMDB's own iterator, so that no Python code runs for a znode with a short path."""
     short: Iterator[tuple[bytes, bytes]] = view.cursor(db=env.databases[b"znodes"]).iternext()
     return chain(short, map(long_item, view.cursor(db=env.databases[b"long"]).iternext(keys=False)))
-
-
-def _sessions(env: Environment, view: Any) -> dict[int, SessionRecord]:
-    return decode_sessions(view.get(b"sessions", db=env.databases[b"meta"]))

@@ -146,15 +146,12 @@ class LineJoiner:
 
     def add(self, line: str) -> Iterator[str]:
         """Add a line, and yield the command that it completes, if any."""
-        self._quote = self._quote_after(line)
+        self._quote = "" if not self._quote and is_comment(line) else quote_left_open(line, self._quote)
         self._parts.append(line)
         if end := line[len(line.rstrip("\r\n")) :]:
             self._ends.add(end)
         if not self._quote:
             yield from self.flush()
-
-    def _quote_after(self, line: str) -> str:
-        return "" if not self._quote and is_comment(line) else quote_left_open(line, self._quote)
 
     def flush(self) -> Iterator[str]:
         """Yield the buffered command, if any. At the end of the input, it may have an unclosed quote."""

@@ -343,11 +343,7 @@ def _parse_object(line: str | bytes) -> Any:
 class _Pairs(dict[str, Any]):
     def __init__(self, pairs: list[tuple[str, Any]]) -> None:
         super().__init__(pairs)
-        self.repeated = _repeated(pairs) if len(pairs) != len(self) else ""
-
-
-def _repeated(pairs: list[tuple[str, Any]]) -> str:
-    return Counter(name for name, _ in pairs).most_common(1)[0][0]
+        self.repeated = Counter(name for name, _ in pairs).most_common(1)[0][0] if len(pairs) != len(self) else ""
 
 
 _DECODER: Final = json.JSONDecoder(object_pairs_hook=_Pairs)

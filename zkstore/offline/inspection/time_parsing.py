@@ -96,7 +96,7 @@ def time_ms_of(text: str, now_ms: int) -> int:
             or _parse_clock(lowered, now_ms)
             or _parse_java_date(" ".join(text.split()))
             or _parse_toolkit(" ".join(text.split()))
-            or _parse_iso(text.strip().strip("[]"))
+            or datetime.fromisoformat(_UTC.sub("+00:00", text.strip().strip("[]")))
         )
         # A local time that daylight saving time skips is taken as the time one hour later.
         return round(instant.timestamp() * 1000)
@@ -196,10 +196,6 @@ def _in_named_zone(day: date, clock: str, name: str) -> datetime:
         f"{quoted(name)} is not this machine's time zone, and such names are ambiguous. Give the offset instead,"
         f" as in {day}T{clock}+01:00"
     )
-
-
-def _parse_iso(text: str) -> datetime:
-    return datetime.fromisoformat(_UTC.sub("+00:00", text))
 
 
 def _at(day: date, clock: str, zone: tzinfo | None) -> datetime:
