@@ -13,16 +13,20 @@ import stat
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
 
+from tests.storage.histories import History
 from zkstore.errors import DamageError, DirectoryInUseError, DirectoryUnusableError, FormatTooNewError, StorageError
+from zkstore.offline.backup.new_directory import create_data_directory
 from zkstore.storage import checked_json, durable_files
 from zkstore.storage import directory as directory_
 from zkstore.storage.lock import DirectoryLock, holder_of
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 
 
@@ -401,13 +405,50 @@ def test_an_interrupted_import_is_given_up_as_advised(tmp_path: Path) -> None:
     assert (tmp_path / "myid").exists()
 
 
+@pytest.mark.parametrize("order", ["the import ends first", "a server writes first", "another import ends first"])
+def test_a_running_import_that_is_given_up_as_advised_costs_no_write(tmp_path: Path, order: str) -> None:
+    root, imported, later, advised = tmp_path / "data", History(), History(), []
+    imported.fill(3)
+
+    def znodes() -> Iterator[tuple[bytes, bytes]]:
+        with pytest.raises(DirectoryUnusableError) as refused:
+            Store.open(root)
+        advised.append(str(refused.value).rpartition("delete ")[2])
+        if order == "a server writes first":
+            shutil.rmtree(advised[0])
+            with closing(Store.open(root)) as store:
+                store.recover()
+                store.append(later.fill(5))
+        elif order == "another import ends first":
+            later.fill(5)
+            create_data_directory(root, sorted(later.tree.records.items()), {}, later.tree.zxid, Epochs(1, 1))
+        yield from sorted(imported.tree.records.items())
+
+    if order == "the import ends first":
+        create_data_directory(root, znodes(), {}, imported.tree.zxid, Epochs(1, 1))
+        assert not Path(advised[0]).exists(), "there is nothing left to delete"
+    else:
+        with pytest.raises(StorageError):
+            create_data_directory(root, znodes(), {}, imported.tree.zxid, Epochs(1, 1))
+    with closing(Store.open(root)) as store:
+        assert store.recover().tree.records == (later if later.segments else imported).tree.records
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_the_advised_chown_reaches_the_files_behind_a_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     root, link = tmp_path / "my data", tmp_path / "link"
-    Store.open(root).close()
+    history, denied = History(), PermissionError(errno.EACCES, "Permission denied", str(link / "lock"))
     link.symlink_to(root)
-    monkeypatch.setattr(os, "geteuid", lambda: 4711)
-    text = str(durable_files.unusable(link, PermissionError(errno.EACCES, "Permission denied", str(link / "lock"))))
+    with closing(Store.open(root)) as owners, monkeypatch.context() as patch:
+        owners.recover()
+        patch.setattr(os, "geteuid", lambda: 4711)
+        text = str(durable_files.unusable(link, denied))
+        patch.undo()
+        owners.append(history.fill(5))  # The owner's server goes on, and makes new files.
+        history.checkpoint(owners)
+        owners.take_snapshot()
     subprocess.run(["sh", "-c", text.split("`")[1]], check=True)
     assert {each.stat().st_uid for each in (root, *root.rglob("*"))} == {4711}
     assert tmp_path.stat().st_uid == 0
+    with closing(Store.open(link)) as store:
+        assert store.recover().tree.records == history.tree.records

@@ -96,20 +96,19 @@ def create_data_directory(
     make_directory(root)
     temporary = root / IMPORT_TEMP_NAME
     shutil.rmtree(temporary, ignore_errors=True)
-    is_done = False
     try:
         landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
+        require_empty(root)  # Somebody may have given up this run, and have started a server or another import here.
         for name in (*_MOVE_ORDER, "format"):
-            if (temporary / name).exists():
+            if name == "format" or (temporary / name).exists():
                 (temporary / name).rename(root / name)
                 sync_directory(root)
-        is_done = True
         return landed
     except OSError as error:
         raise to_storage_error(error, root) from error
     finally:
         shutil.rmtree(temporary, ignore_errors=True)
-        if not is_done and not was_there:
+        if not was_there and not (root / "format").exists():
             shutil.rmtree(root, ignore_errors=True)
 
 
