@@ -81,10 +81,11 @@ def _is_gone(file: Path) -> bool:
 def _take_directories(store: Store) -> None:
     """Make the directories again, and lock them."""
     directory = store.directory
+    replaced = (root for root, lock in zip(directory.roots, store.locks, strict=True) if not lock.is_in_place)
     in_the_way = GivenUpError(
         "other data stands in the place of this server's files, so only its memory has its tree",
-        where=directory.root,
-        advice="Move that data away, and the server writes its files again. If you stop it instead, its tree is lost",
+        where=next(filter(Path.exists, replaced), directory.log),
+        advice="Move that data away, once no other server uses it. If you stop this server instead, its tree is lost",
     )
     if not store.log.table_file.is_in_place and (directory.log / "data.mdb").exists():
         raise in_the_way
