@@ -24,6 +24,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.builds import compile_one_module_only, needs_extension
 from tests.offline.inspection.directories import make
 from tests.waiting import DEADLINE_S
 from zkstore import installation, native
@@ -37,8 +38,6 @@ from zkstore.testing import environment
 ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 BINARY = f"zkstore/native/_extension{sysconfig.get_config_var('EXT_SUFFIX')}"
-
-needs_extension = pytest.mark.skipif(not native.is_used(), reason="the C extension is not built, or is switched off")
 
 
 @pytest.fixture(autouse=True)
@@ -82,13 +81,6 @@ def test_a_python_without_the_gil_has_no_wheel(machine: Path, monkeypatch: pytes
 def test_a_python_without_abiflags_has_a_wheel(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(sys, "abiflags")  # as on Windows
     assert complaint((3, 13)) == ""
-
-
-@pytest.mark.parametrize("state", ["not_built", "stale", "broken"])
-def test_the_advice_to_install_again_avoids_the_cache(state: str) -> None:
-    advice = native.STATE_DESCRIPTIONS[native.ExtensionState(state)]
-    assert "pip install --force-reinstall --no-cache-dir" in advice
-    assert "uv cache clean zkstore" in advice
 
 
 @needs_extension
@@ -167,8 +159,27 @@ def test_a_server_at_a_terminal_warns_if_it_could_have_the_extension(
         patch.setattr(os, "isatty", lambda _: is_terminal)
         patch.setattr(system, "can_have_extension", lambda: is_possible)
         assembly._log_extension()
-    [record] = caplog.records
+    record, *cures = caplog.records
     assert (record.levelname, "apt install gcc" in record.message) == (level, state == "not_built")
+    assert [cure.levelname for cure in cures] == [level] * (state == "not_built" and is_possible)
+
+
+@pytest.mark.parametrize(
+    ("origin", "ending"),
+    [
+        ('{"url": "file:///z-1.tar.gz", "archive_info": {}}', " file:///z-1.tar.gz`"),
+        ('{"url": "file:///all", "dir_info": {}, "subdirectory": "z"}', " 'file:///all#subdirectory=z'`"),
+        ('{"url": "file:///z-1-py3-none-any.whl", "archive_info": {}}', "and install that"),
+        ('{"url": ', "and install that"),
+    ],
+)
+def test_only_a_recorded_source_is_built_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, origin: str, ending: str
+) -> None:
+    (tmp_path / "zkstore-1.dist-info").mkdir()
+    (tmp_path / "zkstore-1.dist-info/direct_url.json").write_text(origin)
+    monkeypatch.syspath_prepend(tmp_path)
+    assert installation.rebuild_advice().endswith(ending)
 
 
 WITHOUT_OPTIONAL_MODULES = """
@@ -197,7 +208,7 @@ def test_a_python_without_optional_modules_loses_only_what_needs_them(tmp_path: 
 
 def test_lmdb_is_installed_again_into_the_python_that_lacks_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", "/my venv/python")
-    assert "pip --python '/my venv/python' install" in installation.explain(ImportError(name="lmdb"))
+    assert "'/my venv/python' " in installation.explain(ImportError(name="lmdb"))
 
 
 def test_other_errors_are_not_blamed_on_lmdb() -> None:
@@ -436,10 +447,7 @@ def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str, compiled
 def test_a_wheel_for_this_machine_is_made_of_the_sdist_and_serves(
     checkout: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    # To save time, only one module is built. The others look as if they had been marked after the build.
-    for module in set(translation.compiled_modules()) - {"zkstore.model.paths"}:
-        path = checkout / f"{module.replace('.', '/')}.py"
-        path.write_text(path.read_text().replace("\nuse_compiled(__name__)", "\nuse_compiled( __name__ )"))
+    compile_one_module_only(checkout)
     with tarfile.open(built("build_sdist", checkout)) as sdist:
         assert not [name for name in sdist.getnames() if name.endswith(".so")]
     subprocess.run(["tar", "-xf", str(sdist.name)], cwd=tmp_path, check=True)

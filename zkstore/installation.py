@@ -1,4 +1,4 @@
-"""The build backend: wraps setuptools, checks that lmdb is installable, and builds the optional C extension.
+"""The build backend, which wraps setuptools and builds the optional C extension, and advice on faulty installations.
 
 If the extension compiles, the wheel has it and is tagged for this platform. Otherwise the wheel is pure.
 `python -m zkstore.installation` rebuilds the extension in a checkout.
@@ -9,6 +9,7 @@ dependency is installed.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -20,7 +21,7 @@ import tempfile
 import traceback
 from collections.abc import Mapping
 from contextlib import suppress
-from importlib import import_module
+from importlib import import_module, util
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +29,7 @@ from zkstore import native
 from zkstore.common import system
 from zkstore.native import build, object_cache
 
+LMDB: Final = "lmdb>=3,<4"
 _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
 _ERROR_LINE: Final = r"\berror: |Error: |\bld: (?!warning)|^\S+\.(py|pyx|pxd):\d+:\d+: "
@@ -58,10 +60,38 @@ def explain(error: BaseException) -> str | None:
     frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
     if not is_absent and not any(frame.f_locals.get("__name__") == "lmdb" for frame in frames):
         return None
-    return (
-        f"the Python package lmdb is missing, or its C module cannot be loaded ({error}).\n{_LMDB_ADVICE}\n"
-        f"Then run: python3 -m pip --python {shlex.quote(sys.executable)} install --force-reinstall 'lmdb>=3,<4'"
-    )
+    cure = f"{_LMDB_ADVICE}\nThen run `{reinstall_command(LMDB)}`"
+    return f"the Python package lmdb is missing, or its C module cannot be loaded ({error}).\n{cure}"
+
+
+def reinstall_command(*arguments: str) -> str:
+    """Return the command that installs one package again. With its cache, an installer would reuse a faulty build."""
+    if _recorded("INSTALLER").strip() == "uv":
+        install = ["uv", "pip", "install", "--python", sys.executable]
+    elif util.find_spec("pip"):  # pipx lends one to its environments.
+        install = [sys.executable, "-m", "pip", "install"]
+    else:  # If this environment is activated, `python3` has no pip either.
+        install = [getattr(sys, "_base_executable", "python3"), "-m", "pip", "--python", sys.executable, "install"]
+    return shlex.join([*install, "--force-reinstall", "--no-deps", "--no-cache-dir", *arguments])
+
+
+def rebuild_advice() -> str:
+    """Return how to build zkstore from where it came. In a package index, its name may be somebody else's."""
+    origin: dict[str, Any] = {}
+    with suppress(OSError, ValueError):  # A missing or damaged record must not keep a server from starting.
+        origin = json.loads(_recorded("direct_url.json"))
+    if not (url := origin.get("url")) or url.endswith(".whl"):
+        return "build a new wheel in a clone, with `python3 -m pip wheel -w wheels .`, and install that"
+    if vcs := origin.get("vcs_info"):
+        url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
+    url += f"#subdirectory={origin['subdirectory']}" if "subdirectory" in origin else ""
+    return f"run `{reinstall_command(*['-e'] * origin.get('dir_info', {}).get('editable', False), url)}`"
+
+
+def _recorded(name: str) -> str:
+    """Return a file that the installer has kept about zkstore, or "". `importlib.metadata` is slow to import."""
+    files = (file for folder in sys.path for file in Path(folder).glob(f"zkstore-*.dist-info/{name}"))
+    return next((file.read_text("utf-8") for file in files), "")
 
 
 def check_lmdb_can_be_installed() -> None:
@@ -192,7 +222,7 @@ def build_editable(
 ) -> str:
     """Build an editable wheel. The extension is built next to its sources."""
     build_in_place()
-    return str(_setuptools().build_editable(wheel_directory, config_settings, metadata_directory))
+    return str(__getattr__("build_editable")(wheel_directory, config_settings, metadata_directory))
 
 
 def _wheel_command() -> type:
@@ -212,12 +242,8 @@ def _wheel_command() -> type:
     return bdist_wheel
 
 
-def _setuptools() -> Any:
-    return import_module("setuptools.build_meta")
-
-
 def __getattr__(hook: str) -> Any:
-    """Delegate the other hooks to setuptools.
+    """Return a hook of setuptools, which serves wherever this module has none.
 
     An installer requests the metadata before it installs dependencies, so that hook runs the lmdb check.
     """
@@ -227,7 +253,7 @@ def __getattr__(hook: str) -> Any:
         raise AttributeError(hook)
     if hook.startswith("prepare_metadata"):
         check_lmdb_can_be_installed()
-    return getattr(_setuptools(), hook)
+    return getattr(import_module("setuptools.build_meta"), hook)
 
 
 if __name__ == "__main__":

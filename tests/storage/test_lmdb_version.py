@@ -93,7 +93,7 @@ def test_a_build_without_our_engine_is_refused_before_anything_is_written(
 
     monkeypatch.setattr(lmdb, "version", version)
     monkeypatch.setattr("sys.executable", "/my venv/python")  # A bare `pip` may belong to another Python.
-    with pytest.raises(StorageError, match=r"LMDB 1\.0\.2 alone.*pip --python '/my venv/python' install .*<4'"):
+    with pytest.raises(StorageError, match=r"LMDB 1\.0\.2 alone.*'/my venv/python' .*--only-binary=lmdb .*<4'"):
         Store.open(tmp_path / "data")
     assert not (tmp_path / "data").exists()
 

@@ -50,20 +50,17 @@ class ExtensionState(StrEnum):
     BROKEN = "broken"
 
 
-_AGAIN: Final = (  # With their caches, pip and uv would reuse the wheel that they built before.
-    "install zkstore again without the cache (pip install --force-reinstall --no-cache-dir; for uv, first"
-    " uv cache clean zkstore)"
-)
+AGAIN: Final = "install zkstore again, as the server's log shows"  # Only the server knows how it was installed.
 STATE_DESCRIPTIONS: Final = {
     ExtensionState.USED: "with the C extension",
     ExtensionState.SWITCHED_OFF: "in Python alone: the C extension is switched off (zkstore.compiled)",
     ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a 64-bit Python with"
     " the GIL. For more speed there, install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev),"
-    f" leave {VARIABLE} unset, and {_AGAIN}",
+    f" leave {VARIABLE} unset, and {AGAIN}",
     ExtensionState.BUILD_FAILED: "in Python alone: the C extension failed to build, although the compiler works."
     " This is a bug in zkstore; please report it with the server's log",
-    ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {_AGAIN}",
-    ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {_AGAIN}",
+    ExtensionState.STALE: f"in Python alone: the C extension is stale, built from other sources; {AGAIN}",
+    ExtensionState.BROKEN: f"in Python alone: the C extension cannot be loaded; {AGAIN}",
 }
 """A description of each state, worded to follow "it runs"."""
 
@@ -126,7 +123,7 @@ def _read_failure() -> Loaded:
 def describe(state: ExtensionState, error: str | None) -> str:
     """Return a state's description with its error, worded to follow "it runs"."""
     if error and state is ExtensionState.NOT_BUILT:
-        return f"in Python alone: the C extension is not built, because {error}. Once that is fixed, {_AGAIN}"
+        return f"in Python alone: the C extension is not built, because {error}. Once that is fixed, {AGAIN}"
     return f"{STATE_DESCRIPTIONS[state]}. The error: {error}" if error else STATE_DESCRIPTIONS[state]
 
 

@@ -10,10 +10,8 @@ A file in another format is not corrupt, and `lmdb_conversion` converts it.
 from __future__ import annotations
 
 import os
-import sys
 from functools import cache
 from pathlib import Path
-from shlex import quote
 from struct import Struct
 from typing import Any, Final
 
@@ -96,10 +94,11 @@ def _choice() -> dict[str, Any]:
         pass
     else:
         return {"lib_version": _MAJOR}
+    from zkstore.installation import LMDB, reinstall_command  # It would slow every start.
+
     installed = ".".join(map(str, lmdb.version()))
     raise StorageError(
         f"the Python package lmdb {lmdb.__version__} was built here with LMDB {installed} alone, and zkstore's files"
         " are those of LMDB 0.9",
-        advice=f"Install the package as it comes: python3 -m pip --python {quote(sys.executable)} install"
-        " --force-reinstall --only-binary lmdb 'lmdb>=3,<4'",
+        advice=f"To install the package as it comes, run `{reinstall_command('--only-binary=lmdb', LMDB)}`",
     )
