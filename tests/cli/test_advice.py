@@ -41,7 +41,7 @@ offline/apache/importing.py | give --up-to | cli/test_import.py | cut_log_is_ref
 cli/backup.py | add --force | cli/test_scrub.py | refused_backup_works
 cli/common/copying.py | `zkstore scrub` | cli/test_scrub.py | refused_backup_works
 cli/common/copying.py | --allow-stale takes | cli/common/test_verdict.py | damaged_journal_is_copied_only_for_a_rescue
-control/committed.py | add --allow-stale | control/test_committed.py | stale_member_is_copied_only_for_a_rescue
+control/committed.py | add --allow-stale | interop/test_advice.py | cut_off_member_is_copied
 server/cluster/fork_advice.py | command('reset') | interop/test_slips.py | restored_member_is_refused
 storage/history_archive.py | which needs no copy | server/host/test_disk.py | tree_of_perhaps_another_history
 cli/top/layout.py | zkstore limit | cli/test_limiting.py | commands_that_top_and_status_print
@@ -51,9 +51,10 @@ cli/status.py | zkstore downgrade | server/test_downgrade.py | lowered_while_it_
 control/local_ensemble.py | starts it again | interop/test_local_ensemble.py | command_that_starts_it_again
 storage/durable_files.py | run `chown -R | storage/test_directory.py | advised_chown
 cli/common/credentials.py | chmod 600 | cli/common/test_credentials.py | file_that_others_can_read
-control/takeover/remote_script.py | systemctl disable | control/takeover/test_old_machines.py | disabled_and_enabled
+control/takeover/remote_script.py | systemctl disable | control/takeover/test_way_back.py | come_back_with_every_write
+control/takeover/remote_script.py | systemctl enable | control/takeover/test_way_back.py | come_back_with_every_write
 control/takeover/remote_script.py | docker rm | control/takeover/test_old_machines.py | disabled_and_enabled
-storage/directory.py | to start with an empty tree | storage/test_directory.py | interrupted_import
+storage/directory.py | to start with an empty tree | storage/test_directory.py | given_up_as_advised_costs_no_write
 storage/directory.py | there while no server runs | storage/test_store.py | log_left_in_the_data_directory
 offline/apache/startup.py | and all older logs away | offline/apache/test_startup.py | cure_that_loses_nothing
 offline/apache/importing.py | --ignore-digests to take | cli/test_import.py | as_it_is_with_the_advised_flag
@@ -61,9 +62,32 @@ server/cluster/apache_peers.py | ... --new` | cli/test_observe.py | starts_empty
 server/host/disk_tasks.py | Delete it once | server/host/test_disk.py | compared_and_deleted_as_advised
 cli/init.py | systemctl disable --now | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
 client/profile.py | a copy of the profile | client/test_profile.py | another_users_profile_is_copied
-installation.py | --force-reinstall
-native/__init__.py | --force-reinstall
-storage/lmdb_version.py | --force-reinstall
+installation.py | reinstall_command(LMDB) | test_installation_advice.py | advised_installation_ends
+storage/lmdb_version.py | reinstall_command( | test_installation_advice.py | advised_installation_ends
+server/assembly.py | to install zkstore again | test_installation_advice.py | advised_installation_ends
+storage/missing_files.py | Move that data away | interop/test_advice.py | moved_away_as_advised
+client/restoring/executor.py | with --advance-max | cli/test_advice.py | counter_is_advanced_as_advised
+cli/limiting/limit.py | `zkstore lift` | cli/test_limiting.py | missing_znode_says_so
+cli/verify.py | `zkstore scrub` | cli/test_scrub.py | refused_backup_works
+admin/commands/transfers.py | `zkstore scrub` | cli/test_scrub.py | refused_backup_works
+control/remote_backup.py | directory with --allow-stale | interop/test_advice.py | cut_off_member_is_copied
+control/observing.py | aside with --new | cli/test_observe.py | directory_of_another_server
+offline/apache/startup.py | It holds no txn | offline/apache/test_startup.py | cure_that_loses_nothing
+provisioning/folder.py | Move it away | cli/test_init.py | moved_away_as_advised
+provisioning/keys.py | Move it away | cli/test_init.py | moved_away_as_advised
+provisioning/server_folders.py | Move it away | cli/test_init.py | moved_away_as_advised
+cli/init.py | quote(str(path / DEPLOYER)) | provisioning/test_service_page.py | by_the_printed_commands
+provisioning/files/deploy.sh | sudo $disable | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
+provisioning/files/deploy.sh | --replace OLD NEW | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
+provisioning/files/deploy.sh | add --force | provisioning/test_service_page.py | moved_to_a_new_authority
+provisioning/files/install.sh | init --remove | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
+provisioning/files/install.sh | init --upgrade | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
+cli/init.py | kubectl replace
+installation.py | apt install
+server/host/crash_dump.py | remove those you do not need
+storage/snapshots.py | delete this directory yourself
+admin/metrics/files/alerts.yml | Move broken-* out
+provisioning/files/deploy.sh | Delete ~/$copy
 """
 """The messages that advise a change: the module and its words, then the test that follows them, if there is one."""
 
@@ -265,6 +289,25 @@ def test_a_refused_restore_names_ways_that_keep_what_others_wrote(
     assert client.get("/copy/db/url")[0] == b"good"
     run(*command, "--overwrite")
     assert tree(client) == before
+
+
+def test_a_counter_is_advanced_as_advised_and_later_writes_stay(
+    server: ServerProcess, client: BlockingClient, run: Run
+) -> None:
+    for _ in range(12):
+        client.delete(client.create(f"{TOP}/db/job-", sequential=True))
+    delete_one_by_one(client)
+    command = advice(run("inspect", server.data_dir, "deleted", TOP))
+    found = re.search(r"takes (\d+) creates and deletes. Allow them with (\S+)", run(*command, "--advance-max", 5))
+    assert found
+    client.create(f"{TOP}/order", b"paid")
+    run(*command, found[2], found[1], code=1)
+    assert tree(client)["/order"] == b"paid"
+    client.delete(f"{TOP}/order")
+    client.create("/order", b"paid")
+    run(*command, found[2], found[1])
+    assert client.create(f"{TOP}/db/job-", sequential=True).endswith("13")
+    assert client.exists("/order")
 
 
 def test_an_undo_below_a_deleted_parent_leads_to_the_whole_subtree(

@@ -177,6 +177,25 @@ def test_a_damaged_file_is_named_and_never_made_anew(init: Init, name: str, cont
     assert name in init("--renew", 1)
 
 
+@pytest.mark.parametrize("name", ["server-b/server.pem", "server-b/crl.pem", "browser.pem", "server-d/notes"])
+def test_what_is_moved_away_as_advised_is_made_anew_and_later_changes_stay(init: Init, name: str) -> None:
+    init("a b c")
+    init("--client app")
+    (ENSEMBLE / name).parent.mkdir(exist_ok=True)
+    damaged = re.sub(rb"(?m)^MI", b"AA", files().get(name, b"mine"))
+    (ENSEMBLE / name).write_bytes(damaged)
+    found = re.search(r"(?s)(\S+): this (?:file|folder) .*Move it away, and run this again", init("--add d", 1))
+    assert found
+    with (ENSEMBLE / "server-b/zoo.cfg").open("a") as settings:
+        settings.write("maxClientCnxns=77\n")
+    before = files()
+    Path(found[1]).rename("away")
+    init("--add d")
+    assert (ENSEMBLE / found[1].partition("ensemble/")[2]).exists() and files().get(name) != damaged
+    assert b"maxClientCnxns=77" in files()["server-b/zoo.cfg"]
+    assert not changed_since({each: before[each] for each in before if each != name}) & {"authority.pem", "secret"}
+
+
 def test_a_first_run_that_fills_the_disk_can_be_repeated(init: Init, monkeypatch: pytest.MonkeyPatch) -> None:
     def replace_file(path: Path, content: bytes, like: Path | None) -> None:
         if path.name == "client.pem":

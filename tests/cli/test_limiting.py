@@ -128,6 +128,10 @@ def test_a_limit_on_a_missing_znode_says_so(server: Server, capsys: Capture) -> 
     for target in ("/shpo", "/", "10.0.0.7"):
         assert main(["limit", target, "10", "--server", server.address]) == 0
         assert ("there is no znode" in capsys.readouterr().out) == (target == "/shpo")
+    with connect_blocking(server.address) as client:
+        client.create("/shpo")
+    run(capsys, server, "lift", "/shpo")
+    assert sorted(targets(capsys, server)) == [("/", 10), ("10.0.0.7", 10)]
 
 
 def test_a_closed_http_port_of_another_machine_names_its_setting(

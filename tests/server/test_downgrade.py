@@ -15,7 +15,7 @@ from tools.release.overflow_samples import QUEUE, import_queue
 from zkstore import limits
 from zkstore.cli import status
 from zkstore.cli.main import main as zkstore
-from zkstore.client import Client, connect
+from zkstore.client import Client, connect, connect_blocking
 from zkstore.errors import DiskFullError, NoAuthError
 from zkstore.model.acl import digest_id
 from zkstore.model.downgrade_request import DOWNGRADE, ORDER
@@ -56,9 +56,12 @@ def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_ta
 ) -> None:
     def advised(pattern: str) -> list[str]:
         assert zkstore(["status", named, "--wait", "2m"]) == 0
+        for server in servers:
+            with connect_blocking(server.address) as client:
+                acknowledged.add(client.create("/order-", sequential=True)[1:])
         return re.findall(pattern, capsys.readouterr().out)[0].split()
 
-    servers, named = three_servers.servers.values(), addresses(three_servers)
+    servers, named, acknowledged = three_servers.servers.values(), addresses(three_servers), set()
     wait_until(lambda: {format_of(server) for server in servers} == {2})
     monkeypatch.setattr(status, "VERSION", "another release")
     assert zkstore(advised("run `zkstore ([^`]*)` before going back")) == 0
@@ -71,6 +74,10 @@ def test_an_ensemble_is_lowered_while_it_serves_and_stays_there_until_that_is_ta
     wait_until(lambda: {format_of(server) for server in servers} == {2})
     assert zkstore(["downgrade", named, "--cancel"]) == 0
     assert "there is no downgrade to cancel" in capsys.readouterr().out
+    for server in servers:
+        with connect_blocking(server.address) as client:
+            client.sync("/")
+            assert set(client.children("/")) == acknowledged | {"zookeeper"}
 
 
 @pytest.mark.heavy

@@ -340,6 +340,7 @@ def test_a_tail_lost_after_a_clean_shutdown_is_found_at_every_start(tmp_path: Pa
 
 
 def test_a_tree_that_differs_from_the_one_at_shutdown_is_found(tmp_path: Path, history: History, capsys) -> None:
+    """Nobody can write here between the message and the removal, because every start is refused until then."""
     store = Store.open(tmp_path)
     store.recover()
     store.append(history.fill(3))
@@ -349,6 +350,7 @@ def test_a_tree_that_differs_from_the_one_at_shutdown_is_found(tmp_path: Path, h
     assert main(shlex.split(found[2])) == 1
     [finding] = re.findall(r"(?m)^\d+\. .*", capsys.readouterr().out)
     assert "the clean-shutdown marker" in finding
+    assert "not the one" in str(refusal(tmp_path))
     Path(found[1]).unlink()
     assert recovered(tmp_path).tree.records == history.tree.records
 

@@ -98,8 +98,11 @@ def test_a_file_that_others_can_read_is_warned_of(
     said = capsys.readouterr().err
     assert (f"warning: {name} can be read by other users" in said) is is_warned
     if is_warned:
+        saved(tmp_path / "new", LINES.encode() + b"\ndigest:carol:later\n", mode)
+        (tmp_path / "new").replace(name)  # Another program has added a login meanwhile.
         subprocess.run([*said.partition("; run ")[2].partition(" on it")[0].split(), name], check=True)
-        assert parse("--auth-file", name) == [ALICE, BOB] and "other users" not in capsys.readouterr().err
+        assert parse("--auth-file", name) == [ALICE, BOB, ("digest", b"carol:later")]
+        assert "other users" not in capsys.readouterr().err
 
 
 def test_flags_and_files_add_up_and_win_over_the_variable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -31,8 +31,11 @@ NAMES = ["kept", "one", "three", "two", "zookeeper"]
 
 
 @pytest.fixture(autouse=True)
-def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """The locked directory `data`, with one znode in its checkpoint, and three later records in its journal."""
+def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[bytes], object]]:
+    """The locked directory `data`, with one znode in its checkpoint, and three later records in its journal.
+
+    Yields a function that logs one more znode.
+    """
     monkeypatch.chdir(tmp_path)
     history = History()
     with closing(Store.open(tmp_path / "data")) as store:
@@ -43,7 +46,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         store.recover()
         for path in (b"/one", b"/two", b"/three"):
             store.append([history.add(create(path))])
-        yield
+        yield lambda path: store.append([history.add(create(path))])
 
 
 @pytest.fixture
@@ -68,12 +71,17 @@ def test_a_command_that_forgets_its_source_fails(capsysbinary: pytest.CaptureFix
 
 @pytest.mark.parametrize("command", COPIES)
 @pytest.mark.parametrize(("page", "kind"), [(3, "missing"), (200, "redundant")])
-def test_a_damaged_journal_is_copied_only_for_a_rescue(run: Run, command: str, page: int, kind: str) -> None:
+def test_a_damaged_journal_is_copied_only_for_a_rescue(run: Run, running, command: str, page: int, kind: str) -> None:
     zero_journal(page)
     code, out, errors = run(f"{command} data copy")
     assert (code, out, Path("copy").exists()) == (1, "", False)
     assert all(word in errors.splitlines()[-1] for word in (str(JOURNAL), "zkstore scrub", "--allow-stale"))
+    advised_zxid = int(errors.rpartition("up to ")[2].split()[0].rstrip("."), 16)
+    running(b"/meanwhile")
+    files = {file: file.read_bytes() for file in (JOURNAL, *Path("data").rglob("data.mdb"))}
     code, out, errors = run(f"{command} data copy --allow-stale --json")
+    assert int(json.loads(out)["zxid"], 16) >= advised_zxid + (kind == "redundant")
+    assert {file: file.read_bytes() for file in files} == files
     assert (code, [finding["kind"] for finding in json.loads(out)["findings"]]) == (0, [kind])
     assert str(JOURNAL) in errors.splitlines()[-1]
     assert backup_markers.read_last_backup(Path("data")) is None

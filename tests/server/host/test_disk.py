@@ -206,6 +206,10 @@ def test_a_tree_that_arrives_takes_the_place_of_all_that_was_there(store: Store,
 def test_a_tree_of_perhaps_another_history_is_installed_only_once_the_old_data_is_set_aside(
     store: Store, disk: Disk, history: History, has_room: bool, monkeypatch: pytest.MonkeyPatch, caplog
 ) -> None:
+    """Nothing is written here before the reset: the writer retries the installation, and later tasks wait for it.
+
+    `interop/test_slips.py` resets a member of a running ensemble.
+    """
     if not has_room:
         usage = shutil.disk_usage(store.directory.root)._replace(free=1_000)
         monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
