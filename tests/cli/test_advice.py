@@ -84,12 +84,15 @@ provisioning/files/install.sh | init --remove | provisioning/test_drawn_changes.
 provisioning/files/install.sh | init --upgrade | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
 cli/init.py | kubectl replace
 installation.py | apt install
-server/host/crash_dump.py | remove those you do not need
-storage/snapshots.py | delete this directory yourself
-admin/metrics/files/alerts.yml | Move broken-* out
+server/host/crash_dump.py | remove those you do not need | interop/test_broken_invariants.py | do_not_fill_the_disk
+storage/snapshots.py | delete this directory yourself | storage/test_directory_moves.py | holds_up_no_other
+admin/metrics/files/alerts.yml | Move broken-* out | interop/test_broken_invariants.py | do_not_fill_the_disk
 provisioning/files/deploy.sh | Delete ~/$copy
 """
-"""The messages that advise a change: the module and its words, then the test that follows them, if there is one."""
+"""The messages that advise a change: the module and its words, then the test that follows them, if there is one.
+
+No test runs the commands that need Kubernetes' pods, or that change the system's packages.
+"""
 
 
 @pytest.fixture(scope="module")

@@ -333,13 +333,16 @@ def test_a_tree_that_fails_its_digest_is_taken_as_it_is_with_the_advised_flag(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
     nodes, new = [*formats.RESERVED, formats.node("/a", b"kept")], tmp_path / "new"
-    log = formats.log([formats.body(1, formats.CREATE_SESSION, formats.i32(30_000), digest=12345)])
-    formats.place(tmp_path / "apache", {"snapshot.0": formats.snapshot(nodes), "log.1": log})
+    first = formats.body(1, formats.CREATE_SESSION, formats.i32(30_000), digest=12345)
+    formats.place(tmp_path / "apache", {"snapshot.0": formats.snapshot(nodes), "log.1": formats.log([first])})
     (tmp_path / "downloaded").write_bytes(formats.snapshot(nodes, digest=(1, 12345), last_zxid=1))
     command = ["import", str(tmp_path / name), str(new)]
     assert main.main(command) == 1
     [flag] = re.findall(r"(--[\w-]+) to take (?:it|the tree) as it is", capsys.readouterr().err)
+    later = formats.body(2, formats.CREATE, formats.create("/meanwhile", b"paid", formats.OPEN, 1))
+    formats.place(tmp_path / "apache", {"log.1": formats.log([first, later])})  # Nobody writes to a download.
     assert main.main([*command, flag]) == 0
     assert "digest" in capsys.readouterr().err
+    assert main.main(["inspect", str(new), "get", "/meanwhile"]) == int(name == "downloaded")
     assert main.main(["verify", str(new)]) == main.main(["inspect", str(new), "get", "/a"]) == 0
     assert "kept" in capsys.readouterr().out.split()

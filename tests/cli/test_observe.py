@@ -236,6 +236,7 @@ def test_an_observer_of_another_ensemble_starts_empty_as_advised_and_keeps_its_o
             [flag] = re.findall(r"`zkstore observe \.\.\. (\S+)`", caplog.text)
             command = [other.address, "--data-dir", str(tmp_path), "--admin-enabled", "false", flag]
             assert observe.main(command) == 1 and not list(tmp_path.glob("former-*")), "the server still runs"
+        other.ensemble.run(30)
         assert observe.main(command) == 0
         with Server(tmp_path, observe=other.address) as server:
             wait_until(lambda: is_same(server, other.ensemble))

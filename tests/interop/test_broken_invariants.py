@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from zlib import crc32
@@ -120,3 +121,11 @@ def test_a_standalone_server_exits_too_and_restarts_do_not_fill_the_disk(start_s
     with RawClient(server.port) as client:
         client.handshake()
         assert client.call(get_data(1, b"/a")).code == 0
+        assert client.call(create(2, b"/meanwhile", b"kept")).code == 0
+    for dump in server.data_dir.glob("broken-*"):  # The log and the alert advise this.
+        shutil.rmtree(dump)
+    server.kill()
+    server.start()
+    with RawClient(server.port) as client:
+        client.handshake()
+        assert [client.call(get_data(1, path)).code for path in (b"/a", b"/meanwhile")] == [0, 0]

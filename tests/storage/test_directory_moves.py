@@ -176,8 +176,15 @@ def test_a_snapshot_that_cannot_be_removed_holds_up_no_other(
         assert [each.zxid for each in store.snapshots.all() if each.path != oldest] == [history.tree.zxid]
     assert "old snapshot" in caplog.text
     monkeypatch.undo()
+    advised = [record.args[0] for record in caplog.records if "delete this directory yourself" in record.message]
+    assert len(advised) == (refused != "rename")
+    for folder in advised:
+        shutil.rmtree(folder)
     store.purge()
     assert len(store.snapshots.all()) == 1
+    store.close()
+    store = Store.open(tmp_path)
+    assert store.recover().tree.records == history.tree.records
     store.close()
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -247,6 +248,9 @@ def test_the_old_data_is_compared_and_deleted_as_advised(
         kept, command = re.search(r"set aside in (.*); `zkstore (.*)` marks with \+", caplog.text).groups()
         assert main(shlex.split(command)) == 1
         assert capsys.readouterr().out.splitlines() == ["- /a", "- /b", "- /c", "- /d", "+ /only-here"]
+        history.tree.zxid, history.segments[-1] = 1 << 34, SimpleNamespace(crc=77)  # as installed
+        disk.submit([Append(history.add(create(b"/meanwhile"), epoch=4))])
+        assert finish(disk, 1)[0].error is None
         shutil.rmtree(*shlex.split(kept))
     with closing(Store.open(root, log_directory=logs)) as store:
         assert store.recover().tree.records == history.tree.records
