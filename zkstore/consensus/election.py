@@ -108,7 +108,7 @@ class FastLeaderElection:
         self._last_replies: dict[int, tuple[Vote, Vote]] = {}
         self._gone: set[int] = set()
         self._heard: set[int] = set()
-        self._is_established = self._is_cut_off = False
+        self._is_established = self._is_cut_off = self._has_just_started = False
         self._resend_ms = 0
         self._resend_due_ms: int | None = None
         self._finalize_due_ms: int | None = None
@@ -152,7 +152,7 @@ class FastLeaderElection:
             first_choice: The server to vote for instead of this one, as named by a leader that is handing over.
             gone: Servers whose connection just broke. Their votes are not awaited unless they are heard from again.
         """
-        self.round += 1
+        self.round, self._has_just_started = self.round + 1, False
         self.state, self.decision, self._is_established, self._is_cut_off = LOOKING, None, False, False
         self._votes.clear()
         self._settled.clear()
@@ -208,7 +208,8 @@ class FastLeaderElection:
                 self._handle_overdue()
 
     def follow(self, leading: Vote) -> None:
-        """Decide for the established leader that has sent this vote, without taking part in an election."""
+        """Decide for the leader that has sent this vote, also without taking part in an election."""
+        self._has_just_started = self.round <= 1 and self.decision is None
         self.round, self._is_established = min(leading.round, ROUND_MAX), False
         self._decide(Candidate(leading.adopted_epoch, leading.last_zxid, leading.leader), "it is already leading")
 
@@ -358,10 +359,8 @@ class FastLeaderElection:
         supporters |= {self.server_id} & self._voters
         knows_better = leading.config_version > self._config_version
         if self._quorums.has_quorum(supporters) or knows_better or self._is_late:
-            self.round = leading.round
             # The leader may have no weight here: its followers then use a configuration that we have not seen.
-            established = Candidate(leading.adopted_epoch, leading.last_zxid, leading.leader)
-            self._decide(established, "it is already leading")
+            self.follow(leading)
 
     def _has_changed_vote(self, vote: Vote) -> bool:
         assert self.decision is not None
@@ -399,7 +398,8 @@ class FastLeaderElection:
             VOTE,
             self.server_id,
             self.state,
-            self.round,
+            # The first round tells `suspicion` that this is a new process. Some servers never get its first vote.
+            1 if self._has_just_started else self.round,
             self._vote.leader,
             self._vote.adopted_epoch,
             self._vote.last_zxid,

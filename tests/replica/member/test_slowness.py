@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from itertools import count
+from itertools import count, islice
+from unittest.mock import patch
 
 import pytest
 
@@ -13,7 +14,7 @@ from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble
 from tests.replica.member.expiry import is_gone, ms_until
 from tests.replica.reconfiguring import line, reconfig
 from zkstore.consensus import effects as fx
-from zkstore.protocol.messages import TOUCH, Touch
+from zkstore.protocol.messages import LOOKING, TOUCH, Touch
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.versions import DEFAULT_SUPPORT, RELEASE_0_7
 
@@ -261,6 +262,24 @@ def test_followers_that_have_hung_and_restart_replace_a_silent_leader_as_soon_as
     assert ensemble[FOLLOWER].peer.state.epoch == 1
     list(stall(ensemble, LEADER, 3_000))
     assert ensemble[FOLLOWER].peer.state.epoch == 2
+
+
+def test_a_silent_leader_that_restarts_makes_nobody_patient_who_misses_its_first_vote(ensemble: Ensemble) -> None:
+    """A vote that waits for a connection is replaced by the next one."""
+    list(islice(stall(ensemble, LEADER, 4_000), 30))
+    ensemble[LEADER].is_up = True
+    ensemble.crash(LEADER)
+    ensemble.heal()
+    carry_out, late = ensemble.carry_out, ensemble.followers()[0].server_id
+
+    def lose_first_vote(node, effect) -> None:
+        if not (isinstance(effect, fx.Gossip) and effect.to == late and effect.vote.state == LOOKING):
+            carry_out(node, effect)
+
+    with patch.object(ensemble, "carry_out", lose_first_vote):
+        ensemble.start(LEADER)
+        ensemble.pass_time(TICK_MS)
+    assert [each.peer.state.evidence.is_patient for each in ensemble.followers()] == [False, False]
 
 
 def test_a_quorum_that_is_lost_again_and_again_keeps_no_dead_clients_session(ensemble: Ensemble) -> None:
