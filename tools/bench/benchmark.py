@@ -98,7 +98,7 @@ def parser(servers: int) -> argparse.ArgumentParser:
         metavar="COMMIT",
         help=f"compare with this commit instead of Apache; releases: {', '.join(old_releases.RELEASES)}",
     )
-    arguments.add_argument("--pure", action="store_true", help="disable this checkout's C extension")
+    arguments.add_argument("--pure", action="store_true", help="disable the C extension, also in a --release")
     arguments.add_argument(
         "--instructions", action="store_true", help="count CPU instructions per request; needs valgrind"
     )
@@ -239,7 +239,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         with scratch(options.work_dir) as work:
             if options.release is not None:
-                plan = with_release_baseline(plan, under_test.release(options.release, work))
+                plan = with_release_baseline(plan, under_test.release(options.release, work, is_pure=options.pure))
             builds = ask_for_builds(options, plan, work)
             results = measure(options, plan, work)
     except (ServerUnderTestError, old_releases.NoHistoryError, load.LoadError, OSError) as error:

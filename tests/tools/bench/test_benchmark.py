@@ -133,7 +133,7 @@ def test_a_checkout_that_uses_more_memory_than_the_release_fails(
         ValueRow("memory", "MiB", one_server.MEMORY, [ours_mib], [100]),
         ValueRow("  a part", "MiB", None, [9], [1]),
     ]
-    monkeypatch.setattr(under_test, "release", lambda *_: under_test.zkstore())
+    monkeypatch.setattr(under_test, "release", lambda *_, **__: under_test.zkstore())
     monkeypatch.setattr(under_test, "ask_for_build", lambda *_: under_test.COMPILED)
     monkeypatch.setattr(one_server, "measure", lambda *_: rows)
     assert main(["--release", "abc1234"]) == status

@@ -126,9 +126,12 @@ def ask_for_build(program: ServerUnderTest, home: Path) -> str:
     return "a build that reports no C extension"
 
 
-def release(commit: str, kept: Path) -> ServerUnderTest:
-    """Return an earlier commit's server, unpacked under `kept`, without the C extension. May raise NoHistoryError."""
+def release(commit: str, kept: Path, *, is_pure: bool = True) -> ServerUnderTest:
+    """Return an earlier commit's server, unpacked under `kept`. May raise NoHistoryError."""
     code = old_releases.code_of(commit, kept)
+    if not is_pure:  # The first releases have nothing to build. `ask_for_build` tells the result.
+        build = [sys.executable, "-m", "zkstore.installation"]
+        subprocess.run(build, cwd=code, env=old_releases.environment_for(code), capture_output=True, check=False)
     compileall.compile_dir(code, quiet=1)  # Otherwise its first start would take more time and memory than a user's.
     return ServerUnderTest("release", zkstore().command, code=code)
 
