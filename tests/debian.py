@@ -19,11 +19,15 @@ def can_bootstrap() -> bool:
 
 def bootstrap(root: Path, *packages: str) -> None:
     """Install the smallest system, and these packages."""
-    install = ["apt-get", "install", "-qy", "--no-install-recommends", "ca-certificates", *packages]
-    variables = {"PATH": "/usr/sbin:/usr/bin", "DEBIAN_FRONTEND": "noninteractive"}
     # In a namespace of its own, an interrupted debootstrap leaves nothing mounted.
     subprocess.run(["unshare", "--mount", "debootstrap", "--variant=minbase", "trixie", root], check=True)
-    subprocess.run(["chroot", root, *install], env=variables, check=True)
+    run_as_root(root, "apt-get", "install", "-q", "--no-install-recommends", "ca-certificates", *packages)
     for name in _NETWORK_FILES:
         if Path("/", name).exists():
             shutil.copyfile(Path("/", name), root / name)
+
+
+def run_as_root(root: Path, *command: str) -> None:
+    """Run a command in that system, and answer its question with yes."""
+    variables = {"PATH": "/usr/sbin:/usr/bin", "DEBIAN_FRONTEND": "noninteractive"}
+    subprocess.run(["chroot", root, *command], env=variables, input=b"y\n", check=True)

@@ -18,12 +18,7 @@ ENTER: Final = """
 mount --bind "$0" "$0" && cd "$0" && mount -t proc proc proc && mount --rbind /dev dev && mount --rbind /sys sys &&
 exec chroot --userspec=you:you . env -i -C /home/you/zkstore HOME=/home/you PATH=/usr/bin LANG=C.UTF-8 bash -ec "$1"
 """
-TRY_SERVER: Final = f"""
-timeout {DEADLINE_S} sh -c 'until .venv/bin/zkstore status 127.0.0.1:2181; do sleep 1; done'
-.venv/bin/zkstore shell create /threads 8
-.venv/bin/zkstore status | grep 'runs with the C extension'
-kill $! && wait $!
-"""
+AWAIT_SERVER: Final = f"timeout {DEADLINE_S} sh -c 'until .venv/bin/zkstore status 127.0.0.1:2181; do sleep 1; done'"
 
 
 def run_in(root: Path, script: str, *, is_online: bool) -> None:
@@ -34,18 +29,28 @@ def run_in(root: Path, script: str, *, is_online: bool) -> None:
     subprocess.run([*unshare, *shell, root, f"{script}\nexit"], check=True)
 
 
+def while_serving(root: Path, serve: str, script: str) -> str:
+    """Run a script beside the server, and return the server's log."""
+    run_in(root, f"{serve} &> ../log &\n{AWAIT_SERVER}\n{script}\nkill $! && wait $!", is_online=False)
+    return (root / "home/you/log").read_text()
+
+
 @pytest.mark.long
 @pytest.mark.skipif(not debian.can_bootstrap(), reason="needs root and debootstrap")
 def test_the_readmes_commands_serve_and_pass_the_tests_in_a_clone_of_the_last_commit(disk_path: Path) -> None:
     root = disk_path / "debian"
     clone = root / "home/you/zkstore"
-    debian.bootstrap(root, "python3-pip", "python3-dev", "gcc", "libc6-dev", "git")
+    debian.bootstrap(root, "python3-pip", "git")
     subprocess.run(["git", "clone", "--quiet", "--no-hardlinks", ROOT, clone], check=True)
     subprocess.run(["chroot", root, "sh", "-c", "useradd you && chown -R you: /home/you"], check=True)
     commands = re.findall(r"(?m)^(python3 -m venv .*) && (.*)$", (clone / "README.md").read_text())
     (install, serve), (install_for_tests, run_tests) = commands
 
     run_in(root, install, is_online=True)
-    run_in(root, f"{serve} & {TRY_SERVER}", is_online=False)
+    log = while_serving(root, serve, ".venv/bin/zkstore shell create /threads 8")
+    # The system has no compiler yet, so the server says how to get its C extension.
+    debian.run_as_root(root, *re.findall(r"Debian: (apt install [^)]+)", log)[0].split())
+    run_in(root, re.findall("to install zkstore again, run `(.*)`", log)[0], is_online=True)
+    assert "runs with the C extension" in while_serving(root, serve, ".venv/bin/zkstore shell get /threads | grep -x 8")
     run_in(root, install_for_tests, is_online=True)
     run_in(root, run_tests, is_online=False)

@@ -82,17 +82,15 @@ provisioning/files/deploy.sh | --replace OLD NEW | provisioning/test_drawn_chang
 provisioning/files/deploy.sh | add --force | provisioning/test_service_page.py | moved_to_a_new_authority
 provisioning/files/install.sh | init --remove | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
 provisioning/files/install.sh | init --upgrade | provisioning/test_drawn_changes.py | drawn_steps_lose_no_write
-cli/init.py | kubectl replace
-installation.py | apt install
+cli/init.py | kubectl replace | tools/image/test_chart_in_cluster.py | a_new_password
+cli/init.py | kubectl create | tools/image/test_chart_in_cluster.py | printed_commands_create_and_grow
+installation.py | apt install | test_debian.py | serve_and_pass_the_tests
 server/host/crash_dump.py | remove those you do not need | interop/test_broken_invariants.py | do_not_fill_the_disk
 storage/snapshots.py | delete this directory yourself | storage/test_directory_moves.py | holds_up_no_other
 admin/metrics/files/alerts.yml | Move broken-* out | interop/test_broken_invariants.py | do_not_fill_the_disk
-provisioning/files/deploy.sh | Delete ~/$copy
+provisioning/files/deploy.sh | Delete ~/$copy | provisioning/test_deploy.py | deleted_as_advised
 """
-"""The messages that advise a change: the module and its words, then the test that follows them, if there is one.
-
-No test runs the commands that need Kubernetes' pods, or that change the system's packages.
-"""
+"""The messages that advise a change: the module and its words, then the test that follows them."""
 
 
 @pytest.fixture(scope="module")
@@ -147,9 +145,9 @@ def delete_one_by_one(client: BlockingClient) -> int:
 
 
 def test_the_list_names_messages_and_tests_that_exist() -> None:
-    for module, words, *test in (line.split(" | ") for line in FOLLOWED.strip().splitlines()):
+    for module, words, file, name in (line.split(" | ") for line in FOLLOWED.strip().splitlines()):
         assert words in (CHECKOUT / "zkstore" / module).read_text(), module
-        assert not test or re.search(rf"def test\w*_{test[1]}", (CHECKOUT / "tests" / test[0]).read_text()), test
+        assert re.search(rf"def test\w*_{name}", (CHECKOUT / "tests" / file).read_text()), name
 
 
 def asking(form: str, server: ServerProcess, client: BlockingClient) -> list[object]:

@@ -88,6 +88,18 @@ def test_new_hosts_and_those_that_have_missed_a_change_go_first() -> None:
     assert deploy() == (0, "zk4 zk2 zk3 zk1")
 
 
+def test_the_keys_that_a_lost_connection_leaves_on_a_host_are_deleted_as_advised() -> None:
+    deploy()
+    change("--renew")
+    Path("scp").write_text(f"#!/bin/sh\n{STAND_INS['scp']}; cd $HOSTS; mv zk1 down; exit 1\n")
+    assert deploy("ensemble", "zk1", says="Delete ~/.zkstore-deploy on zk1\n") == (1, "")
+    Path("down").rename("zk1")
+    Path("scp").write_text(f"#!/bin/sh\n{STAND_INS['scp']}\n")
+    assert deploy("ensemble", "zk2")[1] == "zk2" and list(Path("zk1").rglob("*.pem"))
+    shutil.rmtree("zk1/.zkstore-deploy")
+    assert not list(Path("zk1").rglob("*.pem")) and deploy()[0] == 0
+
+
 def test_a_postponed_restart_holds_up_only_the_second_round() -> None:
     deploy()
     change("--rotate secret")

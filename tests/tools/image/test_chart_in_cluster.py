@@ -33,6 +33,11 @@ def run(line: str, exit_code: int | None = 0) -> str:
     return done.stderr if exit_code else done.stdout
 
 
+def follow(output: str, exit_code: int = 0) -> str:
+    """Run the commands that `zkstore init` has printed."""
+    return run("\n".join(["set -e", *re.findall(r"(?m)^  (.*)", output), "exit"]), exit_code)
+
+
 def get(what: str) -> Any:
     return json.loads(run(f"kubectl get {what} --ignore-not-found -o json") or "null")
 
@@ -45,7 +50,8 @@ def report_servers_ready(stopped: Event) -> None:
     while not stopped.wait(1):
         if servers := get("statefulset zkstore"):
             names = ("replicas", "readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas")
-            status = dict.fromkeys(names, 3) | {"observedGeneration": servers["metadata"]["generation"]}
+            status = dict.fromkeys(names, servers["spec"]["replicas"])
+            status |= {"observedGeneration": servers["metadata"]["generation"]}
             set_status("statefulset zkstore", status, None)  # Helm may have deleted it meanwhile.
 
 
@@ -94,7 +100,7 @@ def test_backups_survive_upgrades_a_new_password_and_a_new_installation() -> Non
     assert get("cronjob zkstore-backup")
     uid = get(CLAIM)["metadata"]["uid"]
 
-    run("\n".join(["set -e", *re.findall(r"(?m)^  (.*)", run("zkstore init --rotate secret password"))]))
+    follow(run("zkstore init --rotate secret password"))
     login = base64.b64decode(get("secret zkstore-super")["data"]["super.auth"])
     assert login == Path("ensemble/private/super.auth").read_bytes()
 
@@ -110,3 +116,20 @@ def test_backups_survive_upgrades_a_new_password_and_a_new_installation() -> Non
     run(f"{UPGRADE} && helm uninstall zkstore && {UPGRADE} --install")
     claim = get(CLAIM)["metadata"]
     assert (claim["uid"], claim.get("deletionTimestamp")) == (uid, None)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("cluster")
+def test_the_printed_commands_create_and_grow_an_ensemble_and_replace_no_other() -> None:
+    manifest = Path("tools/image/kubernetes.yaml")
+    manifest.parent.mkdir(parents=True)
+    shutil.copyfile(Path(tools.image.__file__).with_name(manifest.name), manifest)
+    of_another = run("zkstore init --kubernetes default --dir another")
+    follow(run("zkstore init --kubernetes default"))
+    secret = get("secret zkstore")["data"]
+    assert "AlreadyExists" in follow(of_another, 1) and get("secret zkstore")["data"] == secret
+
+    steps = run("zkstore init --add zkstore-4 zkstore-5")
+    manifest.write_text(manifest.read_text().replace("replicas: 3", re.findall("`(replicas: .)`", steps)[0]))
+    follow(steps)
+    assert get("statefulset zkstore")["spec"]["replicas"] == 5 and get("secret zkstore")["data"] != secret
