@@ -117,8 +117,11 @@ stage_damage() {
     tool test-scrub --seed $first_seed
 }
 
-# 20 minutes of writes, in which latency, memory and disk use stay flat, and an ensemble's memory over a month's work
-stage_endurance() { prepare; tool test-endurance --minutes 20; tool test-endurance --churn --minutes 30; }
+# 20 minutes of writes, in which latency, memory and disk use stay flat
+stage_endurance() { prepare; tool test-endurance --minutes 20; }
+
+# an ensemble's memory over a month's work
+stage_churn() { prepare; tool test-endurance --churn --minutes 120; }
 
 compare_a_third_of_the_faults() {
     prepare
