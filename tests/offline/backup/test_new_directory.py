@@ -137,6 +137,27 @@ def test_a_failed_import_leaves_nothing_behind(tmp_path: Path) -> None:
     assert not (tmp_path / "new" / "below").exists()
 
 
+@pytest.mark.parametrize("name", ["zoo.cfg", "myid", "clean"])
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_file_that_is_added_during_an_import_stays(tmp_path: Path, name: str, is_damaged: bool) -> None:
+    root = tmp_path / "new"
+
+    def znodes() -> Iterator[tuple[bytes, bytes]]:
+        (root / name).write_text("3")
+        yield from sorted(some_tree().records.items())
+        if is_damaged:
+            raise DamageError("broken")
+
+    if is_damaged or name == "clean":  # The import needs that name.
+        with pytest.raises(StorageError):
+            create_data_directory(root, znodes(), SESSIONS, 7, Epochs(0, 0))
+        assert [each.name for each in root.iterdir()] == [name]
+    else:
+        create_data_directory(root, znodes(), SESSIONS, 7, Epochs(0, 0))
+        assert (root / "format").exists()
+    assert (root / name).read_text() == "3"
+
+
 def test_leftovers_of_a_killed_import_do_not_block_the_next_one(tmp_path: Path) -> None:
     temp_path = tmp_path / ".incoming" / "tree"
     temp_path.mkdir(parents=True)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -88,7 +89,7 @@ def create_data_directory(
     `gives_up_later` means that the old history may have had later zxids, which clients may have seen. The new servers
     then start in a higher epoch than all of those, so that no zxid is reused and such clients can reconnect.
 
-    Raises StorageError, and whatever the iterable raises. A failure leaves nothing behind.
+    Raises StorageError, and whatever the iterable raises. A failure leaves only what is already in place.
     """
     require_empty(root)
     epochs = _epochs_after(zxid, epochs, gives_up_later, root)
@@ -98,7 +99,8 @@ def create_data_directory(
     shutil.rmtree(temporary, ignore_errors=True)
     try:
         landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
-        require_empty(root)  # Somebody may have given up this run, and have started a server or another import here.
+        if any((root / name).exists() for name in (*_MOVE_ORDER, "format")):
+            require_empty(root)  # Somebody has given up this run, and has started a server or another import here.
         for name in (*_MOVE_ORDER, "format"):
             if name == "format" or (temporary / name).exists():
                 (temporary / name).rename(root / name)
@@ -108,8 +110,9 @@ def create_data_directory(
         raise to_storage_error(error, root) from error
     finally:
         shutil.rmtree(temporary, ignore_errors=True)
-        if not was_there and not (root / "format").exists():
-            shutil.rmtree(root, ignore_errors=True)
+        if not was_there:
+            with suppress(OSError):  # It holds the result, or what others have put there.
+                root.rmdir()
 
 
 def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -> Epochs:
