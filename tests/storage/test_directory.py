@@ -405,7 +405,7 @@ def test_an_interrupted_import_is_given_up_as_advised(tmp_path: Path) -> None:
     assert (tmp_path / "myid").exists()
 
 
-@pytest.mark.parametrize("order", ["the import ends first", "a server writes first", "another import ends first"])
+@pytest.mark.parametrize("order", ["the import ends first", "a server writes first", "another import begins"])
 def test_a_running_import_that_is_given_up_as_advised_costs_no_write(tmp_path: Path, order: str) -> None:
     root, imported, later, advised = tmp_path / "data", History(), History(), []
     imported.fill(3)
@@ -419,12 +419,12 @@ def test_a_running_import_that_is_given_up_as_advised_costs_no_write(tmp_path: P
             with closing(Store.open(root)) as store:
                 store.recover()
                 store.append(later.fill(5))
-        elif order == "another import ends first":
-            later.fill(5)
-            create_data_directory(root, sorted(later.tree.records.items()), {}, later.tree.zxid, Epochs(1, 1))
+        elif order == "another import begins":
+            with pytest.raises(DirectoryInUseError, match="another import or restore is writing here"):
+                create_data_directory(root, sorted(later.tree.records.items()), {}, 0, Epochs(1, 1))
         yield from sorted(imported.tree.records.items())
 
-    if order == "the import ends first":
+    if order != "a server writes first":
         create_data_directory(root, znodes(), {}, imported.tree.zxid, Epochs(1, 1))
         assert not Path(advised[0]).exists(), "there is nothing left to delete"
     else:

@@ -22,7 +22,7 @@ from typing import Final
 
 from zkstore.common import failpoints, system
 from zkstore.errors import DirectoryInUseError, DirectoryUnusableError, StorageError
-from zkstore.storage.durable_files import advice_on, is_in_place
+from zkstore.storage.durable_files import advice_on, is_in_place, storage_errors
 
 logger = logging.getLogger(__name__)
 
@@ -111,6 +111,20 @@ class DirectoryLock:
                     raise
             time.sleep(pause_s)
         fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def lock_for_import(root: Path) -> int:
+    """Lock the directory itself against a second import, and return the descriptor to close. Raises StorageError."""
+    with storage_errors(root):
+        descriptor = os.open(root, os.O_RDONLY | os.O_CLOEXEC)
+    with suppress(OSError):  # Some file systems have no locks.
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            os.close(descriptor)
+            advice = "Wait for it to finish, or name another directory"
+            raise DirectoryInUseError("another import or restore is writing here", where=root, advice=advice) from None
+    return descriptor
 
 
 def holder_of(root: Path) -> str:

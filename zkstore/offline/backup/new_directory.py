@@ -6,6 +6,7 @@ a server would start from. Existing files are never overwritten.
 
 from __future__ import annotations
 
+import os
 import shutil
 import time
 from collections.abc import Callable, Iterable
@@ -26,6 +27,7 @@ from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import IMPORT_TEMP_NAME
 from zkstore.storage.durable_files import make_directory, sync_directory, to_storage_error
+from zkstore.storage.lock import lock_for_import
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.restored_epochs import promise_after
 from zkstore.storage.store import Store
@@ -95,12 +97,12 @@ def create_data_directory(
     epochs = _epochs_after(zxid, epochs, gives_up_later, root)
     was_there = root.exists()
     make_directory(root)
-    temporary = root / IMPORT_TEMP_NAME
+    temporary, lock = root / IMPORT_TEMP_NAME, lock_for_import(root)
     shutil.rmtree(temporary, ignore_errors=True)
     try:
         landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
         if any((root / name).exists() for name in (*_MOVE_ORDER, "format")):
-            require_empty(root)  # Somebody has given up this run, and has started a server or another import here.
+            require_empty(root)  # Somebody has given up this run, and has started a server here.
         for name in (*_MOVE_ORDER, "format"):
             if name == "format" or (temporary / name).exists():
                 (temporary / name).rename(root / name)
@@ -113,6 +115,7 @@ def create_data_directory(
         if not was_there:
             with suppress(OSError):  # It holds the result, or what others have put there.
                 root.rmdir()
+        os.close(lock)
 
 
 def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -> Epochs:
