@@ -14,6 +14,8 @@ from tests.waiting import DEADLINE_S
 from zkstore.cli.init import main
 from zkstore.consensus import membership
 from zkstore.provisioning.inventory import PROGRAM
+from zkstore.server.health.facts import Facts, Voting
+from zkstore.server.health.judgement import judge
 
 RUNS = "invocation:zkstore.service"
 STAND_INS = {
@@ -199,6 +201,23 @@ def test_an_installer_recognises_its_lines_in_the_spelling_of_the_ensemble() -> 
     own = [*map(spelled, lines)]
     assert own == [spelled(membership.parse(each).format()) for each in lines]
     assert len({*own}) == len(own)
+
+
+@pytest.mark.parametrize("lost", [9, 13])
+@pytest.mark.parametrize("own", [1, 2, 10, 11, 12])
+def test_an_installer_explains_why_an_empty_server_cannot_vote_if_its_lines_omit_a_lost_one(
+    own: int, lost: int
+) -> None:
+    left = (10, 11, 12)
+    members = membership.parse_lines([f"server.{n}=zk{n}:1:2" for n in (*left, lost)], "test")
+    shared = {"member_ids": [*members.by_id], "votings": [Voting.of(members)], "omitted_ids": [lost]}
+    facts = [Facts(n, "looking", is_enrolled=n != 10, unreachable={lost: ""}, **shared) for n in left]
+    Path("status").write_text("".join(f"{each.cause}\n  -> {each.cure}.\n" for each in judge(facts, {}).faults))
+    script = Path("ensemble/server-zk1/install.sh").read_text()
+    functions = script[script.index("omits_a_missing_server()") : script.index("secrets_in()")]
+    stand_ins = f"env() {{ cat status; }}; say() {{ echo $1; }}; id={own} patience=0 conf=none after_loss=explained"
+    ran = subprocess.run(["sh", "-c", f"{stand_ins}\n{functions}await_members"], capture_output=True, text=True)
+    assert (ran.returncode, ran.stdout) == (1, "explained\n" if own in left else "")
 
 
 def test_the_former_password_is_kept_and_named_until_all_servers_have_the_new_one() -> None:

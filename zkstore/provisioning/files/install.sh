@@ -117,13 +117,17 @@ are_committed() {
 # Only a leader with the new lines proposes them.
 take_lead() { env -i $program lead "$id" > /dev/null 2>&1 || true; }
 
+omits_a_missing_server() {
+    printf '%s\n' "$said" | grep -qE "lines of servers? ([0-9, and]* )?$id[, ][0-9, and]*leave it out"
+}
+
 await_members() {
     deadline=$(($(date +%s) + patience))
     until [ -e $conf/zoo.cfg ] && are_committed; do
         if [ "$(date +%s)" -ge $deadline ]; then
             said=$(env -i $program status 2>&1) || true
             printf '%s\n' "$said" >&2
-            case $said in *"without a vote"*"lines of server"*" $id"*" leave it out"*) say "$after_loss" ;; esac
+            case $said in *"without a vote"*) ! omits_a_missing_server || say "$after_loss" ;; esac
             [ -z "$members" ] || say "the ensemble has the members$nl$members${nl}but this folder has$nl$wanted$nl$after_reconfig"
             return 1
         fi
