@@ -222,7 +222,8 @@ def build_editable(
 ) -> str:
     """Build an editable wheel. The extension is built next to its sources."""
     build_in_place()
-    return str(__getattr__("build_editable")(wheel_directory, config_settings, metadata_directory))
+    backend = import_module("setuptools.build_meta")
+    return str(backend.build_editable(wheel_directory, config_settings, metadata_directory))
 
 
 def _wheel_command() -> type:

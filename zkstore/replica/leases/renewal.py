@@ -114,9 +114,8 @@ class Leases:
     def begin(self, connection: ClientConnection, timeout_ms: int, since_ms: int) -> None:
         """Give a connection a lease, because a quorum knows that its client was active at that time."""
         lease_ms = since_ms + self.expiry.grace_ms + timeout_ms // 3
-        if not (
-            connection.is_local or lease_ms < connection.lease_ms < NEVER_MS
-        ):  # A later report may have come first.
+        # A later report may have come first.
+        if not (connection.is_local or lease_ms < connection.lease_ms < NEVER_MS):
             connection.lease_ms = lease_ms
 
     @compiled
