@@ -317,11 +317,11 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
     except OSError as error:
         raise unusable(root, error) from error
     if is_importing:
+        anew = f"run it again; to start with an empty tree, delete {root / IMPORT_TEMP_NAME}"
         raise DirectoryUnusableError(
             "an import or a restore into this directory is in progress, or was interrupted",
             where=root,
-            advice="Wait for it to finish, or run it again;"
-            f" to start with an empty tree, delete {root / IMPORT_TEMP_NAME}",
+            advice=f"Wait for it to finish, or {'run it into a new directory' if (root / 'log').exists() else anew}",
         )
     if apache_entry:
         raise DirectoryUnusableError(

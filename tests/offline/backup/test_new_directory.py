@@ -1,7 +1,10 @@
 from __future__ import annotations
 
+import errno
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -12,6 +15,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.paths import CONFIG
 from zkstore.model.stat import Stat
 from zkstore.model.tree import SessionRecord, Tree
+from zkstore.offline.backup import new_directory
 from zkstore.offline.backup.new_directory import create_data_directory
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
@@ -156,6 +160,48 @@ def test_a_file_that_is_added_during_an_import_stays(tmp_path: Path, name: str, 
         create_data_directory(root, znodes(), SESSIONS, 7, Epochs(0, 0))
         assert (root / "format").exists()
     assert (root / name).read_text() == "3"
+
+
+@pytest.mark.parametrize("was_there", [False, True])
+@pytest.mark.parametrize("failure", [KeyboardInterrupt(), OSError(errno.EIO, "Input/output error")], ids=repr)
+@pytest.mark.parametrize("last_moved", ["log", "tree", "clean", "format"])
+def test_a_failure_between_the_moves_leaves_nothing_or_everything(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, last_moved: str, failure: BaseException, was_there: bool
+) -> None:
+    root = tmp_path if was_there else tmp_path / "new"
+
+    def sync(_: Path) -> None:
+        if not (root / "format").exists():
+            with pytest.raises(DirectoryUnusableError, match="run it into a new directory"):  # As after a kill.
+                Store.open(root)
+        if (root / last_moved).exists():
+            raise failure
+
+    with monkeypatch.context() as patch, pytest.raises((KeyboardInterrupt, StorageError)):
+        patch.setattr(new_directory, "sync_directory", sync)
+        landed(root, some_tree())
+    if last_moved != "format":
+        assert list(tmp_path.iterdir()) == []
+        landed(root, some_tree())
+    store = Store.open(root)
+    assert store.recover().tree.records == some_tree().records
+    store.close()
+
+
+def test_an_import_whose_directory_was_deleted_leaves_the_files_of_the_next_import_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root, build = tmp_path / "new", new_directory._build
+
+    def build_and_be_replaced(temporary: Path, *arguments: Any) -> None:
+        build(temporary, *arguments)
+        shutil.rmtree(root)
+        Store.open(temporary).close()
+
+    monkeypatch.setattr(new_directory, "_build", build_and_be_replaced)
+    with pytest.raises(DirectoryUnusableError, match="was moved or deleted meanwhile"):
+        landed(root, some_tree())
+    assert [each.name for each in root.iterdir()] == [".incoming"] and (root / ".incoming" / "format").exists()
 
 
 def test_leftovers_of_a_killed_import_do_not_block_the_next_one(tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ from zkstore.model.zxid import epoch_of
 from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import IMPORT_TEMP_NAME
-from zkstore.storage.durable_files import make_directory, sync_directory, to_storage_error
+from zkstore.storage.durable_files import is_in_place, make_directory, sync_directory, to_storage_error
 from zkstore.storage.lock import lock_for_import
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.restored_epochs import promise_after
@@ -36,9 +36,9 @@ from zkstore.storage.tree_image import ImageMark
 _ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", IMPORT_TEMP_NAME})
 """The entries that the target may already contain."""
 
-_MOVE_ORDER: Final = ("snapshots", "log", "tree", "clean")
-"""The order in which the parts are moved into place; the format file follows last. With only the log, a server refuses
-to start. Once the tree is there, the data is complete.
+_MOVE_ORDER: Final = ("log", "tree", "clean", "format")
+"""The order in which the parts are moved into place. With only the log, a server refuses to start. Once the tree is
+there, the data is complete.
 """
 
 _LIMIT_PREFIX: Final = LIMITS + b"/"
@@ -91,7 +91,7 @@ def create_data_directory(
     `gives_up_later` means that the old history may have had later zxids, which clients may have seen. The new servers
     then start in a higher epoch than all of those, so that no zxid is reused and such clients can reconnect.
 
-    Raises StorageError, and whatever the iterable raises. A failure leaves only what is already in place.
+    Raises StorageError, and whatever the iterable raises. A failure before the last move leaves nothing behind.
     """
     require_empty(root)
     epochs = _epochs_after(zxid, epochs, gives_up_later, root)
@@ -101,21 +101,34 @@ def create_data_directory(
     shutil.rmtree(temporary, ignore_errors=True)
     try:
         landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
-        if any((root / name).exists() for name in (*_MOVE_ORDER, "format")):
-            require_empty(root)  # Somebody has given up this run, and has started a server here.
-        for name in (*_MOVE_ORDER, "format"):
-            if name == "format" or (temporary / name).exists():
-                (temporary / name).rename(root / name)
-                sync_directory(root)
+        if not is_in_place(lock, root):
+            raise DirectoryUnusableError("was moved or deleted meanwhile", where=root, advice="Name a new directory")
+        _move_into_place(temporary, root)
         return landed
     except OSError as error:
         raise to_storage_error(error, root) from error
     finally:
-        shutil.rmtree(temporary, ignore_errors=True)
-        if not was_there:
-            with suppress(OSError):  # It holds the result, or what others have put there.
-                root.rmdir()
+        if is_in_place(lock, root):  # Otherwise the name may belong to another import by now.
+            shutil.rmtree(temporary, ignore_errors=True)
+            if not was_there:
+                with suppress(OSError):  # It holds the result, or what others have put there.
+                    root.rmdir()
         os.close(lock)
+
+
+def _move_into_place(temporary: Path, root: Path) -> None:
+    if any((root / name).exists() for name in _MOVE_ORDER):
+        require_empty(root)  # Somebody has given up this run, and has started a server here.
+    try:
+        for name in _MOVE_ORDER:
+            (temporary / name).rename(root / name)
+            sync_directory(root)
+    except BaseException:
+        if (temporary / "format").exists():  # Until that has moved, no server uses the other parts.
+            for name in reversed(_MOVE_ORDER):
+                if not (temporary / name).exists():
+                    (root / name).rename(temporary / name)
+        raise
 
 
 def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -> Epochs:
