@@ -38,7 +38,7 @@ To write JSON lines by hand, begin with this first line. Then add one line for e
   {"path": "/app/color", "data": "blue"}
 Zxids and session ids are hexadecimal with 0x, and decimal without it.
 
-Exit code 0: DIR is now a data directory; 1: the import failed, and nothing was written; 2: wrong usage.
+Exit code 0: DIR is now a data directory; 1: the import failed; 2: wrong usage.
 
 examples:
   zkstore import /var/lib/zookeeper /var/lib/zkstore

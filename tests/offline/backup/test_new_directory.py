@@ -3,12 +3,15 @@ from __future__ import annotations
 import errno
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
+from threading import Event, current_thread, main_thread
 from typing import Any
 
 import pytest
 
 from tests.offline.backup.trees import loaded
+from tests.waiting import DEADLINE_S
 from zkstore.errors import DamageError, DirectoryUnusableError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
@@ -177,9 +180,10 @@ def test_a_failure_between_the_moves_leaves_nothing_or_everything(
         if (root / last_moved).exists():
             raise failure
 
-    with monkeypatch.context() as patch, pytest.raises((KeyboardInterrupt, StorageError)):
+    with monkeypatch.context() as patch, pytest.raises((KeyboardInterrupt, StorageError)) as failed:
         patch.setattr(new_directory, "sync_directory", sync)
         landed(root, some_tree())
+    assert ("is complete" in str(failed.value)) == (last_moved == "format")
     if last_moved != "format":
         assert list(tmp_path.iterdir()) == []
         landed(root, some_tree())
@@ -188,20 +192,55 @@ def test_a_failure_between_the_moves_leaves_nothing_or_everything(
     store.close()
 
 
-def test_an_import_whose_directory_was_deleted_leaves_the_files_of_the_next_import_alone(
+def test_an_import_that_cannot_take_its_moves_back_stays_marked_as_interrupted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    root, build = tmp_path / "new", new_directory._build
+    rename = Path.rename
 
-    def build_and_be_replaced(temporary: Path, *arguments: Any) -> None:
-        build(temporary, *arguments)
-        shutil.rmtree(root)
-        Store.open(temporary).close()
+    def rename_until_the_log_has_moved(source: Path, target: Path) -> None:
+        if (tmp_path / "log").exists():
+            raise OSError(errno.EIO, "Input/output error")
+        rename(source, target)
 
-    monkeypatch.setattr(new_directory, "_build", build_and_be_replaced)
-    with pytest.raises(DirectoryUnusableError, match="was moved or deleted meanwhile"):
-        landed(root, some_tree())
-    assert [each.name for each in root.iterdir()] == [".incoming"] and (root / ".incoming" / "format").exists()
+    with monkeypatch.context() as patch, pytest.raises(StorageError, match="Input/output error"):
+        patch.setattr(Path, "rename", rename_until_the_log_has_moved)
+        landed(tmp_path, some_tree())
+    with pytest.raises(DirectoryUnusableError, match=r"was interrupted.*run it into a new directory"):
+        Store.open(tmp_path)
+
+
+@pytest.mark.parametrize("second_step", ["recover", "begin_incoming", "install", "close"])
+@pytest.mark.parametrize("first_step", ["recover", "begin_incoming", "install", "close"])
+def test_an_import_whose_directory_was_deleted_does_not_disturb_the_next_import(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_step: str, second_step: str
+) -> None:
+    root, tree, second_waits, first_has_ended = tmp_path / "new", some_tree(), Event(), Event()
+    second: list[Future[None]] = []
+
+    def pausing(step: str, method: Any, *arguments: Any, **options: Any) -> Any:
+        is_first = current_thread() is main_thread()
+        if is_first and step == first_step and not second:
+            shutil.rmtree(root)
+            second.append(pool.submit(landed, root, tree))
+            assert second_waits.wait(DEADLINE_S)
+        elif not is_first and step == second_step:
+            second_waits.set()
+            assert first_has_ended.wait(DEADLINE_S)
+        return method(*arguments, **options)
+
+    def paused(step: str, method: Any) -> Any:
+        return lambda *arguments, **options: pausing(step, method, *arguments, **options)
+
+    with monkeypatch.context() as patch, ThreadPoolExecutor(1) as pool:
+        for step in {first_step, second_step}:
+            patch.setattr(Store, step, paused(step, getattr(Store, step)))
+        with pytest.raises(DirectoryUnusableError, match="was moved or deleted meanwhile"):
+            landed(root, Tree.new())
+        first_has_ended.set()
+        second[0].result()
+    store = Store.open(root)
+    assert store.recover().tree.records == tree.records
+    store.close()
 
 
 def test_leftovers_of_a_killed_import_do_not_block_the_next_one(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ a server would start from. Existing files are never overwritten.
 from __future__ import annotations
 
 import os
+import secrets
 import shutil
 import time
 from collections.abc import Callable, Iterable
@@ -41,6 +42,7 @@ _MOVE_ORDER: Final = ("log", "tree", "clean", "format")
 there, the data is complete.
 """
 
+_START_AGAIN: Final = "Run the command again with a new directory"
 _LIMIT_PREFIX: Final = LIMITS + b"/"
 _BATCH_ZNODES: Final = 20_000
 
@@ -97,19 +99,24 @@ def create_data_directory(
     epochs = _epochs_after(zxid, epochs, gives_up_later, root)
     was_there = root.exists()
     make_directory(root)
-    temporary, lock = root / IMPORT_TEMP_NAME, lock_for_import(root)
-    shutil.rmtree(temporary, ignore_errors=True)
+    lock = lock_for_import(root)
+    shutil.rmtree(root / IMPORT_TEMP_NAME, ignore_errors=True)
+    # If `root` is deleted meanwhile, another import can make it again. The two runs must not share their files.
+    temporary = root / IMPORT_TEMP_NAME / secrets.token_hex(4)
     try:
-        landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
-        if not is_in_place(lock, root):
-            raise DirectoryUnusableError("was moved or deleted meanwhile", where=root, advice="Name a new directory")
+        try:
+            landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
+        finally:
+            if not is_in_place(lock, root):  # That also explains any failure of the build.
+                raise DirectoryUnusableError("was moved or deleted meanwhile", where=root, advice=_START_AGAIN)
         _move_into_place(temporary, root)
         return landed
     except OSError as error:
         raise to_storage_error(error, root) from error
     finally:
-        if is_in_place(lock, root):  # Otherwise the name may belong to another import by now.
-            shutil.rmtree(temporary, ignore_errors=True)
+        is_half_moved = os.path.lexists(temporary / "format") and not os.path.lexists(temporary / "log")
+        if is_in_place(lock, root) and not is_half_moved:
+            shutil.rmtree(temporary.parent, ignore_errors=True)
             if not was_there:
                 with suppress(OSError):  # It holds the result, or what others have put there.
                     root.rmdir()
@@ -123,11 +130,13 @@ def _move_into_place(temporary: Path, root: Path) -> None:
         for name in _MOVE_ORDER:
             (temporary / name).rename(root / name)
             sync_directory(root)
-    except BaseException:
+    except BaseException as error:
         if (temporary / "format").exists():  # Until that has moved, no server uses the other parts.
-            for name in reversed(_MOVE_ORDER):
-                if not (temporary / name).exists():
-                    (root / name).rename(temporary / name)
+            for moved in reversed(_MOVE_ORDER):
+                if not (temporary / moved).exists():
+                    (root / moved).rename(temporary / moved)
+        elif name == "format" and temporary.exists():
+            raise StorageError("is complete, but may not be on the disk", where=root, advice=_START_AGAIN) from error
         raise
 
 
