@@ -89,7 +89,7 @@ def main(arguments: list[str]) -> int:
         parser.error("--keep-bytes requires --keep COUNT")
     if options.keep and (options.at or options.allow_stale or str(options.file) == "-"):
         parser.error("--keep adds a current backup to a directory, so it excludes --at, --allow-stale or -")
-    return conclude("backup", partial(_back_up, options), stopped="stopped; nothing was written")
+    return conclude("backup", partial(_back_up, options), stopped="stopped")
 
 
 def _back_up(options: argparse.Namespace, report: Report) -> Result:

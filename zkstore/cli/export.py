@@ -51,7 +51,7 @@ def main(arguments: list[str]) -> int:
         what = "directory" if options.format == "apache" else "file"
         print(f"zkstore export: --format {options.format} writes a {what}; name one", file=sys.stderr)
         return 2
-    return conclude("export", partial(_export, options), stopped="stopped; nothing was written")
+    return conclude("export", partial(_export, options), stopped="stopped")
 
 
 def _export(options: argparse.Namespace, report: Report) -> Result:

@@ -52,7 +52,7 @@ _STEPS: Final = {"KiB read": 4.5, **NEW_DIRECTORY_STEPS}
 
 
 def main(arguments: list[str]) -> int:
-    return conclude("import", partial(_import, _parser().parse(arguments)), stopped="stopped; nothing was written")
+    return conclude("import", partial(_import, _parser().parse(arguments)), stopped="stopped")
 
 
 def _import(options: argparse.Namespace, report: Report) -> Result:
