@@ -234,13 +234,23 @@ def test_an_import_whose_directory_was_deleted_does_not_disturb_the_next_import(
     with monkeypatch.context() as patch, ThreadPoolExecutor(1) as pool:
         for step in {first_step, second_step}:
             patch.setattr(Store, step, paused(step, getattr(Store, step)))
-        with pytest.raises(DirectoryUnusableError, match="was moved or deleted meanwhile"):
+        with pytest.raises(StorageError) as failed:
             landed(root, Tree.new())
         first_has_ended.set()
+        assert ("the log is gone" if first_step == "close" else "was moved or deleted meanwhile") in str(failed.value)
         second[0].result()
     store = Store.open(root)
     assert store.recover().tree.records == tree.records
     store.close()
+
+
+def test_an_import_through_a_linked_temporary_directory_leaves_nothing_there(tmp_path: Path) -> None:
+    root, elsewhere = tmp_path / "new", tmp_path / "elsewhere"
+    root.mkdir()
+    elsewhere.mkdir()
+    (root / ".incoming").symlink_to(elsewhere)
+    landed(root, some_tree())
+    assert list(elsewhere.iterdir()) == []
 
 
 def test_leftovers_of_a_killed_import_do_not_block_the_next_one(tmp_path: Path) -> None:

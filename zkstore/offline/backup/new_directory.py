@@ -104,22 +104,20 @@ def create_data_directory(
     # If `root` is deleted meanwhile, another import can make it again. The two runs must not share their files.
     temporary = root / IMPORT_TEMP_NAME / secrets.token_hex(4)
     try:
-        try:
-            landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
-        finally:
-            if not is_in_place(lock, root):  # That also explains any failure of the build.
-                raise DirectoryUnusableError("was moved or deleted meanwhile", where=root, advice=_START_AGAIN)
+        landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
         _move_into_place(temporary, root)
         return landed
     except OSError as error:
         raise to_storage_error(error, root) from error
     finally:
         is_half_moved = os.path.lexists(temporary / "format") and not os.path.lexists(temporary / "log")
-        if is_in_place(lock, root) and not is_half_moved:
-            shutil.rmtree(temporary.parent, ignore_errors=True)
-            if not was_there:
-                with suppress(OSError):  # It holds the result, or what others have put there.
-                    root.rmdir()
+        if not is_half_moved:
+            shutil.rmtree(temporary, ignore_errors=True)
+        with suppress(OSError):  # A directory stays if it holds the result, or what others have put there.
+            temporary.parent.rmdir()
+        if not was_there and is_in_place(lock, root):
+            with suppress(OSError):
+                root.rmdir()
         os.close(lock)
 
 
@@ -207,4 +205,7 @@ def _build(
         marker = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
         return NewDirectory(zxid, digest, count, len(without_tombstones(sessions)))
     finally:
-        store.close(marker)
+        is_gone = not all(each.is_in_place for each in store.locks)
+        store.close(None if is_gone else marker)
+        if is_gone:  # That also explains any other failure.
+            raise DirectoryUnusableError("was moved or deleted meanwhile", where=temporary, advice=_START_AGAIN)
