@@ -237,7 +237,7 @@ def test_an_import_whose_directory_was_deleted_does_not_disturb_the_next_import(
         with pytest.raises(StorageError) as failed:
             landed(root, Tree.new())
         first_has_ended.set()
-        assert ("the log is gone" if first_step == "close" else "was moved or deleted meanwhile") in str(failed.value)
+        assert ("the log is gone" if first_step == "close" else "were moved or deleted here") in str(failed.value)
         second[0].result()
     store = Store.open(root)
     assert store.recover().tree.records == tree.records

@@ -208,4 +208,6 @@ def _build(
         is_gone = not all(each.is_in_place for each in store.locks)
         store.close(None if is_gone else marker)
         if is_gone:  # That also explains any other failure.
-            raise DirectoryUnusableError("was moved or deleted meanwhile", where=temporary, advice=_START_AGAIN)
+            raise DirectoryUnusableError(
+                "files were moved or deleted here meanwhile", where=temporary.parents[1], advice=_START_AGAIN
+            )
