@@ -70,6 +70,22 @@ async def test_after_any_flipped_bit_and_a_scrub_a_start_finds_everything(sample
     assert {(await trial(sample, seed))[2] for seed in seeds} == {"repaired", "harmless"}
 
 
+@pytest.mark.parametrize("entry", [0, -1])
+@pytest.mark.parametrize(("folder", "part"), [("log", "log"), ("tree", "checkpoint")])
+async def test_a_lowered_count_of_free_pages_is_repaired_by_a_scrub_and_stops_no_start(
+    server: OpenStore, folder: str, part: str, entry: int
+) -> None:
+    with PageFile(file := server.root / folder / "data.mdb") as pages:
+        page = pages.page(pages.newest().free.page)
+        count_at = page.offsets[entry] + 16  # after the node's header and key
+        count = page.content[count_at]
+    flip(file, page.number * len(page.content) + count_at, count.bit_length() - 1)
+    server.check_restart()
+    assert await server.scrubber.scrub(share=1)
+    assert found(server) == {part: 1}
+    server.check_restart()
+
+
 async def test_a_snapshot_itself_is_checked_and_not_only_its_source(server: OpenStore) -> None:
     before = server.store.snapshots.all()
     rot(server.root / "tree")

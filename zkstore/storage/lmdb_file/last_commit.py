@@ -28,7 +28,7 @@ def check(file: PageFile) -> list[DamageError]:
     _correct_number(file)
     newest = file.newest()
     try:
-        scan = Scan(file)
+        scan = Scan(file, allows_leaks=True)
         for name in scan.tables:
             scan.check_last_pages(name)
         if newest.txnid > 1 and _freed_by(file, newest) != newest.txnid:

@@ -145,13 +145,15 @@ class _Child(NamedTuple):
 class Scan(StructureCheck):
     """One check of one file. Without `in_key_order`, leaves are read in the order of the file, which is faster.
 
+    With `allows_leaks`, the free list may count fewer pages than it has. That hides no row, but can fail a later write.
+
     Attributes:
         pause: called after each page, or a few large values.
     """
 
-    def __init__(self, file: PageFile, *, in_key_order: bool = False) -> None:
+    def __init__(self, file: PageFile, *, in_key_order: bool = False, allows_leaks: bool = False) -> None:
         self.pause: Pause = lambda: None
-        self._in_key_order = in_key_order
+        self._in_key_order, self._allows_leaks = in_key_order, allows_leaks
         super().__init__(file)
 
     def require_tables(self, names: Iterable[bytes]) -> None:
@@ -178,6 +180,12 @@ class Scan(StructureCheck):
                 raise self._file.page_damage(number, f"it is not where {what} ends")
             if not page.is_leaf:
                 number, low = self._file.branches(page)[1][-1], last_key
+
+    def _free_pages(self, value: bytes) -> list[int]:
+        pages = super()._free_pages(value)
+        if len(value) != (len(pages) + 1) * _PAGE_NUMBER_BYTES and not self._allows_leaks:
+            raise self._file.damage(f"a list of {len(pages)} free pages has {len(value)} bytes")
+        return pages
 
     def _slices(self, what: str, root: Root, flags_known: int) -> Iterator[Columns]:
         if root.page == NO_PAGE and not root.depth:
