@@ -215,8 +215,10 @@ class _FaultRun:
             await _until(lambda: rivals.are_ready, "a server lists no locks")
             # Nobody can be asked to get in at a server that a load balancer would drop.
             movers = clients.movers(max(each.timeout_ms for each in self._dead), range(self._fault.hides, len(_IDS)))
-            sessions = [await trio.to_thread.run_sync(self._open, each) for each in movers]
-            await call(request(XID_PING, Opcode.PING) for _ in socks)
+            sessions = []
+            for mover in movers:  # On a busy machine, opening them all outlasts the short timeout.
+                sessions.append(await trio.to_thread.run_sync(self._open, mover))
+                await call(request(XID_PING, Opcode.PING) for _ in socks)
             if rivals.gone:
                 raise ServerUnderTestError(
                     f"{len(rivals.gone)} locks went before the fault; is the machine overloaded?"
