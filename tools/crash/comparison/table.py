@@ -29,6 +29,7 @@ KNOWN_TICKS: Final = {
     ("all-stall-in-turn", RELEASE): 3,
     ("leader-distant", RELEASE): 2,
     ("leader-link-narrow", RELEASE): 2,
+    ("leader-disk-slow", RELEASE): 4.5,
     ("leader-killed-disks-slow", WAIT): 2.5,
     ("leader-killed-disks-slow", RELEASE): 2.5,
 }
@@ -91,7 +92,8 @@ def _worse_groups(column: str, other: str, pairs: Sequence[tuple[Suffered, Suffe
                     groups[traits].append(client)
         largest, size, _, traits = min(
             (
-                max(chance([a[c][column] - b[c][column] for c in group], margin) for a, b in pairs),
+                # A lock that goes before its timeout is no better than one that goes on time.
+                max(chance([a[c][column] - max(b[c][column], 0) for c in group], margin) for a, b in pairs),
                 len(group),
                 len(key),
                 key,

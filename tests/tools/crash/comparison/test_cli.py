@@ -81,6 +81,11 @@ def test_bad_luck_gets_no_mark(compare: Compare, is_harmed: Callable[[int, Clien
     assert compare(lambda program, seed, client: 9 * (program == "zkstore" and is_harmed(seed, client)))[0] == 0
 
 
+@pytest.mark.parametrize(("ours_s", "code"), [(0, 0), (3, 1)])
+def test_a_lock_that_goes_too_early_elsewhere_counts_as_on_time(compare: Compare, ours_s: int, code: int) -> None:
+    assert compare(lambda program, *_: ours_s if program == "zkstore" else -9)[0] == code
+
+
 @pytest.mark.parametrize(("better", "by_s", "code"), [("Apache", 3, 0), ("Apache", 9, 1), ("old", 3, 1)])
 def test_a_documented_difference_passes_within_its_bound_and_shows_in_the_last_line(
     compare: Compare, monkeypatch: pytest.MonkeyPatch, better: str, by_s: int, code: int
