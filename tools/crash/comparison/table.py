@@ -102,7 +102,9 @@ def _worse_groups(column: str, other: str, pairs: Sequence[tuple[Suffered, Suffe
         )
         if largest > _CHANCE_MAX:
             return
-        ours, theirs = (fmean(pair[side][c][column] for pair in pairs for c in groups[traits]) for side in (0, 1))
+        ours, theirs = (
+            fmean(max(pair[side][c][column], 0) for pair in pairs for c in groups[traits]) for side in (0, 1)
+        )
         yield Mark(column, other, traits, size, ours, theirs)
         left = [client for client in left if client not in groups[traits]]
 
