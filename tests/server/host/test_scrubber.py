@@ -27,8 +27,10 @@ from zkstore.server.host.scrubber import Scrubber
 from zkstore.storage import repair, row_chunks, scrub, snapshots
 from zkstore.storage.checkpoint import Znodes
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
+from zkstore.storage.lmdb_file import last_commit
 from zkstore.storage.lmdb_file.page_file import ROOT_BYTES, PageFile
 from zkstore.storage.lock import holder_of
+from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.trio
@@ -70,20 +72,53 @@ async def test_after_any_flipped_bit_and_a_scrub_a_start_finds_everything(sample
     assert {(await trial(sample, seed))[2] for seed in seeds} == {"repaired", "harmless"}
 
 
+def lower_count(file: Path, entry: int) -> int:
+    """Clear the highest bit in the count of an entry of the free list, and return the count's position."""
+    with PageFile(file) as pages:
+        page = pages.page(pages.newest().free.page)
+        at = pages.value_position(page, page.offsets[entry])
+    highest = int.from_bytes(file.read_bytes()[at : at + 8], "little").bit_length() - 1
+    flip(file, at + highest // 8, highest % 8)
+    return at
+
+
 @pytest.mark.parametrize("entry", [0, -1])
 @pytest.mark.parametrize(("folder", "part"), [("log", "log"), ("tree", "checkpoint")])
-async def test_a_lowered_count_of_free_pages_is_repaired_by_a_scrub_and_stops_no_start(
+async def test_a_scrub_repairs_a_lowered_count_of_free_pages(
     server: OpenStore, folder: str, part: str, entry: int
 ) -> None:
-    with PageFile(file := server.root / folder / "data.mdb") as pages:
-        page = pages.page(pages.newest().free.page)
-        count_at = page.offsets[entry] + 16  # after the node's header and key
-        count = page.content[count_at]
-    flip(file, page.number * len(page.content) + count_at, count.bit_length() - 1)
-    server.check_restart()
+    lower_count(server.root / folder / "data.mdb", entry)
     assert await server.scrubber.scrub(share=1)
     assert found(server) == {part: 1}
     server.check_restart()
+
+
+@pytest.mark.parametrize("is_long", [False, True])
+@pytest.mark.parametrize("entry", [0, -1])
+async def test_a_start_corrects_a_lowered_count_of_free_pages(server: OpenStore, entry: int, is_long: bool) -> None:
+    store = server.store
+    if is_long:  # The entry then has pages of its own.
+        store.log._env.write(lambda batch: batch.put(b"large", bytes(2 << 20), db=store.log._meta))
+        store.log._env.write(lambda batch: batch.delete(b"large", db=store.log._meta))
+    copy = Path(shutil.copytree(server.root, server.root.with_name("stopped")))
+    lower_count(file := copy / "log" / "data.mdb", entry)
+    with PageFile(file) as pages:
+        assert [str(each) for each in last_commit.check(pages)] == [f"{file}: the list of free pages has a wrong count"]
+    for warnings in (1, 0, 0):
+        with closing(Store.open(copy)) as started:
+            recovered = started.recover()
+            assert (recovered.tree.records, len(recovered.report.warnings)) == (server.tree.records, warnings)
+            started.log.set_epochs(Epochs(started.log.epochs.accepted + 1, 6))
+
+
+async def test_a_start_frees_no_page_that_is_in_use_for_the_sake_of_a_count(server: OpenStore) -> None:
+    at = lower_count(file := server.root / "log" / "data.mdb", -1)
+    content = bytearray(file.read_bytes())
+    at += 8 * (content[at] + 1)  # the first page that the count leaves out
+    with PageFile(file) as pages:
+        content[at : at + 8] = pages.newest().main.page.to_bytes(8, "little")
+    (copy := server.root.with_name("data.mdb")).write_bytes(content)
+    assert last_commit.prepare(copy, read_only=False) == [] and copy.read_bytes() == content
 
 
 async def test_a_snapshot_itself_is_checked_and_not_only_its_source(server: OpenStore) -> None:

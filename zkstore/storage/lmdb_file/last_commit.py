@@ -15,7 +15,7 @@ from pathlib import Path
 from zkstore.errors import DamageError
 from zkstore.storage.durable_files import storage_errors, sync_file
 from zkstore.storage.lmdb_file.page_file import DEPTH_MAX, NO_PAGE, TXNID_AT, Meta, PageFile
-from zkstore.storage.lmdb_file.scan import Scan
+from zkstore.storage.lmdb_file.scan import WRONG_COUNT, Scan
 from zkstore.storage.lmdb_file.structure import StructureCheck
 
 
@@ -24,32 +24,48 @@ def check(file: PageFile) -> list[DamageError]:
 
     If a complete commit only has too low a number, `file` shows it from now on, and that damage is returned. It cannot
     be refused, because LMDB leaves the same behind if the disk fails to sync a meta page.
+
+    A lowered count of free pages hides no row, and is only returned too.
     """
     _correct_number(file)
     newest = file.newest()
+    damage = [file.damage("the last commit has a wrong number")] if file.corrected else []
     try:
-        scan = Scan(file, allows_leaks=True)
+        scan = Scan(file)
         for name in scan.tables:
             scan.check_last_pages(name)
         if newest.txnid > 1 and _freed_by(file, newest) != newest.txnid:
             raise file.damage("a meta page does not fit its free list, so it may hide the last commit")
+        if scan.lowered_counts and _right_counts(file) and file.newest() == newest:
+            damage.append(file.damage(WRONG_COUNT))
     except DamageError:
         if file.newest() == newest:  # Otherwise the writer has replaced these pages, and may have reused them.
             raise
-    return [file.damage("the last commit has a wrong number")] if file.corrected else []
+    return damage
 
 
 def prepare(path: Path, *, read_only: bool) -> list[DamageError]:
     """Like `check`, before LMDB opens the file. So a wrong number is corrected on disk. Raises StorageError."""
     with PageFile(path) as file:
         damage = check(file) if file.size_bytes else []
-        for meta in file.corrected.values():
-            if read_only:
-                raise damage[0]
+        if read_only and file.corrected:
+            raise damage[0]
+        if damage and not read_only:
+            txnids = {meta.number * file.page_bytes + TXNID_AT: meta.txnid for meta in file.corrected.values()}
             with storage_errors(path), path.open("r+b", buffering=0) as opened:
-                os.pwrite(opened.fileno(), meta.txnid.to_bytes(8, "little"), meta.number * file.page_bytes + TXNID_AT)
+                for at, number in (txnids | _right_counts(file)).items():
+                    os.pwrite(opened.fileno(), number.to_bytes(8, "little"), at)
                 sync_file(path)
         return damage
+
+
+def _right_counts(file: PageFile) -> dict[int, int]:
+    """Return `Scan.lowered_counts`, if the whole file proves that the pages which they leave out are free."""
+    with suppress(DamageError):
+        if (scan := Scan(file)).lowered_counts:
+            scan.finish(raises_counts=True)
+            return scan.lowered_counts
+    return {}
 
 
 def _correct_number(file: PageFile) -> None:

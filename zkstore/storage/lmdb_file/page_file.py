@@ -235,6 +235,13 @@ class PageFile:
             return None
         return self.columns(page, at - 1, at)[1][0]
 
+    def value_position(self, page: TreePage, offset: int) -> int:
+        """Return where in the file the value of a leaf's node begins."""
+        _, _, flags, key_bytes = _NODE.unpack_from(page.content, offset)
+        at: int = offset + _NODE_BYTES + key_bytes
+        number, at = (_NUMBER.unpack_from(page.content, at)[0], _HEADER_BYTES) if flags == _BIG else (page.number, at)
+        return int(number) * self.page_bytes + at
+
     def rows(self, page: TreePage, first: int = 0, *, flags_known: int = 0) -> Rows:
         """Return a leaf's rows from index `first` on. Large values are limited to about `SLICE_BYTES`."""
         return list(zip(*self.columns(page, first, flags_known=flags_known), strict=True))

@@ -26,6 +26,8 @@ from zkstore.storage.lmdb_file.structure import FREE_LIST, StructureCheck
 Pause = Callable[[], None]
 """Called between two short steps. It may sleep, or raise to end the work."""
 
+WRONG_COUNT: Final = f"{FREE_LIST} has a wrong count"
+
 _BLOCK_BYTES: Final = 128 << 10
 _BLOCKS_KEPT: Final = 16
 _FLAGS_AND_UPPER: Final = Struct("<10xH2xH")
@@ -145,16 +147,25 @@ class _Child(NamedTuple):
 class Scan(StructureCheck):
     """One check of one file. Without `in_key_order`, leaves are read in the order of the file, which is faster.
 
-    With `allows_leaks`, the free list may count fewer pages than it has. That hides no row, but can fail a later write.
-
     Attributes:
         pause: called after each page, or a few large values.
+        lowered_counts: the right count of each entry of the free list that has a lower one, by its position in the
+            file. Such an entry hides no row, but lmdb 3 fails the write that reaches it.
     """
 
-    def __init__(self, file: PageFile, *, in_key_order: bool = False, allows_leaks: bool = False) -> None:
+    def __init__(self, file: PageFile, *, in_key_order: bool = False) -> None:
         self.pause: Pause = lambda: None
-        self._in_key_order, self._allows_leaks = in_key_order, allows_leaks
+        self._in_key_order = in_key_order
+        self.lowered_counts: dict[int, int] = {}
+        self._uncounted: list[int] = []
         super().__init__(file)
+
+    def finish(self, *, raises_counts: bool = False) -> None:
+        """Check the rest. With `raises_counts`, check the file as it would be with its `lowered_counts` corrected."""
+        if self.lowered_counts and not raises_counts:
+            raise self._file.damage(WRONG_COUNT)
+        self._free_lists += self._uncounted
+        super().finish()
 
     def require_tables(self, names: Iterable[bytes]) -> None:
         """Raise DamageError unless the file has exactly these tables."""
@@ -181,12 +192,6 @@ class Scan(StructureCheck):
             if not page.is_leaf:
                 number, low = self._file.branches(page)[1][-1], last_key
 
-    def _free_pages(self, value: bytes) -> list[int]:
-        pages = super()._free_pages(value)
-        if len(value) != (len(pages) + 1) * _PAGE_NUMBER_BYTES and not self._allows_leaks:
-            raise self._file.damage(f"a list of {len(pages)} free pages has {len(value)} bytes")
-        return pages
-
     def _slices(self, what: str, root: Root, flags_known: int) -> Iterator[Columns]:
         if root.page == NO_PAGE and not root.depth:
             return
@@ -204,6 +209,9 @@ class Scan(StructureCheck):
                 keys, values = self._file.columns(
                     page, len(all_keys), flags_known=flags_known, large=self._large, large_bytes_max=_BLOCK_BYTES
                 )
+                if what == FREE_LIST:
+                    for offset, value in zip(page.offsets[len(all_keys) :], values, strict=False):
+                        self._note_count(page, offset, value)
                 all_keys += _comparable(keys, what)
                 yield keys, values
                 self.pause()
@@ -212,6 +220,12 @@ class Scan(StructureCheck):
                 raise self._file.page_damage(leaf.number, "its keys are out of order, or do not fit its parent's")
             self._counts[1] += 1
             self._counts[3] += len(all_keys)
+
+    def _note_count(self, page: TreePage, offset: int, value: bytes) -> None:
+        count, room = int.from_bytes(value[:_PAGE_NUMBER_BYTES], "little"), len(value) // _PAGE_NUMBER_BYTES - 1
+        if count < room:
+            self.lowered_counts[self._file.value_position(page, offset)] = room
+            self._uncounted += Struct(f"<{room + 1}Q").unpack_from(value)[count + 1 :]
 
     def _leaves(self, top: _Child, depth: int, what: str) -> Iterator[_Child]:
         """Check the branches at and below `top`, and yield their leaves in key order."""
