@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, row_chunks, snapshots
 from zkstore.storage.checkpoint import Checkpoint
+from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.log import Log
 from zkstore.storage.replay import replay
 from zkstore.storage.segment_chain import SegmentEnd
@@ -197,3 +199,14 @@ def tree_at(store: Store, zxid: int) -> Tree:
     tree = Tree.new()
     replay(tree, SegmentEnd(0, 0), store.log, up_to_zxid=zxid)
     return tree
+
+
+def lower_count(file: Path, entry: int) -> int:
+    """Clear the highest bit in the count of an entry of LMDB's free list, and return the count's position."""
+    with PageFile(file) as pages:
+        page = pages.page(pages.newest().free.page)
+        at = pages.value_position(page, page.offsets[entry])
+    with file.open("r+b", buffering=0) as opened:
+        count = int.from_bytes(os.pread(opened.fileno(), 8, at), "little")
+        os.pwrite(opened.fileno(), (count ^ 1 << count.bit_length() - 1).to_bytes(8, "little"), at)
+    return at

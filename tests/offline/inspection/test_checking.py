@@ -8,7 +8,8 @@ import lmdb
 import pytest
 
 from tests.offline.inspection.directories import Made, make
-from tests.storage.histories import History, create, flip, flip_in_file, rewrite_segment
+from tests.storage.histories import History, create, flip, flip_in_file, lower_count, rewrite_segment
+from zkstore.cli import backup
 from zkstore.model import record as records_
 from zkstore.offline.backup import backup_writer
 from zkstore.offline.inspection.checking import CheckResult, check
@@ -67,6 +68,13 @@ def test_a_damaged_segment_is_found(made: Made, number: int) -> None:
 def test_a_missing_segment_is_found(made: Made) -> None:
     rewrite_segment(made.root / "log", 12, None)
     assert "segments are missing between" in only(made.root)
+
+
+@pytest.mark.parametrize("folder", ["log", "tree"])
+def test_a_lowered_count_of_free_pages_is_found_and_fails_no_backup(made: Made, folder: str) -> None:
+    lower_count(made.root / folder / "data.mdb", -1)
+    assert only(made.root) == f"{made.root}/{folder}/data.mdb: the list of free pages has a wrong count"
+    assert backup.main([str(made.root), str(made.root.with_name("backup"))]) == 0
 
 
 def test_a_damaged_checkpoint_is_found(made: Made) -> None:

@@ -12,7 +12,7 @@ import trio
 import trio.testing
 
 from tests.server.host.passing_time import pass_time
-from tests.storage.histories import create, same
+from tests.storage.histories import create, lower_count, same
 from tools.crash.corruption.scrub_sweep import OpenStore, build, flip, trial
 from zkstore.common import failpoints
 from zkstore.common.clock import wall_ms
@@ -72,16 +72,6 @@ async def test_after_any_flipped_bit_and_a_scrub_a_start_finds_everything(sample
     assert {(await trial(sample, seed))[2] for seed in seeds} == {"repaired", "harmless"}
 
 
-def lower_count(file: Path, entry: int) -> int:
-    """Clear the highest bit in the count of an entry of the free list, and return the count's position."""
-    with PageFile(file) as pages:
-        page = pages.page(pages.newest().free.page)
-        at = pages.value_position(page, page.offsets[entry])
-    highest = int.from_bytes(file.read_bytes()[at : at + 8], "little").bit_length() - 1
-    flip(file, at + highest // 8, highest % 8)
-    return at
-
-
 @pytest.mark.parametrize("entry", [0, -1])
 @pytest.mark.parametrize(("folder", "part"), [("log", "log"), ("tree", "checkpoint")])
 async def test_a_scrub_repairs_a_lowered_count_of_free_pages(
@@ -101,9 +91,7 @@ async def test_a_start_corrects_a_lowered_count_of_free_pages(server: OpenStore,
         store.log._env.write(lambda batch: batch.put(b"large", bytes(2 << 20), db=store.log._meta))
         store.log._env.write(lambda batch: batch.delete(b"large", db=store.log._meta))
     copy = Path(shutil.copytree(server.root, server.root.with_name("stopped")))
-    lower_count(file := copy / "log" / "data.mdb", entry)
-    with PageFile(file) as pages:
-        assert [str(each) for each in last_commit.check(pages)] == [f"{file}: the list of free pages has a wrong count"]
+    lower_count(copy / "log" / "data.mdb", entry)
     for warnings in (1, 0, 0):
         with closing(Store.open(copy)) as started:
             recovered = started.recover()

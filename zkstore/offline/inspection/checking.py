@@ -34,6 +34,7 @@ from zkstore.protocol import segment as segments_
 from zkstore.storage import directory, lmdb_probe, snapshots
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.page_file import PageFile
+from zkstore.storage.lmdb_file.scan import Scan
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.snapshots import Snapshot
 
@@ -169,6 +170,8 @@ class _Check:
             before = _txnid(file)
             try:
                 structure.check(file)
+                with PageFile(file) as pages:
+                    Scan(pages).check_counts()
                 return
             except StorageError as error:
                 if before == _txnid(file) and file.exists():

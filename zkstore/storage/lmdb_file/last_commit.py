@@ -24,46 +24,41 @@ def check(file: PageFile) -> list[DamageError]:
 
     If a complete commit only has too low a number, `file` shows it from now on, and that damage is returned. It cannot
     be refused, because LMDB leaves the same behind if the disk fails to sync a meta page.
-
-    A lowered count of free pages hides no row, and is only returned too.
     """
     _correct_number(file)
     newest = file.newest()
-    damage = [file.damage("the last commit has a wrong number")] if file.corrected else []
     try:
         scan = Scan(file)
         for name in scan.tables:
             scan.check_last_pages(name)
         if newest.txnid > 1 and _freed_by(file, newest) != newest.txnid:
             raise file.damage("a meta page does not fit its free list, so it may hide the last commit")
-        if scan.lowered_counts and _right_counts(file) and file.newest() == newest:
-            damage.append(file.damage(WRONG_COUNT))
     except DamageError:
         if file.newest() == newest:  # Otherwise the writer has replaced these pages, and may have reused them.
             raise
-    return damage
+    return [file.damage("the last commit has a wrong number")] if file.corrected else []
 
 
 def prepare(path: Path, *, read_only: bool) -> list[DamageError]:
-    """Like `check`, before LMDB opens the file. So a wrong number is corrected on disk. Raises StorageError."""
+    """Like `check`, before LMDB opens the file. So a wrong number or count is mended on disk. Raises StorageError."""
     with PageFile(path) as file:
         damage = check(file) if file.size_bytes else []
-        if read_only and file.corrected:
+        if read_only and damage:
             raise damage[0]
-        if damage and not read_only:
-            txnids = {meta.number * file.page_bytes + TXNID_AT: meta.txnid for meta in file.corrected.values()}
+        txnids = {meta.number * file.page_bytes + TXNID_AT: meta.txnid for meta in file.corrected.values()}
+        counts = {} if read_only else _right_counts(file)
+        for at, number in (txnids | counts).items():
             with storage_errors(path), path.open("r+b", buffering=0) as opened:
-                for at, number in (txnids | _right_counts(file)).items():
-                    os.pwrite(opened.fileno(), number.to_bytes(8, "little"), at)
+                os.pwrite(opened.fileno(), number.to_bytes(8, "little"), at)
                 sync_file(path)
-        return damage
+        return [*damage, file.damage(WRONG_COUNT)] if counts else damage
 
 
 def _right_counts(file: PageFile) -> dict[int, int]:
     """Return `Scan.lowered_counts`, if the whole file proves that the pages which they leave out are free."""
     with suppress(DamageError):
         if (scan := Scan(file)).lowered_counts:
-            scan.finish(raises_counts=True)
+            scan.finish(as_corrected=True)
             return scan.lowered_counts
     return {}
 

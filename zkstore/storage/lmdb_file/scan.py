@@ -158,14 +158,20 @@ class Scan(StructureCheck):
         self._in_key_order = in_key_order
         self.lowered_counts: dict[int, int] = {}
         self._uncounted: list[int] = []
+        self._has_wrong_count = False
         super().__init__(file)
 
-    def finish(self, *, raises_counts: bool = False) -> None:
-        """Check the rest. With `raises_counts`, check the file as it would be with its `lowered_counts` corrected."""
-        if self.lowered_counts and not raises_counts:
-            raise self._file.damage(WRONG_COUNT)
+    def finish(self, *, as_corrected: bool = False) -> None:
+        """Check the rest. With `as_corrected`, check the file as it would be with its `lowered_counts` corrected."""
+        if not as_corrected:
+            self.check_counts()
         self._free_lists += self._uncounted
         super().finish()
+
+    def check_counts(self) -> None:
+        """Raise DamageError unless each entry of the free list is exactly as long as its count says."""
+        if self._has_wrong_count:
+            raise self._file.damage(WRONG_COUNT)
 
     def require_tables(self, names: Iterable[bytes]) -> None:
         """Raise DamageError unless the file has exactly these tables."""
@@ -223,6 +229,7 @@ class Scan(StructureCheck):
 
     def _note_count(self, page: TreePage, offset: int, value: bytes) -> None:
         count, room = int.from_bytes(value[:_PAGE_NUMBER_BYTES], "little"), len(value) // _PAGE_NUMBER_BYTES - 1
+        self._has_wrong_count |= len(value) != (count + 1) * _PAGE_NUMBER_BYTES
         if count < room:
             self.lowered_counts[self._file.value_position(page, offset)] = room
             self._uncounted += Struct(f"<{room + 1}Q").unpack_from(value)[count + 1 :]
