@@ -339,6 +339,20 @@ def test_no_daemon_outlives_its_run(tmp_path: Path, is_stopped: bool) -> None:
     wait_until(lambda: int(pid.read_text()) not in system.parents_of_processes())
 
 
+def test_ctrl_c_just_after_a_fork_starts_no_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fork = os.fork
+
+    def fork_and_be_interrupted() -> int:
+        if pid := fork():
+            os.waitpid(pid, 0)
+            raise KeyboardInterrupt
+        return 0
+
+    monkeypatch.setattr(os, "fork", fork_and_be_interrupted)
+    assert sweep(lambda _: (tmp_path / "ran").touch(), Plan(timeout_s=0.2)).is_interrupted
+    assert not (tmp_path / "ran").exists()
+
+
 def test_a_run_that_hangs_or_exits_is_a_failure() -> None:
     assert "hangs" in sweep(lambda _: threading.Event().wait(), Plan(timeout_s=0.01)).failed[0].failure
     assert sweep(lambda _: os._exit(0), Plan()).failed[0].failure == "its process exited with code 0"

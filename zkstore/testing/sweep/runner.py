@@ -29,6 +29,7 @@ from zkstore.testing.requests import WRITE_KINDS, Request, split_point
 from zkstore.testing.sweep import leftovers
 from zkstore.testing.sweep.cases import Case, Plan, RandomNames, Run, lasts
 
+_STARTED: Final = "started"  # A file, because gevent delays the closing of a pipe.
 _FIRST_TIMEOUT_S: Final = 120.0
 _RECOVERY_S: Final = 15.0
 _SLOWDOWN_MAX: Final = 5
@@ -136,6 +137,8 @@ class Trial:
                 os.dup2(sys.stdout.fileno(), descriptor)
             faulthandler.enable(2, all_threads=False)
             threading.Thread(target=self._watch, args=(threading.get_ident(), parent), daemon=True).start()
+            while not (self.folder / _STARTED).exists():
+                time.sleep(_POLL_S / 10)
             body(self)
         except BaseException as error:  # noqa: BLE001 - Nothing may unwind into the parent's code.
             self.fail(f"{type(error).__name__}: {error}", traceback.format_exc())
@@ -185,6 +188,10 @@ class _Child:
             self._pid = os.fork()
         if not self._pid:
             Trial(case, self._folder, limits)._main(body, parent)
+
+    def start(self) -> None:
+        """Let the run begin. Otherwise Ctrl-C just after the fork would leave one that the sweep does not know of."""
+        (self._folder / _STARTED).touch()
 
     @property
     def waits(self) -> bool:
@@ -278,6 +285,7 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
             while (state.waiting or running) and clock_s() - began_s < (plan.duration_s or math.inf):
                 while state.waiting and state.has_room(running):
                     running.append(_Child(body, *state.waiting.popleft(), root))
+                    running[-1].start()
                 time.sleep(_POLL_S)
                 for child in running.copy():
                     if (run := child.poll()) is not None:
