@@ -33,7 +33,7 @@ NOISE_MIB: Final = 2.0
 CHART_MIB_PER_MINUTE: Final = 0.1
 """The chart of the last hour's load fills by the clock, however much work is done."""
 STEPS_MIB: Final = 16.0
-"""The C library keeps about 5 MiB for each worker thread from the first large job on, which may come on any day."""
+"""The C library keeps the memory of the largest job so far, which may come on any day."""
 
 HEAD: Final = "  day  minutes   sessions  anonymous MiB of each server"
 
