@@ -148,6 +148,18 @@ async def test_a_lease_is_over_as_soon_as_a_pause_ends_and_the_pause_is_logged(
     ]
 
 
+async def test_a_pause_is_logged_even_if_it_begins_as_soon_as_the_client_is_connected(
+    server: Any, connect: Connect, autojump_clock: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    clients = 20  # Trio wakes the program and the client's timers in a random order.
+    async with serving(server):
+        for _ in range(clients):
+            async with connect():
+                autojump_clock.jump(6.5)
+                await trio.sleep(0.1)
+    assert caplog.text.count("the event loop stood still") == clients
+
+
 @pytest.mark.parametrize("multi", [None, EXPIRED], ids=["cut off from the leader", "expired at the leader"])
 async def test_read_replies_alone_do_not_extend_a_lease_that_is_relied_on(
     server: Any, connect: Connect, autojump_clock: Any, multi: bytes | None

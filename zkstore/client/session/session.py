@@ -324,7 +324,7 @@ class Session:
         if self.server is None and not self.waits:
             call.since_s = self._loop.now()
             if len(self._waiting) == 1:
-                release(self._timer)
+                self._wake_timers()
         return call
 
     async def wait_for_session(self, *, is_patient: bool = True) -> SessionLifetime:
@@ -510,7 +510,7 @@ class Session:
         if self.server is not None:
             self.server, self._lost_s = None, self._loop.now()
             if not self.waits:
-                release(self._timer)
+                self._wake_timers()
 
     # --- timers -----------------------------------------------------------------------------------
 
@@ -523,7 +523,11 @@ class Session:
     def reschedule_timers(self) -> None:
         """Wake `_run_timers` if a change has made something due earlier than it planned."""
         if self.life is not None and self._loop.now() + self._wait_s() < self._wake_at_s - _DEADLINE_POLL_S:
-            release(self._timer)
+            self._wake_timers()
+
+    def _wake_timers(self) -> None:
+        self._wake_at_s = min(self._wake_at_s, self._loop.now())  # A stall before the task runs must count, too.
+        release(self._timer)
 
     async def _run_timers(self) -> None:
         loop = self._loop
@@ -759,7 +763,7 @@ class Session:
             server, self.session_id, is_new=self.life is not life, is_read_only=bool(response.read_only)
         )
         self._set_state(SessionState.CONNECTED_READ_ONLY if response.read_only else SessionState.CONNECTED)
-        release(self._timer)
+        self._wake_timers()
         return self._connection
 
     async def _run_connection(self, connection: Connection, stream: ServerConnection, frames: list[bytes]) -> None:
