@@ -177,13 +177,18 @@ def test_an_ordinary_field_of_a_model_is_stored(annotation: Any, default: Any, s
     [
         (Any, ..., date(2026, 3, 1)),
         (int, pydantic.Field(1, exclude=True), 2),
+        (str | None, pydantic.Field(None, exclude=True), "tea"),
+        (int | str, pydantic.Field("auto", exclude=True), 2),
+        (int | str, pydantic.Field("auto", validation_alias=pydantic.AliasPath("db", "port")), 2),
+        (Annotated[int | str, pydantic.PlainSerializer(lambda _: "***")], ..., 2),
+        (Annotated[list[str | None], pydantic.PlainSerializer(lambda each: [None] * len(each))], ..., ["tea"]),
         (Login, ..., pydantic.create_model("More", __base__=Login, user=(str, "me"))(password="tea")),
     ],
 )
 def test_a_field_that_would_change_is_named_with_the_cure(annotation: Any, field: Any, value: Any) -> None:
     model = pydantic.create_model("Model", it=(annotation, field))
     with pytest.raises(ValueError, match=r"^at 'it': .* would be read back as .*; give the field its exact type"):
-        encode(model, model(it=value))
+        encode(model, model.model_construct(it=value))
 
 
 class Host(pydantic.BaseModel):

@@ -27,6 +27,7 @@ _EXPECTED: Final[dict[Any, str]] = {
     dict: "a JSON object",
     NoneType: "null",
 }
+_CONVERTED: Final = (str, int, float, list, tuple, dict)
 _BOM: Final = "\ufeff"
 
 
@@ -72,11 +73,26 @@ def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
         for key, part in parts.items():
             try:
                 _check_same(part, others[key], is_in_model=is_in_model)
+                if key in _model_fields(value) and part != others[key] and _is_dropped(value, key, others[key]):
+                    raise _changed(part, others[key], is_in_model=True)
             except ValueError as error:
                 raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
-    elif not (is_in_model and type(value) in (str, int, float, list, tuple, dict) and type(same) is not type(value)):
-        cure = "; give the field its exact type, and let the model dump what it reads" if is_in_model else ""
-        raise ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(same)}{cure}")
+    elif not is_in_model or type(value) not in _CONVERTED or type(same) in (type(value), NoneType):
+        raise _changed(value, same, is_in_model=is_in_model)
+
+
+def _is_dropped(model: Any, name: str, same: Any) -> bool:
+    """Return whether a field is read back as `same` whatever it holds, as one that the model does not dump."""
+    try:
+        probed = _typed(type(model), _plain(model.model_copy(update={name: unknown_keys.PROBE})))
+    except Exception:  # noqa: BLE001 - A user's validator may raise anything.
+        return False
+    return bool(getattr(probed, name) == same)
+
+
+def _changed(value: Any, same: Any, *, is_in_model: bool) -> ValueError:
+    cure = "; give the field its exact type, and let the model dump what it reads" if is_in_model else ""
+    return ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(same)}{cure}")
 
 
 def _parts(value: Any) -> dict[Any, Any]:

@@ -14,7 +14,7 @@ from typing import Any, Final
 _Object = dict[str, Any]
 _Key = tuple[_Object, str, int, _Object | None]  # a stored object, its key, its depth, and the known object if certain
 _UNCLEAR: Final = object()
-_PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
+PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
 _RENAMED_MAX: Final = 100  # An object with more is a dict whose keys the type converts. To probe each takes too long.
 
 
@@ -62,9 +62,9 @@ def _is_read(stored: Any, places: list[tuple[_Object, str]], read: Callable[[Any
     """Return whether the type looks at one of these objects' keys, by giving them another value for a moment."""
     values = [raw[key] for raw, key in places]
     for raw, key in places:
-        raw[key] = _PROBE
+        raw[key] = PROBE
     try:
-        return _PROBE in repr(read(stored)).lower()
+        return PROBE in repr(read(stored)).lower()
     except Exception:  # noqa: BLE001 - A user's validator may raise anything.
         return True
     finally:
