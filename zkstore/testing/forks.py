@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import _socket
 import os
+import posix  # gevent and pyfakefs replace the functions of `os`, and gevent's `close` waits for its hub.
 import stat
 import threading
 from collections.abc import Collection
@@ -33,9 +34,9 @@ _pipe: Final[list[int]] = []
 
 
 def _is_owned(descriptor: int, owned: Owned) -> bool:
-    found = os.fstat(descriptor)
+    found = posix.fstat(descriptor)
     if not stat.S_ISSOCK(found.st_mode):
-        return owned.lock is not None and os.path.samestat(found, owned.lock.stat())
+        return owned.lock is not None and os.path.samestat(found, posix.stat(owned.lock))
     # With this flag, Python leaves the blocking mode alone, which the parent shares.
     view = _socket.socket(type=_socket.SOCK_STREAM | NONBLOCKING_SOCKET, fileno=descriptor)
     try:
@@ -48,24 +49,24 @@ def _is_owned(descriptor: int, owned: Owned) -> bool:
 def _before() -> None:
     _forking.acquire()
     if running:
-        _pipe.extend(os.pipe())
+        _pipe.extend(posix.pipe())
 
 
 def _after(*, is_child: bool) -> None:
     try:
         if _pipe and is_child:
-            for descriptor in [int(each.name) for each in Path("/dev/fd").iterdir()]:
+            for descriptor in map(int, posix.listdir("/dev/fd")):
                 for owned in running.values():
                     with suppress(OSError):
                         if _is_owned(descriptor, owned):  # Its object may still close it, so the number stays in use.
-                            os.dup2(_pipe[0], descriptor, inheritable=False)
+                            posix.dup2(_pipe[0], descriptor, inheritable=False)
             running.clear()
     finally:
         if _pipe:
-            os.close(_pipe.pop())
+            posix.close(_pipe.pop())
             if not is_child:
-                os.read(_pipe[0], 1)  # Wait for the child, since the test may crash its server right away.
-            os.close(_pipe.pop())
+                posix.read(_pipe[0], 1)  # Wait for the child, since the test may crash its server right away.
+            posix.close(_pipe.pop())
         _forking.release()
 
 

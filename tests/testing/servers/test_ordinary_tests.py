@@ -122,7 +122,8 @@ def test_a_monkey_patch_is_named_and_the_manuals_cure_works(tmp_path: Path, name
 
 @pytest.mark.heavy
 @pytest.mark.parametrize("option", ["select", "aggressive"])  # grequests uses the first.
-def test_a_server_runs_if_only_sockets_are_patched(tmp_path: Path, option: str) -> None:
+def test_a_server_runs_and_a_test_forks_if_only_sockets_are_patched(tmp_path: Path, option: str) -> None:
     patch = f"from gevent import monkey\nmonkey.patch_all(thread=False, {option}=False)"
     tests = _GREEN.replace("zk_address)", "zk_server)", 1).replace("zk_address", "zk_server.address")
+    tests += "        import subprocess\n        assert subprocess.call('true') == 0\n"
     assert "2 passed" in (output := pytest_in(tmp_path, tests, patch)), output
