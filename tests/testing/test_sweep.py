@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -351,6 +352,32 @@ def test_ctrl_c_just_after_a_fork_starts_no_run(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr(os, "fork", fork_and_be_interrupted)
     assert sweep(lambda _: (tmp_path / "ran").touch(), Plan(timeout_s=0.2)).is_interrupted
     assert not (tmp_path / "ran").exists()
+
+
+def test_ctrl_c_is_not_lost_in_a_fork_and_a_second_one_leaves_no_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    fork, kill, pids = os.fork, os.kill, []
+
+    def fork_like_a_hook() -> int:
+        pids.append(fork())
+        if pids[-1]:
+            with suppress(KeyboardInterrupt):
+                signal.raise_signal(signal.SIGINT)
+        return pids[-1]
+
+    def kill_and_be_interrupted(pid: int, number: int) -> None:
+        kill(pid, number)
+        signal.raise_signal(signal.SIGINT)
+
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        assert "KeyboardInterrupt" in sweep(lambda _: signal.raise_signal(signal.SIGINT), Plan()).failed[0].failure
+        monkeypatch.setattr(os, "fork", fork_like_a_hook)
+        monkeypatch.setattr(os, "kill", kill_and_be_interrupted)
+        assert sweep(lambda _: threading.Event().wait(), Plan(timeout_s=10)).is_interrupted
+        assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert pids[0] not in system.parents_of_processes()
 
 
 def test_a_run_that_hangs_or_exits_is_a_failure() -> None:

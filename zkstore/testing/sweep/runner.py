@@ -17,7 +17,7 @@ import traceback
 import warnings
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
@@ -278,13 +278,19 @@ class _Sweep:
 
 def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], None] = lambda _: None) -> Results:
     """Run `body` without a fault, and then for each case. After Ctrl-C, return the runs that have finished."""
-    began_s, state, is_interrupted = clock_s(), _Sweep(plan), False
+
+    def main(trial: Trial) -> None:
+        handlers.close()
+        body(trial)
+
+    began_s, state, handlers = clock_s(), _Sweep(plan), ExitStack()
     running: list[_Child] = []
-    with tempfile.TemporaryDirectory(prefix="zkstore-sweep-", ignore_cleanup_errors=True) as root:
+    with handlers, tempfile.TemporaryDirectory(prefix="zkstore-sweep-", ignore_cleanup_errors=True) as root:
+        interrupts = _collect_interrupts(handlers)
         try:
-            while (state.waiting or running) and clock_s() - began_s < (plan.duration_s or math.inf):
+            while (state.waiting or running) and not interrupts and clock_s() - began_s < (plan.duration_s or math.inf):
                 while state.waiting and state.has_room(running):
-                    running.append(_Child(body, *state.waiting.popleft(), root))
+                    running.append(_Child(main, *state.waiting.popleft(), root))
                     running[-1].start()
                 time.sleep(_POLL_S)
                 for child in running.copy():
@@ -294,14 +300,25 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
                         if len(state.cases) > 1:
                             progress(f"{state.failures:,} failed, {len(state.runs):,} of {len(state.cases):,} runs")
         except KeyboardInterrupt:
-            is_interrupted = True
+            interrupts.append(signal.SIGINT)
         finally:
             for child in running:
                 child.kill()
     runs = [state.runs[case] for case in state.cases if case in state.runs]
     is_second_left = len(state.cases) == 1 and runs and (running or state.waiting)
     left = plan.cases_after(runs[0]) if is_second_left else [case for case in state.cases if case not in state.runs]
-    return Results(runs, left, clock_s() - began_s, is_interrupted)
+    return Results(runs, left, clock_s() - began_s, bool(interrupts))
+
+
+def _collect_interrupts(handlers: ExitStack) -> list[int]:
+    """Record signals instead of raising KeyboardInterrupt, which a fork's hooks swallow and which aborts a clean-up."""
+    interrupts: list[int] = []
+    for number in (signal.SIGINT, signal.SIGTERM):
+        if signal.getsignal(number) is signal.default_int_handler:
+            with suppress(ValueError):  # This is not the main thread, so it gets no signals.
+                before = signal.signal(number, lambda caught, _: interrupts.append(caught))
+                handlers.callback(signal.signal, number, before)
+    return interrupts
 
 
 def _asks_for_root(request: Request) -> bool:
