@@ -185,3 +185,18 @@ def test_a_shielded_clean_up_may_take_long_and_use_tasks(wrap: Callable, is_in_a
 
     with asyncio.Runner(loop_factory=Loop) as runner:
         assert runner.run(main()) == pytest.approx(10)
+
+
+def test_a_shielded_clean_up_gets_no_warning(caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        with (block := body.new_body(grace_s=2)):
+            block.cancel()
+            try:
+                await asyncio.sleep(100)
+            finally:
+                with anyio.CancelScope(shield=True):
+                    await asyncio.sleep(9)
+
+    with asyncio.Runner(loop_factory=Loop) as runner:
+        runner.run(main())
+    assert not caplog.records

@@ -139,7 +139,8 @@ class AsyncioBody:
         self._start_grace(asyncio.get_running_loop())
         if task is not None and not self._is_unwinding:
             return  # A cancellation is waiting for the end of a shield.
-        _log.warning("%s had to stop, but still runs after %g s; cancelling it again", self._name, self._grace_s)
+        if task is None or self._awaited or not self._must_wait(task):  # A shielded clean-up may take its time.
+            _log.warning("%s had to stop, but still runs after %g s; cancelling it again", self._name, self._grace_s)
         for each in self._awaited:
             _cancel_after_shield(each)
         if task is not None:
