@@ -148,6 +148,21 @@ async def test_a_lease_is_over_as_soon_as_a_pause_ends_and_the_pause_is_logged(
     ]
 
 
+@pytest.mark.parametrize("asks_first", [False, True])
+async def test_a_pause_that_ends_the_client_is_logged_once(
+    server: Any, connect: Connect, autojump_clock: Any, caplog: pytest.LogCaptureFixture, asks_first: bool
+) -> None:
+    async with serving(server), connect(renew_session=False) as client:
+        lease = await client.session_lease()
+        await trio.sleep(1.2)
+        autojump_clock.jump(11)
+        if asks_first:
+            with pytest.raises(SessionLostError):
+                await lease.client.exists("/")
+        await trio.sleep(1)
+    assert caplog.text.count("the event loop stood still") == 1
+
+
 async def test_a_pause_is_logged_even_if_it_begins_as_soon_as_the_client_is_connected(
     server: Any, connect: Connect, autojump_clock: Any, caplog: pytest.LogCaptureFixture
 ) -> None:

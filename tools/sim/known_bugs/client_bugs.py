@@ -222,7 +222,7 @@ def writes_unguarded(patches: Patches) -> None:
 @client_mutant("a blocked event loop loses its locks without a word", "asyncio's clients", {"standstill told"}, STOPPED)
 def stands_still_silently(patches: Patches) -> None:
     """A blocking call in the user's code kept the client from pinging. The log showed only an expired session."""
-    patches.set(Session, "_note_lateness", lambda self, late_s: None)
+    patches.set(Session, "_note_lateness", lambda self: None)
 
 
 # --- mirrors --------------------------------------------------------------------------------------

@@ -489,6 +489,7 @@ class Session:
             troubles = self._servers.failure_summary() if may_live and self.server is None else ""
             self._log.lost_session(str(failure()), troubles, self.watches.paths(), renews=bool(self._renews))
         if not self._renews:
+            self._note_lateness()  # The timers' task may not run again.
             self._end(SessionState.EXPIRED, failure)
             return
         # Reset the zxid, because the new session may be with an ensemble whose data was wiped.
@@ -540,9 +541,10 @@ class Session:
             wait_s, self._timer = self._wait_s(), loop.latch()
             self._wake_at_s = loop.now() + wait_s
             await loop.wait(self._timer, wait_s)
-            self._note_lateness(loop.now() - self._wake_at_s)
+            self._note_lateness()
 
-    def _note_lateness(self, late_s: float) -> None:
+    def _note_lateness(self) -> None:
+        late_s, self._wake_at_s = self._loop.now() - self._wake_at_s, self._loop.now()
         if self._connection is not None and (self._renews is not None or self._has_ping_thread):
             # Our own stall does not count as the server's silence.
             self._connection.received_s = min(self._connection.received_s + max(late_s, 0), self._loop.now())
