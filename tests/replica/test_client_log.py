@@ -107,6 +107,16 @@ def test_a_refusal_says_as_whom_the_client_is_logged_in_but_not_with_which_passw
     assert re.match(r"setData /closed from .*\) as digest:bob gets NoAuth", after)
 
 
+def test_a_refusal_does_not_show_a_password_that_came_without_a_user() -> None:
+    world = World()
+    client = world.client(timeout_ms=6_000)
+    client.create(b"/closed", acl=(Acl(ALL, "ip", "10.9.9.9"),))
+    client.add_auth("digest", b"secret")
+    client.set_data(b"/closed")
+    (line,) = world.replica.client_log.take_lines()
+    assert "as digest:(not user:password) gets NoAuth" in line and "secret" not in line
+
+
 def test_an_invalid_path_and_a_full_tree_name_their_cause() -> None:
     world = World()
     client = world.client(timeout_ms=6_000)

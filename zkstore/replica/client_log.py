@@ -17,7 +17,7 @@ from typing import Final, Protocol, TypeAlias
 from zkstore import errors, limits
 from zkstore.common.log_throttle import LogThrottle
 from zkstore.model import client_limits, origins
-from zkstore.model.acl import Identity, user_name
+from zkstore.model.acl import Identity, digest_id, user_name
 from zkstore.model.escaping import shorten
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.paths import text_of
@@ -26,6 +26,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leases.keep_alive import KeepAlive
 from zkstore.replica.load.sampling import operation_name
 from zkstore.replica.local_sessions import LocalSessions
+from zkstore.replica.settings import ReplicaSettings
 
 CAUSES: Final[dict[int, str]] = {
     errors.NoAuthError.code: "NoAuth: the ACL of the znode or of its parent does not allow that to this client",
@@ -58,6 +59,7 @@ _EXPIRED: Final = "sessions expired; `zkstore inspect DIR sessions --ended` list
 
 class _Host(Protocol):
     now_ms: int
+    settings: ReplicaSettings
     tree: Tree
     by_session: dict[int, ClientConnection]
     keep_alive: KeepAlive
@@ -96,9 +98,17 @@ class ClientLog:
     def on_refused(self, connection: ClientConnection, what: str, cause: str) -> None:
         """Note that a client does not get `what` it has asked for. Only that may be the client's own text."""
         if self.admits(f"requests got {cause}", (connection.peer[0], what)):
-            logins = ", ".join(f"{each.scheme}:{user_name(each)}" for each in connection.identities[1 : _PATHS_MAX + 1])
+            logins = ", ".join(map(self._login_text, connection.identities[1 : _PATHS_MAX + 1]))
             who = f"{name_of(connection)} {f'as {shorten(logins)}' if logins else 'without a login'}"
             self._lines.append(f"{what} from {who} gets {cause}")
+
+    def _login_text(self, identity: Identity) -> str:
+        name = user_name(identity)
+        if identity.scheme == "digest" and identity.id == digest_id(
+            name.encode(), self._replica.settings.digest_algorithm
+        ):
+            name = "(not user:password)"  # Without a colon, the name is the whole secret.
+        return f"{identity.scheme}:{name}"
 
     def on_failed(self, connection: ClientConnection, opcode: int, code: int, path: str | None = None) -> None:
         """Note a request that has failed for one of the `CAUSES`."""
