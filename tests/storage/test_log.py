@@ -16,6 +16,7 @@ from zkstore.errors import DamageError, DiskFullError, FormatTooNewError, Storag
 from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
+from zkstore.storage.row_chunks import key_of
 from zkstore.storage.segment_chain import SegmentEnd
 
 EPOCH = 1 << 32
@@ -298,6 +299,21 @@ def test_a_damaged_last_segment_keeps_the_log_from_opening(tmp_path: Path, histo
     with pytest.raises(DamageError) as caught:
         Log(tmp_path)
     assert caught.value.zxid == EPOCH + 2
+
+
+@pytest.mark.parametrize("number", range(1, 12))
+def test_a_lowered_last_key_does_not_let_an_older_segment_pass_for_the_last(
+    tmp_path: Path, history: History, number: int
+) -> None:
+    log = Log(tmp_path)
+    log.append([history.add(create(b"/a%d" % at), create(b"/b%d" % at)) for at in range(7)])
+    log.close()
+    path, key = tmp_path / "data.mdb", key_of(history.segments[-1].first_zxid)
+    content, node = path.read_bytes(), len(key).to_bytes(2, "little") + key
+    assert content.count(node) == 1
+    path.write_bytes(content.replace(node, node[:2] + key_of(EPOCH + number)))
+    with pytest.raises(DamageError):
+        Log(tmp_path)
 
 
 def test_a_hole_is_found(tmp_path: Path, history: History) -> None:

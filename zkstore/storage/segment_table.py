@@ -7,6 +7,7 @@ every write is durable when the call returns.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -71,8 +72,12 @@ class SegmentTable:
         """Return the newest segment, verified, or None if the table is empty."""
         with self._env.view() as view:
             cursor = view.cursor(db=self._segments)
-            row = _row_at(cursor) if cursor.last() else None
-        return None if row is None else self._decoded(*row)
+            if not cursor.last():
+                return None
+            cursor.set_range(_row_key(cursor))
+            # A damaged key may lead to an older row, which is sound but is not the end.
+            (row,) = deque(row_chunks.joined(cursor.iternext()), maxlen=1)
+        return self._decoded(*row)
 
     def read(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
         """Yield the segments that hold zxids after `after_zxid`, reading about `slice_bytes` per view."""
