@@ -147,6 +147,13 @@ class Login(pydantic.BaseModel):
     password: pydantic.SecretStr
 
 
+class Hidden(pydantic.BaseModel):
+    token: str = pydantic.Field("", exclude=True)
+
+
+MORE = pydantic.create_model("More", __base__=Login, user=(str, "me"))(password="tea")
+
+
 @pytest.mark.parametrize(
     ("annotation", "default", "stored"),
     [
@@ -160,6 +167,8 @@ class Login(pydantic.BaseModel):
         (list[Path], ["data"], '"it": ["data"]'),
         (set[str], [], '"it": []'),
         (float, float("inf"), '"it": "inf"'),
+        (Annotated[float, pydantic.BeforeValidator(lambda it: it or float("inf"))], float("inf"), '"it": null'),
+        (Login, {"password": "tea"}, '"it": {"password": "tea"}'),
         (int, pydantic.Field(1, serialization_alias="out"), '"it": 1'),
         (int, pydantic.Field(1, validation_alias="in"), '"in": 1'),
         (int, pydantic.Field(1, validation_alias=pydantic.AliasChoices("a", "b"), serialization_alias="b"), '"b": 1'),
@@ -182,13 +191,49 @@ def test_an_ordinary_field_of_a_model_is_stored(annotation: Any, default: Any, s
         (int | str, pydantic.Field("auto", validation_alias=pydantic.AliasPath("db", "port")), 2),
         (Annotated[int | str, pydantic.PlainSerializer(lambda _: "***")], ..., 2),
         (Annotated[list[str | None], pydantic.PlainSerializer(lambda each: [None] * len(each))], ..., ["tea"]),
-        (Login, ..., pydantic.create_model("More", __base__=Login, user=(str, "me"))(password="tea")),
+        (Login, ..., MORE),
+        (tuple[Login, ...], ..., [MORE]),
+        (Hidden, ..., {"tokne": "tea"}),
+        (Hidden, ..., {"token": "tea"}),
+        (dict[str, Any], ..., {"rate": float("inf")}),
     ],
 )
 def test_a_field_that_would_change_is_named_with_the_cure(annotation: Any, field: Any, value: Any) -> None:
     model = pydantic.create_model("Model", it=(annotation, field))
     with pytest.raises(ValueError, match=r"^at 'it': .* would be read back as .*; give the field its exact type"):
         encode(model, model.model_construct(it=value))
+
+
+@pytest.mark.parametrize("alias", ["URL", pydantic.AliasChoices("a", "b"), pydantic.AliasPath("db", "url")])
+def test_a_key_that_a_model_writes_and_reads_keeps_its_name(alias: Any) -> None:
+    class Model(pydantic.BaseModel, populate_by_name=True):
+        url: str = pydantic.Field("", validation_alias=alias)
+
+    assert encode(Model, Model(url="a")) == b'{"url": "a"}'
+
+
+def test_an_unknown_key_does_not_go_with_the_object_that_an_alias_reads_from() -> None:
+    class Model(pydantic.BaseModel, populate_by_name=True):
+        port: int = pydantic.Field(1, validation_alias=pydantic.AliasPath("db", "port"))
+
+    data = encode(Model, Model(port=6))
+    assert with_unknown_keys(Model, data, b'{"db": {"port": 5}}') == data
+    with pytest.raises(ValueError, match="unknown key 'host'"):
+        with_unknown_keys(Model, data, b'{"db": {"port": 5, "host": "a"}}')
+
+
+def test_a_computed_key_is_not_kept_with_its_old_value() -> None:
+    class Item(pydantic.BaseModel):
+        size: int
+
+        @pydantic.computed_field
+        def twice(self) -> int:
+            return 2 * self.size
+
+    model = pydantic.create_model("Model", items=(list[Item], pydantic.Field(alias="all")))
+    stored = b'{"all": [{"size": 1, "twice": 2}], "twice": 7}'
+    data = with_unknown_keys(model, encode(model, model(all=[Item(size=3)])), stored)
+    assert json.loads(data) == {"all": [{"size": 3}], "twice": 7}
 
 
 class Host(pydantic.BaseModel):

@@ -27,7 +27,7 @@ _EXPECTED: Final[dict[Any, str]] = {
     dict: "a JSON object",
     NoneType: "null",
 }
-_CONVERTED: Final = (str, int, float, list, tuple, dict)
+_SCALARS: Final = (str, int, float)
 _BOM: Final = "\ufeff"
 
 
@@ -56,29 +56,42 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
 def encode(kind: Any, value: Any) -> bytes:
     """Encode `value`. Raises ValueError unless `decode` would give the same value back."""
     try:
-        data = _encode(kind, value)
-        same = decode(kind, data)
+        same = decode(kind, _encode(kind, value))
+        _check_same(value, same, is_in_model=False)
+        data = _encode(kind, same)
+        if same != value:  # A dict that has become a model is dumped by that model's rules only now.
+            _check_same(same, decode(kind, data), is_in_model=False)
     except (TypeError, RecursionError) as error:
         raise ValueError(str(error)) from None
-    _check_same(value, same, is_in_model=False)
-    return _encode(kind, same)
+    return data
 
 
 def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
     """Raise ValueError unless both are equal, but for what pydantic converts, such as a default "data" to a Path."""
+    same = same if _model_fields(value) else _without_root(same)
     if same == value:
         return
     is_in_model |= bool(_model_fields(value))
-    if type(same) is type(value) and (parts := _parts(value)) and parts.keys() == (others := _parts(same)).keys():
-        for key, part in parts.items():
-            try:
-                _check_same(part, others[key], is_in_model=is_in_model)
-                if key in _model_fields(value) and part != others[key] and _is_dropped(value, key, others[key]):
-                    raise _changed(part, others[key], is_in_model=True)
-            except ValueError as error:
-                raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
-    elif not is_in_model or type(value) not in _CONVERTED or type(same) in (type(value), NoneType):
+    parts, others = _parts(value), _parts(same)
+    if (
+        not is_in_model
+        or type(value) not in (*_SCALARS, list, tuple, dict)
+        or type(same) in (type(value), str, NoneType)
+    ):
+        is_alike = type(same) is type(value) and bool(parts) and parts.keys() == others.keys()
+    elif isinstance(same, set | frozenset):
+        is_alike = all(isinstance(part, _SCALARS) for part in parts.values())
+    else:
+        is_alike = parts.keys() <= others.keys()
+    if not is_alike:
         raise _changed(value, same, is_in_model=is_in_model)
+    for key in filter(others.__contains__, parts):
+        try:
+            _check_same(parts[key], others[key], is_in_model=is_in_model)
+            if key in _model_fields(value) and parts[key] != others[key] and _is_dropped(value, key, others[key]):
+                raise _changed(parts[key], others[key], is_in_model=True)
+        except ValueError as error:
+            raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
 
 
 def _is_dropped(model: Any, name: str, same: Any) -> bool:
@@ -111,9 +124,22 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
         new, old = json.loads(data), _parse(_text_of(stored).strip())
     except ValueError:  # One of them is a bare word.
         return data
+    _drop_computed(_typed(kind, old), old)
     unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)))
     _check_same(decode(kind, data), _typed(kind, new), is_in_model=False)  # A field may be excluded from dumps.
     return json.dumps(new, ensure_ascii=False).encode()
+
+
+def _drop_computed(value: Any, stored: Any) -> None:
+    """Remove the keys that a model computes from what it was read from. As unknown keys, they would go stale."""
+    value, items = _without_root(value), stored if isinstance(stored, dict) else _parts(stored)
+    aliases = {name: field.alias for name, field in _model_fields(value).items()}
+    computed = getattr(type(value), "model_computed_fields", None)  # Before pydantic 2.6, this is a property.
+    for name, field in computed.items() if isinstance(computed, dict) else ():
+        for key in {name, field.alias}.difference(aliases.values()):
+            items.pop(key, None)
+    for key, part in _parts(value).items():
+        _drop_computed(part, items.get(aliases.get(key), items.get(key)))
 
 
 def _encode(kind: Any, value: Any) -> bytes:
@@ -137,7 +163,13 @@ def _plain(value: Any) -> Any:
     if _is_model(type(value)):
         # pydantic reads fields by their aliases, and must not be given its computed fields back.
         options = {"by_alias": True, "round_trip": True, "warnings": False} if _model_fields(value) else {}
-        return _readable(value, json.loads(value.model_dump_json(**options)))
+        text = json.dumps(_readable(value, json.loads(value.model_dump_json(**options))))
+        with_nulls = json.loads(text, parse_constant=lambda _: None)
+        with_words = json.loads(text, parse_constant=lambda word: str(float(word)))
+        with suppress(ValueError):  # pydantic dumps infinity as null, and a model may have learnt to read that.
+            if with_nulls != with_words and _typed(type(value), with_nulls) == value:
+                return with_nulls
+        return with_words
     if _is_dataclass(type(value)):
         return {field.name: _plain(getattr(value, field.name)) for field in dataclasses.fields(value) if field.init}
     if isinstance(value, dict):
@@ -151,16 +183,14 @@ def _readable(value: Any, dumped: Any) -> Any:
         secret = value.get_secret_value()
         return secret.decode() if isinstance(secret, bytes) else _plain(secret)
     if isinstance(value, float) and dumped is None:
-        return str(value)
-    fields = _model_fields(value)
-    if "root" in fields and value.__pydantic_root_model__:
-        return _readable(value.root, dumped)
-    if fields and isinstance(dumped, dict):
+        return value
+    if (root := _without_root(value)) is not value:
+        return _readable(root, dumped)
+    if (fields := _model_fields(value)) and isinstance(dumped, dict):
         names, mended = {field.serialization_alias or name: name for name, field in fields.items()}, {}
         for key, item in dumped.items():
             if name := names.get(key):
-                alias = fields[name].validation_alias or name
-                read = [each for each in getattr(alias, "choices", [alias]) if isinstance(each, str)]
+                read = _keys_read(value, name)
                 key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item)
             mended[key] = item
         return mended
@@ -169,6 +199,15 @@ def _readable(value: Any, dumped: Any) -> Any:
     if isinstance(value, list | tuple | set | frozenset) and isinstance(dumped, list) and len(value) == len(dumped):
         return list(map(_readable, value, dumped))
     return dumped
+
+
+def _keys_read(model: Any, name: str) -> list[str]:
+    """Return the keys from which a model reads a field."""
+    config, alias = model.model_config, _model_fields(model)[name].validation_alias
+    if not alias or not config.get("validate_by_alias", True):
+        return [name]
+    keys = [each for each in getattr(alias, "choices", [alias]) if isinstance(each, str)]
+    return [*keys, name] if config.get("populate_by_name") or config.get("validate_by_name") else keys
 
 
 def _text_of(data: bytes) -> str:
@@ -303,6 +342,10 @@ def _is_model(kind: Any) -> bool:
 
 def _model_fields(value: Any) -> dict[str, Any]:
     return getattr(type(value), "model_fields", {})
+
+
+def _without_root(value: Any) -> Any:
+    return value.root if getattr(type(value), "__pydantic_root_model__", False) else value
 
 
 def _is_dataclass(kind: Any) -> bool:

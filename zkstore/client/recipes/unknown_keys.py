@@ -36,15 +36,6 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
             unknown += [(home, key, raw[key]) for raw, _, home in found]
         else:  # It is a former name, and goes. Nothing shows which field an object below it has become.
             doubts += [each for raw, item, _ in found for each in _strange_keys([raw[key]], list(item.values()), 0)]
-    groups = defaultdict[tuple[str, int], list[tuple[_Object, str]]](list)
-    for raw, key, depth, _ in doubts:
-        groups[key, depth].append((raw, key))
-    for (key, _), places in groups.items():
-        if not _is_read(stored, places, read):
-            raise ValueError(
-                f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
-                " to your type, or change or remove one object in each update. `set` drops all unknown keys"
-            )
     expected = read(new)  # Reading may reorder a set.
     # A model may read a key only if another one is empty. That must not override the new value.
     for keys in (unknown, *([each] for each in unknown)):
@@ -56,6 +47,19 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
                 continue
         for home, key, _ in keys:
             del home[key]
+    for home, key, value in unknown:
+        if key not in home:  # The model reads a part of it. Any other part must not go with it.
+            for raw, depth in _objects(value, 0):
+                doubts += [(raw, name, depth, None) for name, part in raw.items() if not isinstance(part, dict)]
+    groups = defaultdict[tuple[str, int], list[tuple[_Object, str]]](list)
+    for raw, key, depth, _ in doubts:
+        groups[key, depth].append((raw, key))
+    for (key, _), places in groups.items():
+        if not _is_read(stored, places, read):
+            raise ValueError(
+                f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
+                " to your type, or change or remove one object in each update. `set` drops all unknown keys"
+            )
 
 
 def _is_read(stored: Any, places: list[tuple[_Object, str]], read: Callable[[Any], Any]) -> bool:
