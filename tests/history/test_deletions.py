@@ -92,3 +92,10 @@ def test_a_deletion_is_under_way_from_its_first_txn_until_its_last() -> None:
     log = Log("+/a +/a/1 +/a/2 -/a/1 -/a/2 -/a +/b")
     assert [zxid for zxid in range(8) if deletions.under_way(log, b"/a", zxid)] == [4, 5]
     assert deletions.under_way(Log("+/q +/q/1 -/q/1 +/q/2"), b"/q", 3) is None
+
+
+def test_a_busy_lock_does_not_prolong_the_search_for_a_deletion_under_way() -> None:
+    log = Log("+/a" + " ~/a/lock 10s -/a/lock" * 100)
+    assert deletions.under_way(log, b"/a", 1) is None
+    assert log.read < 20
+    assert deletions.under_way(Log("+/a +/a/1 +/a/2 -/a/1 ~/a/lock 50s -/a/2 -/a/lock 50s -/a"), b"/a", 4)

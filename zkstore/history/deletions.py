@@ -140,7 +140,7 @@ def under_way(log: TxnLog, top: bytes, zxid: int) -> Deletion | None:
 
 
 def _under_way(log: TxnLog, top: bytes, zxid: int) -> Deletion | None:
-    last_ms = 0
+    last_ms, ephemerals = 0, set[bytes]()
     for txn in (writes_of(at, each, top) for at, each in log.txns(zxid, log.info.end.zxid) if at > zxid):
         if txn.time_ms - (last_ms := last_ms or txn.time_ms) > _WINDOW_MS:
             break
@@ -150,7 +150,12 @@ def _under_way(log: TxnLog, top: bytes, zxid: int) -> Deletion | None:
             if kind is DeleteTxn and path == top:
                 deletion = next(newest_first(log, top, txn.zxid, lambda _: False), None)
                 return deletion if deletion and deletion.path == top and deletion.whole_zxid < zxid else None
-            last_ms = txn.time_ms if kind is DeleteTxn else last_ms
+            if kind is CreateTxn:
+                ephemerals.add(path)
+            elif kind is DeleteTxn and path in ephemerals:  # A busy lock must not prolong the search for ever.
+                ephemerals.remove(path)
+            elif kind is DeleteTxn:
+                last_ms = txn.time_ms
     return None
 
 
