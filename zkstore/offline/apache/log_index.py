@@ -168,7 +168,10 @@ class LogIndex:
             zxid = zxid_in_name(file) or LAST_ZXID
             is_next = last_zxid < zxid and follows(max(last_zxid, snapshot_zxid), zxid) and snapshot_zxid <= zxid
             if is_next and file.is_file() and not file.stat().st_size:
-                self.report.warn(f"{file.name} is empty, as after a crash while the server began a new log")
+                self.report.warn(
+                    f"{file.name} is empty, as after a crash while the server began a new log;"
+                    " if it is a copy, check that the original is empty too"
+                )
             else:
                 self._add_flaw(zxid - 1, text)
 
