@@ -32,7 +32,7 @@ MONTH: Final = {**{kind: count * DAY_HOURS * MONTH_DAYS for kind, count in HOUR.
 NOISE_MIB: Final = 2.0
 CHART_MIB_PER_MINUTE: Final = 0.1
 """The chart of the last hour's load fills by the clock, however much work is done."""
-STEPS_MIB: Final = 16.0
+STEPS_MIB: Final = 8.0
 """The C library keeps the memory of the largest job so far, which may come on any day."""
 
 HEAD: Final = "  day  minutes   sessions  anonymous MiB of each server"

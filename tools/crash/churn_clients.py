@@ -146,6 +146,8 @@ class SmallService:
 
     def elect(self) -> None:
         """Move the leadership to the next server. If that does not catch up in time, no election is counted."""
+        # Each election restarts the timeouts, and the next comes before they end. So dead sessions would pile up.
+        self.wait_for_expiries()
         leader = self.ensemble.wait_until_serving()
         successor = (leader + 1) % SERVERS
         address = f"http://127.0.0.1:{self._ports[leader].http}"

@@ -53,7 +53,7 @@ def test_one_server_that_keeps_150_bytes_of_each_session_fails() -> None:
 def test_a_few_steps_pass_and_are_reported_but_many_fail(every_days: int, code: int) -> None:
     found = verdict(month(lambda hour: 60 + 5 * (hour // (every_days * DAY_HOURS))), Counter(MONTH))
     assert found.code == code
-    assert found.text.endswith(f"in all by 0.0, 0.0, {25 if code else 10}.0 MiB (allowed: 18.5)")
+    assert found.text.endswith(f"in all by 0.0, 0.0, {25 if code else 10}.0 MiB (allowed: 10.5)")
 
 
 @pytest.mark.parametrize(("minutes", "code"), [(10, 1), (60, 0), (600, 1)])
