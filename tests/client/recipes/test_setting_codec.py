@@ -151,6 +151,11 @@ class Hidden(pydantic.BaseModel):
     token: str = pydantic.Field("", exclude=True)
 
 
+UNLIMITED_AS_NULL = Annotated[
+    float,
+    pydantic.BeforeValidator(lambda it: -1.0 if it is None else it),
+    pydantic.PlainSerializer(lambda it: None if it < 0 else it),
+]
 MORE = pydantic.create_model("More", __base__=Login, user=(str, "me"))(password="tea")
 
 
@@ -168,6 +173,7 @@ MORE = pydantic.create_model("More", __base__=Login, user=(str, "me"))(password=
         (set[str], [], '"it": []'),
         (float, float("inf"), '"it": "inf"'),
         (Annotated[float, pydantic.BeforeValidator(lambda it: it or float("inf"))], float("inf"), '"it": null'),
+        (UNLIMITED_AS_NULL, -1.0, '"it": null'),
         (Login, {"password": "tea"}, '"it": {"password": "tea"}'),
         (int, pydantic.Field(1, serialization_alias="out"), '"it": 1'),
         (int, pydantic.Field(1, validation_alias="in"), '"in": 1'),
@@ -230,10 +236,21 @@ def test_a_computed_key_is_not_kept_with_its_old_value() -> None:
         def twice(self) -> int:
             return 2 * self.size
 
-    model = pydantic.create_model("Model", items=(list[Item], pydantic.Field(alias="all")))
-    stored = b'{"all": [{"size": 1, "twice": 2}], "twice": 7}'
-    data = with_unknown_keys(model, encode(model, model(all=[Item(size=3)])), stored)
-    assert json.loads(data) == {"all": [{"size": 3}], "twice": 7}
+    model = pydantic.create_model("Model", items=(dict[int, list[Item]], pydantic.Field(validation_alias="all")))
+    stored = b'{"all": {"1": [{"size": 1, "twice": 2}]}, "twice": 7}'
+    data = with_unknown_keys(model, encode(model, model(all={1: [Item(size=3)]})), stored)
+    assert json.loads(data) == {"all": {"1": [{"size": 3}]}, "twice": 7}
+
+
+def test_a_model_may_read_the_key_that_it_computes() -> None:
+    class Model(pydantic.BaseModel, populate_by_name=True):
+        raw: str = pydantic.Field(validation_alias="url")
+
+        @pydantic.computed_field
+        def url(self) -> str:
+            return self.raw.rstrip("/")
+
+    assert with_unknown_keys(Model, encode(Model, Model(raw="b/")), b'{"url": "a/"}') == b'{"raw": "b/"}'
 
 
 class Host(pydantic.BaseModel):

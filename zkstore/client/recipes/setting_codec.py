@@ -9,6 +9,7 @@ import json
 import math
 import reprlib
 import warnings
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from types import NoneType, UnionType
@@ -124,22 +125,9 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
         new, old = json.loads(data), _parse(_text_of(stored).strip())
     except ValueError:  # One of them is a bare word.
         return data
-    _drop_computed(_typed(kind, old), old)
     unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)))
     _check_same(decode(kind, data), _typed(kind, new), is_in_model=False)  # A field may be excluded from dumps.
     return json.dumps(new, ensure_ascii=False).encode()
-
-
-def _drop_computed(value: Any, stored: Any) -> None:
-    """Remove the keys that a model computes from what it was read from. As unknown keys, they would go stale."""
-    value, items = _without_root(value), stored if isinstance(stored, dict) else _parts(stored)
-    aliases = {name: field.alias for name, field in _model_fields(value).items()}
-    computed = getattr(type(value), "model_computed_fields", None)  # Before pydantic 2.6, this is a property.
-    for name, field in computed.items() if isinstance(computed, dict) else ():
-        for key in {name, field.alias}.difference(aliases.values()):
-            items.pop(key, None)
-    for key, part in _parts(value).items():
-        _drop_computed(part, items.get(aliases.get(key), items.get(key)))
 
 
 def _encode(kind: Any, value: Any) -> bytes:
@@ -163,9 +151,8 @@ def _plain(value: Any) -> Any:
     if _is_model(type(value)):
         # pydantic reads fields by their aliases, and must not be given its computed fields back.
         options = {"by_alias": True, "round_trip": True, "warnings": False} if _model_fields(value) else {}
-        text = json.dumps(_readable(value, json.loads(value.model_dump_json(**options))))
-        with_nulls = json.loads(text, parse_constant=lambda _: None)
-        with_words = json.loads(text, parse_constant=lambda word: str(float(word)))
+        dumped = json.loads(value.model_dump_json(**options))
+        with_nulls, with_words = _readable(value, dumped, lambda _: None), _readable(value, dumped, str)
         with suppress(ValueError):  # pydantic dumps infinity as null, and a model may have learnt to read that.
             if with_nulls != with_words and _typed(type(value), with_nulls) == value:
                 return with_nulls
@@ -177,28 +164,34 @@ def _plain(value: Any) -> Any:
     return [_plain(item) for item in value] if isinstance(value, list | tuple) else value
 
 
-def _readable(value: Any, dumped: Any) -> Any:
+def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> Any:
     """Mend what pydantic has dumped for `value` but would not read back: secrets, infinity and one-way aliases."""
     if hasattr(value, "get_secret_value") and dumped == "**********":
         secret = value.get_secret_value()
         return secret.decode() if isinstance(secret, bytes) else _plain(secret)
-    if isinstance(value, float) and dumped is None:
-        return value
+    if isinstance(value, float) and dumped is None and not math.isfinite(value):
+        return spell(value)
     if (root := _without_root(value)) is not value:
-        return _readable(root, dumped)
+        return _readable(root, dumped, spell)
     if (fields := _model_fields(value)) and isinstance(dumped, dict):
-        names, mended = {field.serialization_alias or name: name for name, field in fields.items()}, {}
+        names = {field.serialization_alias or name: name for name, field in fields.items()}
+        mended = unknown_keys.Dump(_computed_keys(value))
         for key, item in dumped.items():
             if name := names.get(key):
                 read = _keys_read(value, name)
-                key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item)
+                key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item, spell)
             mended[key] = item
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
-        return dict(zip(dumped, map(_readable, value.values(), dumped.values()), strict=True))
+        return {key: _readable(part, dumped[key], spell) for key, part in zip(dumped, value.values(), strict=True)}
     if isinstance(value, list | tuple | set | frozenset) and isinstance(dumped, list) and len(value) == len(dumped):
-        return list(map(_readable, value, dumped))
+        return [_readable(part, item, spell) for part, item in zip(value, dumped, strict=True)]
     return dumped
+
+
+def _computed_keys(model: Any) -> set[str]:
+    fields = getattr(type(model), "model_computed_fields", None)  # Before pydantic 2.6, this is a property.
+    return {key for name in fields for key in (name, fields[name].alias)} if isinstance(fields, dict) else set()
 
 
 def _keys_read(model: Any, name: str) -> list[str]:

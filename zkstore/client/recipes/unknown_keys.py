@@ -18,6 +18,13 @@ PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
 _RENAMED_MAX: Final = 100  # An object with more is a dict whose keys the type converts. To probe each takes too long.
 
 
+class Dump(dict[str, Any]):
+    """An object that a model has dumped. Its `computed` keys are left out, but known: a kept one would go stale."""
+
+    def __init__(self, computed: set[str]) -> None:
+        self.computed = computed
+
+
 def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
     """Add the unknown keys of `stored` to `new`. `read` returns what the type makes of a JSON value, as JSON."""
     known = read(stored)
@@ -26,6 +33,8 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
     successors, unknown = _successors(known, new), []
     doubts, alike = list[_Key](), defaultdict[tuple[str, int], list[tuple[_Object, _Object, _Object]]](list)
     for raw, key, depth, item in _unknown_keys(stored, known, 0):
+        if isinstance(item, Dump) and key in item.computed:
+            continue
         if item is None or (home := successors.get(id(item))) is _UNCLEAR:
             doubts.append((raw, key, depth, None))
         elif home is not None:
