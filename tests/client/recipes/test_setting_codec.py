@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import json
+from collections import deque
 from dataclasses import dataclass, field
 from datetime import date, timedelta
 from pathlib import Path
@@ -228,17 +229,50 @@ def test_an_unknown_key_does_not_go_with_the_object_that_an_alias_reads_from() -
         with_unknown_keys(Model, data, b'{"db": {"port": 5, "host": "a"}}')
 
 
+class Sized(pydantic.BaseModel):
+    size: int
+
+    @pydantic.computed_field
+    def twice(self) -> int:
+        return 2 * self.size
+
+
+@dataclass
+class Box:
+    items: deque[Sized]
+
+
+@pytest.mark.parametrize("key", ["box", "old"])
+def test_a_computed_key_goes_at_any_depth(key: str) -> None:
+    model = pydantic.create_model(
+        "Model", box=(Box, pydantic.Field(validation_alias=pydantic.AliasChoices("box", "old")))
+    )
+    data = encode(model, model(box=Box(deque([Sized(size=3)]))))
+    assert with_unknown_keys(model, data, json.dumps({key: {"items": [{"size": 1, "twice": 2}]}}).encode()) == data
+
+
+def test_many_unknown_and_former_keys_take_few_readings() -> None:
+    class Flag(pydantic.BaseModel):
+        id: int
+        is_on: bool = True
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def migrate(cls, plain: Any) -> Any:
+            read.append(plain["id"])
+            return plain | {"is_on": False} if plain.get("is_off") else plain
+
+    read, ids = [], range(200)
+    stored = json.dumps([{"id": each, "is_off": True, f"new{each}": 1} for each in ids]).encode()
+    data = with_unknown_keys(list[Flag], encode(list[Flag], [Flag(id=each) for each in ids]), stored)
+    assert json.loads(data) == [{"id": each, "is_on": True, f"new{each}": 1} for each in ids]
+    assert read.count(0) < 30
+
+
 def test_a_computed_key_is_not_kept_with_its_old_value() -> None:
-    class Item(pydantic.BaseModel):
-        size: int
-
-        @pydantic.computed_field
-        def twice(self) -> int:
-            return 2 * self.size
-
-    model = pydantic.create_model("Model", items=(dict[int, list[Item]], pydantic.Field(validation_alias="all")))
+    model = pydantic.create_model("Model", items=(dict[int, list[Sized]], pydantic.Field(validation_alias="all")))
     stored = b'{"all": {"1": [{"size": 1, "twice": 2}]}, "twice": 7}'
-    data = with_unknown_keys(model, encode(model, model(all={1: [Item(size=3)]})), stored)
+    data = with_unknown_keys(model, encode(model, model(all={1: [Sized(size=3)]})), stored)
     assert json.loads(data) == {"all": {"1": [{"size": 3}]}, "twice": 7}
 
 

@@ -9,6 +9,7 @@ import json
 import math
 import reprlib
 import warnings
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
@@ -151,8 +152,9 @@ def _plain(value: Any) -> Any:
     if _is_model(type(value)):
         # pydantic reads fields by their aliases, and must not be given its computed fields back.
         options = {"by_alias": True, "round_trip": True, "warnings": False} if _model_fields(value) else {}
-        dumped = json.loads(value.model_dump_json(**options))
-        with_nulls, with_words = _readable(value, dumped, lambda _: None), _readable(value, dumped, str)
+        dumped = json.loads(value.model_dump_json(**options), parse_constant=lambda _: None)
+        with_words = _readable(value, dumped, str)
+        with_nulls = with_words if with_words == dumped else _readable(value, dumped, lambda _: None)
         with suppress(ValueError):  # pydantic dumps infinity as null, and a model may have learnt to read that.
             if with_nulls != with_words and _typed(type(value), with_nulls) == value:
                 return with_nulls
@@ -173,25 +175,31 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
         return spell(value)
     if (root := _without_root(value)) is not value:
         return _readable(root, dumped, spell)
-    if (fields := _model_fields(value)) and isinstance(dumped, dict):
+    if ((fields := _model_fields(value)) or _is_dataclass(type(value))) and isinstance(dumped, dict):
         names = {field.serialization_alias or name: name for name, field in fields.items()}
         mended = unknown_keys.Dump(_computed_keys(value))
         for key, item in dumped.items():
             if name := names.get(key):
                 read = _keys_read(value, name)
                 key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item, spell)
+            elif not fields:
+                item = _readable(_parts(value).get(key), item, spell)
             mended[key] = item
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
         return {key: _readable(part, dumped[key], spell) for key, part in zip(dumped, value.values(), strict=True)}
-    if isinstance(value, list | tuple | set | frozenset) and isinstance(dumped, list) and len(value) == len(dumped):
+    if (
+        isinstance(value, list | tuple | set | frozenset | deque)
+        and isinstance(dumped, list)
+        and len(value) == len(dumped)
+    ):
         return [_readable(part, item, spell) for part, item in zip(value, dumped, strict=True)]
     return dumped
 
 
 def _computed_keys(model: Any) -> set[str]:
-    fields = getattr(type(model), "model_computed_fields", None)  # Before pydantic 2.6, this is a property.
-    return {key for name in fields for key in (name, fields[name].alias)} if isinstance(fields, dict) else set()
+    fields = getattr(getattr(model, "__pydantic_decorators__", None), "computed_fields", {})  # dataclasses have it too
+    return {key for name, field in fields.items() for key in (name, field.info.alias)}
 
 
 def _keys_read(model: Any, name: str) -> list[str]:

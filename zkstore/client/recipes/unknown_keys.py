@@ -33,33 +33,20 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
     successors, unknown = _successors(known, new), []
     doubts, alike = list[_Key](), defaultdict[tuple[str, int], list[tuple[_Object, _Object, _Object]]](list)
     for raw, key, depth, item in _unknown_keys(stored, known, 0):
-        if isinstance(item, Dump) and key in item.computed:
-            continue
         if item is None or (home := successors.get(id(item))) is _UNCLEAR:
-            doubts.append((raw, key, depth, None))
+            if key not in _computed(item):
+                doubts.append((raw, key, depth, None))
         elif home is not None:
             alike[key, hash(tuple(item))].append((raw, item, home))  # Another class may treat the key differently.
     is_any_read = _is_read(stored, [(raw, key) for (key, _), found in alike.items() for raw, _, _ in found], read)
     for (key, _), found in alike.items():
         if not is_any_read or not _is_read(stored, [(raw, key) for raw, _, _ in found], read):
-            unknown += [(home, key, raw[key]) for raw, _, home in found]
+            unknown.append([(home, key, raw[key]) for raw, item, home in found if key not in _computed(item)])
         else:  # It is a former name, and goes. Nothing shows which field an object below it has become.
             doubts += [each for raw, item, _ in found for each in _strange_keys([raw[key]], list(item.values()), 0)]
-    expected = read(new)  # Reading may reorder a set.
-    # A model may read a key only if another one is empty. That must not override the new value.
-    for keys in (unknown, *([each] for each in unknown)):
-        keys = [(home, key, value) for home, key, value in keys if key not in home]
-        for home, key, value in keys:
-            home[key] = value
-        with suppress(ValueError):
-            if not keys or read(new) == expected:
-                continue
-        for home, key, _ in keys:
-            del home[key]
-    for home, key, value in unknown:
-        if key not in home:  # The model reads a part of it. Any other part must not go with it.
-            for raw, depth in _objects(value, 0):
-                doubts += [(raw, name, depth, None) for name, part in raw.items() if not isinstance(part, dict)]
+    for dropped in _add_harmless(unknown, new, read):  # The model reads a part of it. No other part may go with it.
+        for raw, depth in _objects(dropped, 0):
+            doubts += [(raw, name, depth, None) for name, part in raw.items() if not isinstance(part, dict)]
     groups = defaultdict[tuple[str, int], list[tuple[_Object, str]]](list)
     for raw, key, depth, _ in doubts:
         groups[key, depth].append((raw, key))
@@ -69,6 +56,33 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
                 f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
                 " to your type, or change or remove one object in each update. `set` drops all unknown keys"
             )
+
+
+def _computed(item: _Object | None) -> set[str]:
+    return item.computed if isinstance(item, Dump) else set()
+
+
+def _add_harmless(groups: list[list[tuple[_Object, str, Any]]], new: Any, read: Callable[[Any], Any]) -> list[Any]:
+    """Add each group of keys to their objects unless that changes what `new` means. Return the values left out.
+
+    A model may read a key only if another one is empty. That must not override the new value.
+    """
+    expected, batches, dropped = read(new), [groups], []  # Reading may reorder a set.
+    while batches:
+        batch = batches.pop()
+        keys = [(home, key, value) for group in batch for home, key, value in group if key not in home]
+        for home, key, value in keys:
+            home[key] = value
+        with suppress(ValueError):
+            if not keys or read(new) == expected:
+                continue
+        for home, key, _ in keys:
+            del home[key]
+        if half := len(batch) // 2:
+            batches += [batch[half:], batch[:half]]
+        else:
+            dropped += [value for _, _, value in keys]
+    return dropped
 
 
 def _is_read(stored: Any, places: list[tuple[_Object, str]], read: Callable[[Any], Any]) -> bool:
@@ -108,7 +122,7 @@ def _unknown_keys(stored: Any, known: Any, depth: int) -> Iterator[_Key]:
 
 def _strange_keys(stored: Any, known: Any, top: int) -> list[_Key]:
     """Return the keys that no known object has at their depth, for values whose objects cannot be paired."""
-    names = {(key, depth) for item, depth in _objects(known, top) for key in item}
+    names = {(key, depth) for item, depth in _objects(known, top) for key in (*item, *_computed(item))}
     return [(raw, key, at, None) for raw, at in _objects(stored, top) for key in raw if (key, at) not in names]
 
 
