@@ -251,7 +251,7 @@ def test_a_computed_key_goes_at_any_depth(key: str) -> None:
     assert with_unknown_keys(model, data, json.dumps({key: {"items": [{"size": 1, "twice": 2}]}}).encode()) == data
 
 
-def test_many_unknown_and_former_keys_take_few_readings() -> None:
+def test_a_key_goes_only_where_it_overrides_the_change_and_is_found_in_few_readings() -> None:
     class Flag(pydantic.BaseModel):
         id: int
         is_on: bool = True
@@ -263,10 +263,27 @@ def test_many_unknown_and_former_keys_take_few_readings() -> None:
             return plain | {"is_on": False} if plain.get("is_off") else plain
 
     read, ids = [], range(200)
-    stored = json.dumps([{"id": each, "is_off": True, f"new{each}": 1} for each in ids]).encode()
+    stored = json.dumps([{"id": each, "is_off": True} for each in ids]).encode()
+    with pytest.raises(ValueError, match="unknown key 'is_off'"):
+        with_unknown_keys(list[Flag], encode(list[Flag], [Flag(id=each) for each in ids]), stored)
+    read.clear()
+    stored = json.dumps([{"id": each, "is_off": not each, f"new{each}": 1} for each in ids]).encode()
     data = with_unknown_keys(list[Flag], encode(list[Flag], [Flag(id=each) for each in ids]), stored)
-    assert json.loads(data) == [{"id": each, "is_on": True, f"new{each}": 1} for each in ids]
+    assert json.loads(data) == [
+        {"id": each, "is_on": True, f"new{each}": 1} | ({"is_off": False} if each else {}) for each in ids
+    ]
     assert read.count(0) < 30
+
+
+@dataclass
+class Uncompared:
+    password: pydantic.SecretStr = field(compare=False)
+    rate: float | None = field(compare=False)
+
+
+def test_a_field_that_is_not_compared_is_stored_too() -> None:
+    model, stored = pydantic.create_model("Model", it=(Uncompared, ...)), b'{"it": {"password": "tea", "rate": "inf"}}'
+    assert encode(model, decode(model, stored)) == stored
 
 
 def test_a_computed_key_is_not_kept_with_its_old_value() -> None:

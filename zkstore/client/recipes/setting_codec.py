@@ -156,7 +156,7 @@ def _plain(value: Any) -> Any:
         with_words = _readable(value, dumped, str)
         with_nulls = with_words if with_words == dumped else _readable(value, dumped, lambda _: None)
         with suppress(ValueError):  # pydantic dumps infinity as null, and a model may have learnt to read that.
-            if with_nulls != with_words and _typed(type(value), with_nulls) == value:
+            if with_nulls != with_words and _readable(_typed(type(value), with_nulls), dumped, str) == with_words:
                 return with_nulls
         return with_words
     if _is_dataclass(type(value)):
@@ -183,7 +183,7 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
                 read = _keys_read(value, name)
                 key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item, spell)
             elif not fields:
-                item = _readable(_parts(value).get(key), item, spell)
+                item = _readable(getattr(value, key, None), item, spell)
             mended[key] = item
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):

@@ -15,6 +15,7 @@ _Object = dict[str, Any]
 _Key = tuple[_Object, str, int, _Object | None]  # a stored object, its key, its depth, and the known object if certain
 _UNCLEAR: Final = object()
 PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
+_CONFLICTS_MAX: Final = 50  # To find each takes a few readings of the whole value.
 _RENAMED_MAX: Final = 100  # An object with more is a dict whose keys the type converts. To probe each takes too long.
 
 
@@ -38,10 +39,10 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
                 doubts.append((raw, key, depth, None))
         elif home is not None:
             alike[key, hash(tuple(item))].append((raw, item, home))  # Another class may treat the key differently.
-    is_any_read = _is_read(stored, [(raw, key) for (key, _), found in alike.items() for raw, _, _ in found], read)
-    for (key, _), found in alike.items():
-        if not is_any_read or not _is_read(stored, [(raw, key) for raw, _, _ in found], read):
-            unknown.append([(home, key, raw[key]) for raw, item, home in found if key not in _computed(item)])
+    are_read = _which_are_read(stored, [[(raw, key) for raw, _, _ in found] for (key, _), found in alike.items()], read)
+    for ((key, _), found), is_read in zip(alike.items(), are_read, strict=True):
+        if not is_read:
+            unknown += [(home, key, raw[key]) for raw, item, home in found if key not in _computed(item)]
         else:  # It is a former name, and goes. Nothing shows which field an object below it has become.
             doubts += [each for raw, item, _ in found for each in _strange_keys([raw[key]], list(item.values()), 0)]
     for dropped in _add_harmless(unknown, new, read):  # The model reads a part of it. No other part may go with it.
@@ -52,25 +53,28 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
         groups[key, depth].append((raw, key))
     for (key, _), places in groups.items():
         if not _is_read(stored, places, read):
-            raise ValueError(
-                f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
-                " to your type, or change or remove one object in each update. `set` drops all unknown keys"
-            )
+            raise _unclear(key)
+
+
+def _unclear(key: str) -> ValueError:
+    return ValueError(
+        f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
+        " to your type, or change or remove one object in each update. `set` drops all unknown keys"
+    )
 
 
 def _computed(item: _Object | None) -> set[str]:
     return item.computed if isinstance(item, Dump) else set()
 
 
-def _add_harmless(groups: list[list[tuple[_Object, str, Any]]], new: Any, read: Callable[[Any], Any]) -> list[Any]:
-    """Add each group of keys to their objects unless that changes what `new` means. Return the values left out.
+def _add_harmless(unknown: list[tuple[_Object, str, Any]], new: Any, read: Callable[[Any], Any]) -> list[Any]:
+    """Add each key to its object unless that changes what `new` means. Return the values left out.
 
     A model may read a key only if another one is empty. That must not override the new value.
     """
-    expected, batches, dropped = read(new), [groups], []  # Reading may reorder a set.
+    expected, batches, dropped = read(new), [unknown], list[Any]()  # Reading may reorder a set.
     while batches:
-        batch = batches.pop()
-        keys = [(home, key, value) for group in batch for home, key, value in group if key not in home]
+        keys = [(home, key, value) for home, key, value in batches.pop() if key not in home]
         for home, key, value in keys:
             home[key] = value
         with suppress(ValueError):
@@ -78,11 +82,21 @@ def _add_harmless(groups: list[list[tuple[_Object, str, Any]]], new: Any, read: 
                 continue
         for home, key, _ in keys:
             del home[key]
-        if half := len(batch) // 2:
-            batches += [batch[half:], batch[:half]]
+        if half := len(keys) // 2:
+            batches += [keys[half:], keys[:half]]
+        elif len(dropped) < _CONFLICTS_MAX:
+            dropped.append(keys[0][2])
         else:
-            dropped += [value for _, _, value in keys]
+            raise _unclear(keys[0][1])
     return dropped
+
+
+def _which_are_read(stored: Any, groups: list[list[tuple[_Object, str]]], read: Callable[[Any], Any]) -> list[bool]:
+    """Return `_is_read` for each group. Bisection saves readings, because most are not."""
+    is_any_read = bool(groups) and _is_read(stored, [place for places in groups for place in places], read)
+    if is_any_read and (half := len(groups) // 2):
+        return _which_are_read(stored, groups[:half], read) + _which_are_read(stored, groups[half:], read)
+    return [is_any_read] * len(groups)
 
 
 def _is_read(stored: Any, places: list[tuple[_Object, str]], read: Callable[[Any], Any]) -> bool:
