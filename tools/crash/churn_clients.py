@@ -58,10 +58,11 @@ _FIRST_ADDRESS: Final = ipaddress.IPv4Address("127.1.0.1")
 _THREADS: Final = 6
 _SETS: Final = 6
 _DYING_ONE_IN: Final = 5
+_DYING_FIRST_TIMEOUT_MS: Final = 30_000  # A session may keep it, if its former server reports it after the move.
 _DYING_TIMEOUT_MS: Final = 4_000
 _HISTORY_ONE_IN: Final = 59  # a prime, so that each server and each kind of session has its turn
 _HISTORY_KINDS: Final = (Kind.GET, Kind.CHILDREN, Kind.EVENTS)
-_EXPIRY_S_MAX: Final = 2 * TIMEOUT_S  # After an election, a session may have its first timeout again.
+_EXPIRY_S_MAX: Final = 2 * TIMEOUT_S
 _EPHEMERALS_POLL_S: Final = 0.2
 _XID: Final = struct.Struct(">i")
 _SETTINGS: Final = {
@@ -124,6 +125,7 @@ class SmallService:
         self._ports = ports
         self._authority = authority
         self._home = home
+        self._left_at_election: set[bytes] = set()
         self._pool = stack.enter_context(ThreadPoolExecutor(_THREADS))
         # One session on each server lasts for the whole run, and hears of every change.
         self._lasting = [stack.enter_context(RawClient(each.client)) for each in ports]
@@ -146,8 +148,8 @@ class SmallService:
 
     def elect(self) -> None:
         """Move the leadership to the next server. If that does not catch up in time, no election is counted."""
-        # Each election restarts the timeouts, and the next comes before they end. So dead sessions would pile up.
-        self.wait_for_expiries()
+        # Each election restarts the timeouts. If it came before they end, dead sessions would pile up.
+        self._left_at_election = self.wait_for_expiries(self._left_at_election)
         leader = self.ensemble.wait_until_serving()
         successor = (leader + 1) % SERVERS
         address = f"http://127.0.0.1:{self._ports[leader].http}"
@@ -159,13 +161,14 @@ class SmallService:
         else:
             print(f"endurance: the leader has not changed: {result.stdout}{result.stderr}".strip(), file=sys.stderr)
 
-    def wait_for_expiries(self) -> None:
-        """Wait until the tree is as small as at the start."""
+    def wait_for_expiries(self, only: set[bytes] | None = None) -> set[bytes]:
+        """Wait until all ephemerals are gone, or `only` those with these names. Return the names of the others."""
         give_up_s = time.monotonic() + _EXPIRY_S_MAX
         while True:
             self._sync()
-            if not (left := self._lasting[0].children(_ROOT)):
-                return
+            names = set(self._lasting[0].children(_ROOT))
+            if not (left := names if only is None else names & only):
+                return names
             if time.monotonic() > give_up_s:
                 raise LoadError(f"{len(left)} ephemerals of dead clients are still there after {_EXPIRY_S_MAX} s")
             time.sleep(_EPHEMERALS_POLL_S)
@@ -179,17 +182,18 @@ class SmallService:
         source, ports = str(_FIRST_ADDRESS + number), self._ports[number % SERVERS]
         is_tls = number % 2 == 1
         with RawClient(ports.tls if is_tls else ports.client, source=source, tls=tls if is_tls else None) as client:
-            _open_session(client)
+            is_dying = number % _DYING_ONE_IN == 0
+            _open_session(client, _DYING_FIRST_TIMEOUT_MS if is_dying else TIMEOUT_S * 1000)
             done.update({"sessions": 1, "addresses": 1, "TLS connections": int(is_tls)})
             zxid = _use_znodes(client, number, done)
             if number % _HISTORY_ONE_IN == 0:
                 kind = _HISTORY_KINDS[number // (_HISTORY_ONE_IN * SERVERS) % len(_HISTORY_KINDS)]
                 call(client, [request(1, HISTORY, HistoryRequest(kind, zxid, _ROOT).encode())])
                 done["history reads"] += 1
-            if number % _DYING_ONE_IN:
-                call(client, [request(1, Opcode.CLOSE_SESSION)])
-            else:
+            if is_dying:
                 _move_and_die(client, self._ports[(number + 1) % SERVERS].client, source, zxid)
+            else:
+                call(client, [request(1, Opcode.CLOSE_SESSION)])
         _scrape(ports.http, source)
         done["scrapes"] += 1
         return done
