@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import itertools
 import json
 from collections import deque
 from dataclasses import dataclass, field
@@ -264,7 +265,7 @@ def test_a_key_goes_only_where_it_overrides_the_change_and_is_found_in_few_readi
 
     read, ids = [], range(200)
     stored = json.dumps([{"id": each, "is_off": True} for each in ids]).encode()
-    with pytest.raises(ValueError, match="unknown key 'is_off'"):
+    with pytest.raises(ValueError, match="such as 'is_off', would override"):
         with_unknown_keys(list[Flag], encode(list[Flag], [Flag(id=each) for each in ids]), stored)
     read.clear()
     stored = json.dumps([{"id": each, "is_off": not each, f"new{each}": 1} for each in ids]).encode()
@@ -281,9 +282,25 @@ class Uncompared:
     rate: float | None = field(compare=False)
 
 
-def test_a_field_that_is_not_compared_is_stored_too() -> None:
-    model, stored = pydantic.create_model("Model", it=(Uncompared, ...)), b'{"it": {"password": "tea", "rate": "inf"}}'
-    assert encode(model, decode(model, stored)) == stored
+@pytest.mark.parametrize("alias", [str, str.upper])
+def test_a_field_that_is_not_compared_is_stored_too(alias: Any) -> None:
+    class Model(pydantic.BaseModel, alias_generator=alias):
+        it: Uncompared
+
+    stored = json.dumps({alias("it"): {alias("password"): "tea", alias("rate"): "inf"}}).encode()
+    assert encode(Model, decode(Model, stored)) == stored
+
+
+def test_unknown_keys_stay_although_each_dump_differs() -> None:
+    nonces = itertools.count()
+    salted = Annotated[
+        str,
+        pydantic.BeforeValidator(lambda it: it.partition(":")[0]),
+        pydantic.PlainSerializer(lambda it: f"{it}:{next(nonces)}"),
+    ]
+    model = pydantic.create_model("Model", token=(salted, ...))
+    data = with_unknown_keys(model, encode(model, model(token="b")), b'{"token": "a:7", "new": 1}')
+    assert decode(model, data).token == "b" and json.loads(data)["new"] == 1
 
 
 def test_a_computed_key_is_not_kept_with_its_old_value() -> None:
@@ -502,8 +519,8 @@ def test_a_large_dict_whose_keys_a_model_converts_is_not_read_once_for_each_key(
 
 
 def test_a_kept_key_never_undoes_the_update() -> None:
-    with pytest.raises(ValueError, match="at 'token': '' would be read back as 'old'"):
-        with_unknown_keys(Renamed, encode(Renamed, Renamed()), b'{"token": "old"}')
+    data = encode(Renamed, Renamed())
+    assert json.loads(with_unknown_keys(Renamed, data, b'{"token": "old", "new": 1}')) == json.loads(data) | {"new": 1}
 
 
 @dataclass

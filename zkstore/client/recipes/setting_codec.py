@@ -126,8 +126,14 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
         new, old = json.loads(data), _parse(_text_of(stored).strip())
     except ValueError:  # One of them is a bare word.
         return data
-    unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)))
-    _check_same(decode(kind, data), _typed(kind, new), is_in_model=False)  # A field may be excluded from dumps.
+    value = decode(kind, data)
+    unknown_keys.carry_over(
+        old,
+        new,
+        read=lambda plain: _plain(_typed(kind, plain)),
+        # Dumps would not do: they may exclude a field, or differ each time.
+        check=lambda: _check_same(value, _typed(kind, new), is_in_model=False),
+    )
     return json.dumps(new, ensure_ascii=False).encode()
 
 
@@ -183,7 +189,7 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
                 read = _keys_read(value, name)
                 key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item, spell)
             elif not fields:
-                item = _readable(getattr(value, key, None), item, spell)
+                item = _readable(_dumped_as(key, value, list(dumped)), item, spell)
             mended[key] = item
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
@@ -195,6 +201,12 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
     ):
         return [_readable(part, item, spell) for part, item in zip(value, dumped, strict=True)]
     return dumped
+
+
+def _dumped_as(key: str, instance: Any, keys: list[str]) -> Any:
+    """Return the field of a dataclass that has this key in its dump. Only its position shows which has an alias."""
+    names = [field.name for field in dataclasses.fields(instance)]
+    return getattr(instance, key if key in names or len(names) != len(keys) else names[keys.index(key)], None)
 
 
 def _computed_keys(model: Any) -> set[str]:

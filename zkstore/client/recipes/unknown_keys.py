@@ -15,7 +15,7 @@ _Object = dict[str, Any]
 _Key = tuple[_Object, str, int, _Object | None]  # a stored object, its key, its depth, and the known object if certain
 _UNCLEAR: Final = object()
 PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
-_CONFLICTS_MAX: Final = 50  # To find each takes a few readings of the whole value.
+_CONFLICTS_MAX: Final = 20  # To find each takes a few readings of the whole value.
 _RENAMED_MAX: Final = 100  # An object with more is a dict whose keys the type converts. To probe each takes too long.
 
 
@@ -26,8 +26,12 @@ class Dump(dict[str, Any]):
         self.computed = computed
 
 
-def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
-    """Add the unknown keys of `stored` to `new`. `read` returns what the type makes of a JSON value, as JSON."""
+def carry_over(stored: Any, new: Any, read: Callable[[Any], Any], check: Callable[[], None]) -> None:
+    """Add the unknown keys of `stored` to `new`.
+
+    `read` returns what the type makes of a JSON value, as JSON. `check` raises ValueError if `new` has changed its
+    meaning.
+    """
     known = read(stored)
     if known == stored:
         return
@@ -45,7 +49,7 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
             unknown += [(home, key, raw[key]) for raw, item, home in found if key not in _computed(item)]
         else:  # It is a former name, and goes. Nothing shows which field an object below it has become.
             doubts += [each for raw, item, _ in found for each in _strange_keys([raw[key]], list(item.values()), 0)]
-    for dropped in _add_harmless(unknown, new, read):  # The model reads a part of it. No other part may go with it.
+    for dropped in _add_harmless(unknown, check):  # The model reads a part of it. No other part may go with it.
         for raw, depth in _objects(dropped, 0):
             doubts += [(raw, name, depth, None) for name, part in raw.items() if not isinstance(part, dict)]
     groups = defaultdict[tuple[str, int], list[tuple[_Object, str]]](list)
@@ -53,33 +57,30 @@ def carry_over(stored: Any, new: Any, read: Callable[[Any], Any]) -> None:
         groups[key, depth].append((raw, key))
     for (key, _), places in groups.items():
         if not _is_read(stored, places, read):
-            raise _unclear(key)
-
-
-def _unclear(key: str) -> ValueError:
-    return ValueError(
-        f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
-        " to your type, or change or remove one object in each update. `set` drops all unknown keys"
-    )
+            raise ValueError(
+                f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
+                " to your type, or change or remove one object in each update. `set` drops all unknown keys"
+            )
 
 
 def _computed(item: _Object | None) -> set[str]:
     return item.computed if isinstance(item, Dump) else set()
 
 
-def _add_harmless(unknown: list[tuple[_Object, str, Any]], new: Any, read: Callable[[Any], Any]) -> list[Any]:
-    """Add each key to its object unless that changes what `new` means. Return the values left out.
+def _add_harmless(unknown: list[tuple[_Object, str, Any]], check: Callable[[], None]) -> list[Any]:
+    """Add each key to its object unless `check` then fails. Return the values left out.
 
     A model may read a key only if another one is empty. That must not override the new value.
     """
-    expected, batches, dropped = read(new), [unknown], list[Any]()  # Reading may reorder a set.
+    batches, dropped = [unknown], list[Any]()
     while batches:
         keys = [(home, key, value) for home, key, value in batches.pop() if key not in home]
         for home, key, value in keys:
             home[key] = value
         with suppress(ValueError):
-            if not keys or read(new) == expected:
-                continue
+            if keys:
+                check()
+            continue
         for home, key, _ in keys:
             del home[key]
         if half := len(keys) // 2:
@@ -87,7 +88,10 @@ def _add_harmless(unknown: list[tuple[_Object, str, Any]], new: Any, read: Calla
         elif len(dropped) < _CONFLICTS_MAX:
             dropped.append(keys[0][2])
         else:
-            raise _unclear(keys[0][1])
+            raise ValueError(
+                f"more than {_CONFLICTS_MAX} stored keys, such as {keys[0][1]!r}, would override the change;"
+                " change fewer objects in each update. `set` drops all unknown keys"
+            )
     return dropped
 
 
