@@ -291,6 +291,29 @@ def test_a_field_that_is_not_compared_is_stored_too(alias: Any) -> None:
     assert encode(Model, decode(Model, stored)) == stored
 
 
+def test_a_secret_whose_field_is_unclear_is_not_stored_masked() -> None:
+    @dataclass
+    class Partly(Uncompared):
+        note: Annotated[str, pydantic.Field(exclude=True)] = ""
+
+    model = pydantic.create_model("Model", __config__={"alias_generator": str.upper}, it=(Partly, ...))
+    with pytest.raises(ValueError, match="at 'PASSWORD': a secret would be stored masked"):
+        encode(model, decode(model, b'{"IT": {"PASSWORD": "tea", "RATE": 1}}'))
+
+
+def test_a_kept_key_does_not_override_a_change_with_a_value_of_another_type() -> None:
+    class Model(pydantic.BaseModel):
+        hosts: str | list[str]
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def migrate(cls, plain: Any) -> Any:
+            return {"hosts": plain["hosts"] or plain.get("servers", "")}
+
+    data = encode(Model, Model(hosts=""))
+    assert with_unknown_keys(Model, data, b'{"hosts": ["a"], "servers": ["a"]}') == data
+
+
 def test_unknown_keys_stay_although_each_dump_differs() -> None:
     nonces = itertools.count()
     salted = Annotated[

@@ -30,6 +30,7 @@ _EXPECTED: Final[dict[Any, str]] = {
     NoneType: "null",
 }
 _SCALARS: Final = (str, int, float)
+_MASK: Final = "**********"
 _BOM: Final = "\ufeff"
 
 
@@ -127,13 +128,15 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     except ValueError:  # One of them is a bare word.
         return data
     value = decode(kind, data)
-    unknown_keys.carry_over(
-        old,
-        new,
-        read=lambda plain: _plain(_typed(kind, plain)),
-        # Dumps would not do: they may exclude a field, or differ each time.
-        check=lambda: _check_same(value, _typed(kind, new), is_in_model=False),
-    )
+    dump = _plain(value)
+
+    def check() -> None:
+        # Values miss what they do not compare. Dumps miss excluded fields, and may differ each time, as with a nonce.
+        _check_same(value, kept := _typed(kind, new), is_in_model=False)
+        if _plain(kept) != dump and _plain(decode(kind, data)) == dump:
+            raise ValueError("a kept key changes the value")
+
+    unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)), check)
     return json.dumps(new, ensure_ascii=False).encode()
 
 
@@ -174,7 +177,7 @@ def _plain(value: Any) -> Any:
 
 def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> Any:
     """Mend what pydantic has dumped for `value` but would not read back: secrets, infinity and one-way aliases."""
-    if hasattr(value, "get_secret_value") and dumped == "**********":
+    if hasattr(value, "get_secret_value") and dumped == _MASK:
         secret = value.get_secret_value()
         return secret.decode() if isinstance(secret, bytes) else _plain(secret)
     if isinstance(value, float) and dumped is None and not math.isfinite(value):
@@ -189,7 +192,7 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
                 read = _keys_read(value, name)
                 key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item, spell)
             elif not fields:
-                item = _readable(_dumped_as(key, value, list(dumped)), item, spell)
+                item = _readable(_dumped_as(key, value, dumped), item, spell)
             mended[key] = item
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
@@ -203,10 +206,14 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
     return dumped
 
 
-def _dumped_as(key: str, instance: Any, keys: list[str]) -> Any:
+def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
     """Return the field of a dataclass that has this key in its dump. Only its position shows which has an alias."""
     names = [field.name for field in dataclasses.fields(instance)]
-    return getattr(instance, key if key in names or len(names) != len(keys) else names[keys.index(key)], None)
+    if key not in names and len(names) == len(dumped):
+        key = names[list(dumped).index(key)]
+    elif key not in names and _MASK in repr(dumped[key]):
+        raise ValueError(f"at {key!r}: a secret would be stored masked; make {type(instance).__name__} a model")
+    return getattr(instance, key, None)
 
 
 def _computed_keys(model: Any) -> set[str]:
