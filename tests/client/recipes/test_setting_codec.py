@@ -301,7 +301,10 @@ def test_a_secret_whose_field_is_unclear_is_not_stored_masked() -> None:
         encode(model, decode(model, b'{"IT": {"PASSWORD": "tea", "RATE": 1}}'))
 
 
-def test_a_kept_key_does_not_override_a_change_with_a_value_of_another_type() -> None:
+@pytest.mark.parametrize("step", [0, 1], ids=["steady dumps", "dumps that differ"])
+def test_a_kept_key_does_not_override_a_change_with_a_value_of_another_type(step: int) -> None:
+    stamps = itertools.count(step=step)
+
     class Model(pydantic.BaseModel):
         hosts: str | list[str]
 
@@ -309,6 +312,10 @@ def test_a_kept_key_does_not_override_a_change_with_a_value_of_another_type() ->
         @classmethod
         def migrate(cls, plain: Any) -> Any:
             return {"hosts": plain["hosts"] or plain.get("servers", "")}
+
+        @pydantic.model_serializer
+        def stamp(self) -> Any:
+            return {"hosts": self.hosts, "stamp": next(stamps)}
 
     data = encode(Model, Model(hosts=""))
     assert with_unknown_keys(Model, data, b'{"hosts": ["a"], "servers": ["a"]}') == data

@@ -133,11 +133,17 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     def check() -> None:
         # Values miss what they do not compare. Dumps miss excluded fields, and may differ each time, as with a nonce.
         _check_same(value, kept := _typed(kind, new), is_in_model=False)
-        if _plain(kept) != dump and _plain(decode(kind, data)) == dump:
+        if _is_retyped(value, kept) or (_plain(kept) != dump and _plain(decode(kind, data)) == dump):
             raise ValueError("a kept key changes the value")
 
     unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)), check)
     return json.dumps(new, ensure_ascii=False).encode()
+
+
+def _is_retyped(value: Any, other: Any) -> bool:
+    """Return whether a part has another type. Between two decoded values, that is no conversion by pydantic."""
+    parts, others = _parts(value), _parts(other)
+    return type(value) is not type(other) or any(_is_retyped(parts[key], others[key]) for key in parts.keys() & others)
 
 
 def _encode(kind: Any, value: Any) -> bytes:
@@ -211,7 +217,7 @@ def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
     names = [field.name for field in dataclasses.fields(instance)]
     if key not in names and len(names) == len(dumped):
         key = names[list(dumped).index(key)]
-    elif key not in names and _MASK in repr(dumped[key]):
+    elif key not in names and repr(_MASK) in repr(dumped[key]):
         raise ValueError(f"at {key!r}: a secret would be stored masked; make {type(instance).__name__} a model")
     return getattr(instance, key, None)
 
