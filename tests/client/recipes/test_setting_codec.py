@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import itertools
 import json
-from collections import deque
+from collections import deque, namedtuple
 from dataclasses import dataclass, field
 from datetime import date, timedelta
 from pathlib import Path
@@ -319,6 +319,24 @@ def test_a_kept_key_does_not_override_a_change_with_a_value_of_another_type(step
 
     data = encode(Model, Model(hosts=""))
     assert with_unknown_keys(Model, data, b'{"hosts": ["a"], "servers": ["a"]}') == data
+
+
+@dataclass(eq=False)
+class Ring:
+    next: Any = None
+
+
+RING = Ring()
+RING.next = RING
+
+
+@pytest.mark.parametrize(
+    "make", [lambda _: RING, lambda it: namedtuple("Made", "a")(it)], ids=["a cycle", "a new class"]
+)
+def test_unknown_keys_stay_whatever_a_validator_makes_of_a_field(make: Any) -> None:
+    made = Annotated[Any, pydantic.AfterValidator(make), pydantic.PlainSerializer(lambda _: 1)]
+    model = pydantic.create_model("Model", it=(made, ...))
+    assert with_unknown_keys(model, encode(model, model(it=1)), b'{"it": 1, "new": 2}') == b'{"it": 1, "new": 2}'
 
 
 def test_unknown_keys_stay_although_each_dump_differs() -> None:

@@ -140,10 +140,15 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     return json.dumps(new, ensure_ascii=False).encode()
 
 
-def _is_retyped(value: Any, other: Any) -> bool:
+def _is_retyped(value: Any, other: Any, within: tuple[int, ...] = ()) -> bool:
     """Return whether a part has another type. Between two decoded values, that is no conversion by pydantic."""
+    if value is other or id(value) in within:
+        return False
     parts, others = _parts(value), _parts(other)
-    return type(value) is not type(other) or any(_is_retyped(parts[key], others[key]) for key in parts.keys() & others)
+    # A validator may create its class at each reading.
+    return type(value).__qualname__ != type(other).__qualname__ or any(
+        _is_retyped(parts[key], others[key], (*within, id(value))) for key in parts.keys() & others
+    )
 
 
 def _encode(kind: Any, value: Any) -> bytes:
@@ -217,7 +222,11 @@ def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
     names = [field.name for field in dataclasses.fields(instance)]
     if key not in names and len(names) == len(dumped):
         key = names[list(dumped).index(key)]
-    elif key not in names and repr(_MASK) in repr(dumped[key]):
+    elif (
+        key not in names
+        and _MASK in repr(dumped[key])
+        and "Secret" in repr([getattr(instance, each, 0) for each in names])
+    ):
         raise ValueError(f"at {key!r}: a secret would be stored masked; make {type(instance).__name__} a model")
     return getattr(instance, key, None)
 

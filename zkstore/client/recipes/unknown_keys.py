@@ -72,6 +72,8 @@ def _add_harmless(unknown: list[tuple[_Object, str, Any]], check: Callable[[], N
 
     A model may read a key only if another one is empty. That must not override the new value.
     """
+    if unknown:
+        check()  # If it fails already, no key is to blame.
     batches, dropped = [unknown], list[Any]()
     while batches:
         keys = [(home, key, value) for home, key, value in batches.pop() if key not in home]
