@@ -297,7 +297,7 @@ def test_a_secret_whose_field_is_unclear_is_not_stored_masked() -> None:
         note: Annotated[str, pydantic.Field(exclude=True)] = ""
 
     model = pydantic.create_model("Model", __config__={"alias_generator": str.upper}, it=(Partly, ...))
-    with pytest.raises(ValueError, match="at 'PASSWORD': a secret would be stored masked"):
+    with pytest.raises(ValueError, match="at 'PASSWORD': a secret may be stored masked"):
         encode(model, decode(model, b'{"IT": {"PASSWORD": "tea", "RATE": 1}}'))
 
 
@@ -337,6 +337,44 @@ def test_unknown_keys_stay_whatever_a_validator_makes_of_a_field(make: Any) -> N
     made = Annotated[Any, pydantic.AfterValidator(make), pydantic.PlainSerializer(lambda _: 1)]
     model = pydantic.create_model("Model", it=(made, ...))
     assert with_unknown_keys(model, encode(model, model(it=1)), b'{"it": 1, "new": 2}') == b'{"it": 1, "new": 2}'
+
+
+@dataclass
+class Item:
+    size: int
+
+
+@dataclass
+class Converting:
+    items: list
+
+    def __post_init__(self) -> None:
+        self.items[:] = [Item(each["size"]) if isinstance(each, dict) else each for each in self.items]
+
+
+def test_unknown_keys_stay_if_a_dataclass_converts_its_list_in_place() -> None:
+    stored = b'{"items": [{"size": 1, "new": 2}]}'
+    assert with_unknown_keys(Converting, encode(Converting, decode(Converting, stored)), stored) == stored
+
+
+def test_objects_that_all_link_to_each_other_are_looked_at_once() -> None:
+    class Peer(pydantic.BaseModel):
+        id: int
+        peers: list = pydantic.Field([], exclude=True)
+
+        def __eq__(self, other: Any) -> bool:
+            return self.id == other.id
+
+        __hash__ = None
+
+    def link(peers: list[Peer]) -> list[Peer]:
+        for each in peers:
+            each.peers = [*peers]
+        return peers
+
+    model = pydantic.create_model("Model", all=(Annotated[list[Peer], pydantic.AfterValidator(link)], ...))
+    stored = json.dumps({"all": [{"id": each} for each in range(30)], "new": 1}).encode()
+    assert with_unknown_keys(model, encode(model, decode(model, stored)), stored) == stored
 
 
 def test_unknown_keys_stay_although_each_dump_differs() -> None:

@@ -130,24 +130,28 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     value = decode(kind, data)
     dump = _plain(value)
 
+    def typed(plain: Any) -> Any:
+        return _typed(kind, json.loads(json.dumps(plain)))  # A dataclass may change a bare list or dict in place.
+
     def check() -> None:
         # Values miss what they do not compare. Dumps miss excluded fields, and may differ each time, as with a nonce.
-        _check_same(value, kept := _typed(kind, new), is_in_model=False)
-        if _is_retyped(value, kept) or (_plain(kept) != dump and _plain(decode(kind, data)) == dump):
-            raise ValueError("a kept key changes the value")
+        _check_same(value, kept := typed(new), is_in_model=False)
+        if _is_retyped(value, kept, set()) or (_plain(kept) != dump and _plain(decode(kind, data)) == dump):
+            raise ValueError("it is not read the same each time, so its unknown keys cannot be kept; `set` drops them")
 
-    unknown_keys.carry_over(old, new, lambda plain: _plain(_typed(kind, plain)), check)
+    unknown_keys.carry_over(old, new, lambda plain: _plain(typed(plain)), check)
     return json.dumps(new, ensure_ascii=False).encode()
 
 
-def _is_retyped(value: Any, other: Any, within: tuple[int, ...] = ()) -> bool:
+def _is_retyped(value: Any, other: Any, seen: set[tuple[int, int]]) -> bool:
     """Return whether a part has another type. Between two decoded values, that is no conversion by pydantic."""
-    if value is other or id(value) in within:
+    if value is other or (pair := (id(value), id(other))) in seen:
         return False
+    seen.add(pair)
     parts, others = _parts(value), _parts(other)
     # A validator may create its class at each reading.
     return type(value).__qualname__ != type(other).__qualname__ or any(
-        _is_retyped(parts[key], others[key], (*within, id(value))) for key in parts.keys() & others
+        _is_retyped(parts[key], others[key], seen) for key in parts.keys() & others
     )
 
 
@@ -219,15 +223,11 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
 
 def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
     """Return the field of a dataclass that has this key in its dump. Only its position shows which has an alias."""
-    names = [field.name for field in dataclasses.fields(instance)]
-    if key not in names and len(names) == len(dumped):
-        key = names[list(dumped).index(key)]
-    elif (
-        key not in names
-        and _MASK in repr(dumped[key])
-        and "Secret" in repr([getattr(instance, each, 0) for each in names])
-    ):
-        raise ValueError(f"at {key!r}: a secret would be stored masked; make {type(instance).__name__} a model")
+    is_compared = {field.name: field.compare for field in dataclasses.fields(instance)}
+    if key not in is_compared and len(is_compared) == len(dumped):
+        key = list(is_compared)[list(dumped).index(key)]
+    elif key not in is_compared and not all(is_compared.values()) and _MASK in repr(dumped[key]):
+        raise ValueError(f"at {key!r}: a secret may be stored masked; make {type(instance).__name__} a model")
     return getattr(instance, key, None)
 
 
