@@ -6,7 +6,7 @@ import enum
 import itertools
 import json
 from collections import deque, namedtuple
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from datetime import date, timedelta
 from pathlib import Path
 from random import Random
@@ -299,6 +299,21 @@ def test_a_secret_whose_field_is_unclear_is_not_stored_masked() -> None:
     model = pydantic.create_model("Model", __config__={"alias_generator": str.upper}, it=(Partly, ...))
     with pytest.raises(ValueError, match="at 'PASSWORD': a secret may be stored masked"):
         encode(model, decode(model, b'{"IT": {"PASSWORD": "tea", "RATE": 1}}'))
+
+
+def test_asterisks_are_taken_for_a_mask_exactly_if_there_is_a_secret() -> None:
+    @dataclass
+    class Inner:
+        text: str
+        login: Login | None
+        note: Annotated[str, pydantic.Field(exclude=True)] = field(default="", compare=False)
+
+    outer = make_dataclass("Outer", [("inner", Inner, field(compare=False))])
+    model = pydantic.create_model("Model", __config__={"alias_generator": str.upper}, it=(outer, ...))
+    stored = b'{"IT": {"INNER": {"TEXT": "**********", "LOGIN": null}}}'
+    assert encode(model, decode(model, stored)) == stored
+    with pytest.raises(ValueError, match="a secret may be stored masked"):
+        encode(model, decode(model, stored.replace(b"null", b'{"password": "tea"}')))
 
 
 @pytest.mark.parametrize("step", [0, 1], ids=["steady dumps", "dumps that differ"])

@@ -9,14 +9,13 @@ import json
 import math
 import reprlib
 import warnings
-from collections import deque
-from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
 from zkstore.client.recipes import unknown_keys
+from zkstore.client.recipes.setting_dumps import is_dataclass, is_model, model_fields, parts_of, plain_of, without_root
 
 _BOOLEANS: Final = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 _EXPECTED: Final[dict[Any, str]] = {
@@ -30,7 +29,6 @@ _EXPECTED: Final[dict[Any, str]] = {
     NoneType: "null",
 }
 _SCALARS: Final = (str, int, float)
-_MASK: Final = "**********"
 _BOM: Final = "\ufeff"
 
 
@@ -39,9 +37,9 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if kind in within or origin is Literal or kind is Any or _is_enum(kind) or (kind is bytes and not within):
         return
-    if _is_model(kind):
+    if is_model(kind):
         return
-    if _is_dataclass(kind):
+    if is_dataclass(kind):
         parts = tuple(_fields(kind).values())
     elif origin is dict and parts[:1] in ((), (str,)):
         pass
@@ -71,11 +69,11 @@ def encode(kind: Any, value: Any) -> bytes:
 
 def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
     """Raise ValueError unless both are equal, but for what pydantic converts, such as a default "data" to a Path."""
-    same = same if _model_fields(value) else _without_root(same)
+    same = same if model_fields(value) else without_root(same)
     if same == value:
         return
-    is_in_model |= bool(_model_fields(value))
-    parts, others = _parts(value), _parts(same)
+    is_in_model |= bool(model_fields(value))
+    parts, others = parts_of(value), parts_of(same)
     if (
         not is_in_model
         or type(value) not in (*_SCALARS, list, tuple, dict)
@@ -91,7 +89,7 @@ def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
     for key in filter(others.__contains__, parts):
         try:
             _check_same(parts[key], others[key], is_in_model=is_in_model)
-            if key in _model_fields(value) and parts[key] != others[key] and _is_dropped(value, key, others[key]):
+            if key in model_fields(value) and parts[key] != others[key] and _is_dropped(value, key, others[key]):
                 raise _changed(parts[key], others[key], is_in_model=True)
         except ValueError as error:
             raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
@@ -100,7 +98,7 @@ def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
 def _is_dropped(model: Any, name: str, same: Any) -> bool:
     """Return whether a field is read back as `same` whatever it holds, as one that the model does not dump."""
     try:
-        probed = _typed(type(model), _plain(model.model_copy(update={name: unknown_keys.PROBE})))
+        probed = _typed(type(model), plain_of(model.model_copy(update={name: unknown_keys.PROBE})))
     except Exception:  # noqa: BLE001 - A user's validator may raise anything.
         return False
     return bool(getattr(probed, name) == same)
@@ -109,14 +107,6 @@ def _is_dropped(model: Any, name: str, same: Any) -> bool:
 def _changed(value: Any, same: Any, *, is_in_model: bool) -> ValueError:
     cure = "; give the field its exact type, and let the model dump what it reads" if is_in_model else ""
     return ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(same)}{cure}")
-
-
-def _parts(value: Any) -> dict[Any, Any]:
-    if fields := _model_fields(value):
-        return {name: getattr(value, name) for name in fields} | (value.model_extra or {})
-    if _is_dataclass(type(value)):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.compare}
-    return value if isinstance(value, dict) else dict(enumerate(value)) if isinstance(value, list | tuple) else {}
 
 
 def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
@@ -128,7 +118,7 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     except ValueError:  # One of them is a bare word.
         return data
     value = decode(kind, data)
-    dump = _plain(value)
+    dump = plain_of(value)
 
     def typed(plain: Any) -> Any:
         return _typed(kind, json.loads(json.dumps(plain)))  # A dataclass may change a bare list or dict in place.
@@ -136,10 +126,10 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     def check() -> None:
         # Values miss what they do not compare. Dumps miss excluded fields, and may differ each time, as with a nonce.
         _check_same(value, kept := typed(new), is_in_model=False)
-        if _is_retyped(value, kept, set()) or (_plain(kept) != dump and _plain(decode(kind, data)) == dump):
+        if _is_retyped(value, kept, set()) or (plain_of(kept) != dump and plain_of(decode(kind, data)) == dump):
             raise ValueError("it is not read the same each time, so its unknown keys cannot be kept; `set` drops them")
 
-    unknown_keys.carry_over(old, new, lambda plain: _plain(typed(plain)), check)
+    unknown_keys.carry_over(old, new, lambda plain: plain_of(typed(plain)), check)
     return json.dumps(new, ensure_ascii=False).encode()
 
 
@@ -148,7 +138,7 @@ def _is_retyped(value: Any, other: Any, seen: set[tuple[int, int]]) -> bool:
     if value is other or (pair := (id(value), id(other))) in seen:
         return False
     seen.add(pair)
-    parts, others = _parts(value), _parts(other)
+    parts, others = parts_of(value), parts_of(other)
     # A validator may create its class at each reading.
     return type(value).__qualname__ != type(other).__qualname__ or any(
         _is_retyped(parts[key], others[key], seen) for key in parts.keys() & others
@@ -164,85 +154,10 @@ def _encode(kind: Any, value: Any) -> bytes:
         return (_BOM * value.startswith(_BOM) + value + "\n" * value.endswith("\n")).encode()
     if kind is str:
         raise _unexpected(str, value)
-    plain = _plain(value)
+    plain = plain_of(value)
     if isinstance(plain, str) and (_is_enum(kind) or get_origin(kind) is Literal):
         return plain.encode()
     return json.dumps(plain, ensure_ascii=False, allow_nan=False).encode()
-
-
-def _plain(value: Any) -> Any:
-    if isinstance(value, Enum):
-        return value.value if isinstance(value.value, str) else value.name
-    if _is_model(type(value)):
-        # pydantic reads fields by their aliases, and must not be given its computed fields back.
-        options = {"by_alias": True, "round_trip": True, "warnings": False} if _model_fields(value) else {}
-        dumped = json.loads(value.model_dump_json(**options), parse_constant=lambda _: None)
-        with_words = _readable(value, dumped, str)
-        with_nulls = with_words if with_words == dumped else _readable(value, dumped, lambda _: None)
-        with suppress(ValueError):  # pydantic dumps infinity as null, and a model may have learnt to read that.
-            if with_nulls != with_words and _readable(_typed(type(value), with_nulls), dumped, str) == with_words:
-                return with_nulls
-        return with_words
-    if _is_dataclass(type(value)):
-        return {field.name: _plain(getattr(value, field.name)) for field in dataclasses.fields(value) if field.init}
-    if isinstance(value, dict):
-        return {key: _plain(item) for key, item in value.items()}
-    return [_plain(item) for item in value] if isinstance(value, list | tuple) else value
-
-
-def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> Any:
-    """Mend what pydantic has dumped for `value` but would not read back: secrets, infinity and one-way aliases."""
-    if hasattr(value, "get_secret_value") and dumped == _MASK:
-        secret = value.get_secret_value()
-        return secret.decode() if isinstance(secret, bytes) else _plain(secret)
-    if isinstance(value, float) and dumped is None and not math.isfinite(value):
-        return spell(value)
-    if (root := _without_root(value)) is not value:
-        return _readable(root, dumped, spell)
-    if ((fields := _model_fields(value)) or _is_dataclass(type(value))) and isinstance(dumped, dict):
-        names = {field.serialization_alias or name: name for name, field in fields.items()}
-        mended = unknown_keys.Dump(_computed_keys(value))
-        for key, item in dumped.items():
-            if name := names.get(key):
-                read = _keys_read(value, name)
-                key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item, spell)
-            elif not fields:
-                item = _readable(_dumped_as(key, value, dumped), item, spell)
-            mended[key] = item
-        return mended
-    if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
-        return {key: _readable(part, dumped[key], spell) for key, part in zip(dumped, value.values(), strict=True)}
-    if (
-        isinstance(value, list | tuple | set | frozenset | deque)
-        and isinstance(dumped, list)
-        and len(value) == len(dumped)
-    ):
-        return [_readable(part, item, spell) for part, item in zip(value, dumped, strict=True)]
-    return dumped
-
-
-def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
-    """Return the field of a dataclass that has this key in its dump. Only its position shows which has an alias."""
-    is_compared = {field.name: field.compare for field in dataclasses.fields(instance)}
-    if key not in is_compared and len(is_compared) == len(dumped):
-        key = list(is_compared)[list(dumped).index(key)]
-    elif key not in is_compared and not all(is_compared.values()) and _MASK in repr(dumped[key]):
-        raise ValueError(f"at {key!r}: a secret may be stored masked; make {type(instance).__name__} a model")
-    return getattr(instance, key, None)
-
-
-def _computed_keys(model: Any) -> set[str]:
-    fields = getattr(getattr(model, "__pydantic_decorators__", None), "computed_fields", {})  # dataclasses have it too
-    return {key for name, field in fields.items() for key in (name, field.info.alias)}
-
-
-def _keys_read(model: Any, name: str) -> list[str]:
-    """Return the keys from which a model reads a field."""
-    config, alias = model.model_config, _model_fields(model)[name].validation_alias
-    if not alias or not config.get("validate_by_alias", True):
-        return [name]
-    keys = [each for each in getattr(alias, "choices", [alias]) if isinstance(each, str)]
-    return [*keys, name] if config.get("populate_by_name") or config.get("validate_by_name") else keys
 
 
 def _text_of(data: bytes) -> str:
@@ -268,7 +183,7 @@ def decode(kind: Any, data: bytes) -> Any:
     try:
         plain = _parse(text)
     except ValueError:
-        if _is_dataclass(kind) or (get_origin(kind) or kind) in (list, tuple, dict) or text.startswith(("{", "[")):
+        if is_dataclass(kind) or (get_origin(kind) or kind) in (list, tuple, dict) or text.startswith(("{", "[")):
             raise
         plain = text
     return _typed(kind, plain)
@@ -300,12 +215,12 @@ def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
                     reasons.append(str(error))
         raise ValueError("; or ".join(reasons))
     if origin is Literal:
-        return _choice(plain, [(_plain(part), part) for part in parts])
+        return _choice(plain, [(plain_of(part), part) for part in parts])
     if _is_enum(kind):
         return _member(kind, plain)
-    if _is_model(kind):
+    if is_model(kind):
         return kind.model_validate_json(json.dumps(plain))  # pydantic's ValidationError is a ValueError.
-    if _is_dataclass(kind):
+    if is_dataclass(kind):
         return _instance(kind, _typed(dict, plain), is_exact)
     if origin in (list, tuple) and isinstance(plain, list):
         return origin(_at(index, parts[0], item, is_exact) for index, item in enumerate(plain)) if parts else plain
@@ -328,7 +243,7 @@ def _at(key: int | str, kind: Any, plain: Any, is_exact: bool) -> Any:
 
 
 def _member(kind: type[Enum], plain: Any) -> Any:
-    names = [(_plain(member), member) for member in kind]
+    names = [(plain_of(member), member) for member in kind]
     others = [*kind.__members__.items(), *((str(member.value), member) for member in kind)]
     for fold in (str, str.casefold):
         for name, member in names + others:
@@ -369,19 +284,3 @@ def _unexpected(kind: Any, plain: Any) -> ValueError:
 
 def _is_enum(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, Enum)
-
-
-def _is_model(kind: Any) -> bool:
-    return hasattr(kind, "model_validate_json") and hasattr(kind, "model_dump_json")
-
-
-def _model_fields(value: Any) -> dict[str, Any]:
-    return getattr(type(value), "model_fields", {})
-
-
-def _without_root(value: Any) -> Any:
-    return value.root if getattr(type(value), "__pydantic_root_model__", False) else value
-
-
-def _is_dataclass(kind: Any) -> bool:
-    return isinstance(kind, type) and dataclasses.is_dataclass(kind)
