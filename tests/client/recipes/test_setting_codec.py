@@ -297,8 +297,20 @@ def test_a_secret_whose_field_is_unclear_is_not_stored_masked() -> None:
         note: Annotated[str, pydantic.Field(exclude=True)] = ""
 
     model = pydantic.create_model("Model", __config__={"alias_generator": str.upper}, it=(Partly, ...))
-    with pytest.raises(ValueError, match="at 'PASSWORD': a secret may be stored masked"):
+    with pytest.raises(ValueError, match="a secret would be stored masked"):
         encode(model, decode(model, b'{"IT": {"PASSWORD": "tea", "RATE": 1}}'))
+
+
+class Hinted(pydantic.Secret[str]):
+    def _display(self) -> str:
+        return "**" + self.get_secret_value()[-1]
+
+
+@pytest.mark.parametrize(("kind", "stored"), [(Hinted, "tea"), (dict[pydantic.SecretStr, int], {"tea": 1})])
+def test_no_mask_is_stored_in_a_field_that_is_not_compared(kind: Any, stored: Any) -> None:
+    model = pydantic.create_model("Model", it=(make_dataclass("It", [("secret", kind, field(compare=False))]), ...))
+    with pytest.raises(ValueError, match="a secret would be stored masked"):
+        encode(model, decode(model, json.dumps({"it": {"secret": stored}}).encode()))
 
 
 def test_asterisks_are_taken_for_a_mask_exactly_if_there_is_a_secret() -> None:
@@ -312,7 +324,7 @@ def test_asterisks_are_taken_for_a_mask_exactly_if_there_is_a_secret() -> None:
     model = pydantic.create_model("Model", __config__={"alias_generator": str.upper}, it=(outer, ...))
     stored = b'{"IT": {"INNER": {"TEXT": "**********", "LOGIN": null}}}'
     assert encode(model, decode(model, stored)) == stored
-    with pytest.raises(ValueError, match="a secret may be stored masked"):
+    with pytest.raises(ValueError, match="a secret would be stored masked"):
         encode(model, decode(model, stored.replace(b"null", b'{"password": "tea"}')))
 
 

@@ -15,7 +15,15 @@ from types import NoneType, UnionType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
 from zkstore.client.recipes import unknown_keys
-from zkstore.client.recipes.setting_dumps import is_dataclass, is_model, model_fields, parts_of, plain_of, without_root
+from zkstore.client.recipes.setting_dumps import (
+    check_not_masked,
+    is_dataclass,
+    is_model,
+    model_fields,
+    parts_of,
+    plain_of,
+    without_root,
+)
 
 _BOOLEANS: Final = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 _EXPECTED: Final[dict[Any, str]] = {
@@ -58,6 +66,7 @@ def encode(kind: Any, value: Any) -> bytes:
     """Encode `value`. Raises ValueError unless `decode` would give the same value back."""
     try:
         same = decode(kind, _encode(kind, value))
+        check_not_masked(value, same)
         _check_same(value, same, is_in_model=False)
         data = _encode(kind, same)
         if same != value:  # A dict that has become a model is dumped by that model's rules only now.

@@ -6,7 +6,7 @@ import dataclasses
 import json
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum
 from typing import Any, Final
@@ -40,7 +40,7 @@ def plain_of(value: Any) -> Any:
 
 def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> Any:
     """Mend what pydantic has dumped for `value` but would not read back: secrets, infinity and one-way aliases."""
-    if hasattr(value, "get_secret_value") and dumped == _MASK:
+    if hasattr(type(value), "get_secret_value") and dumped == _MASK:
         secret = value.get_secret_value()
         return secret.decode() if isinstance(secret, bytes) else plain_of(secret)
     if isinstance(value, float) and dumped is None and not math.isfinite(value):
@@ -72,22 +72,34 @@ def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> 
 def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
     """Return the field of a dataclass that has this key in its dump. Only its position shows which has an alias."""
     names = [field.name for field in dataclasses.fields(instance)]
-    if key in names or len(names) == len(dumped):
-        return getattr(instance, key if key in names else names[list(dumped).index(key)], None)
-    candidates = [getattr(instance, name, None) for name in names if name not in dumped]
-    if _MASK in repr(dumped[key]) and _has_secret(candidates, set()):
-        raise ValueError(f"at {key!r}: a secret may be stored masked; make {type(instance).__name__} a model")
-    return getattr(instance, key, None)
+    return getattr(instance, key if key in names or len(names) != len(dumped) else names[list(dumped).index(key)], None)
 
 
-def _has_secret(value: Any, seen: set[int]) -> bool:
-    if id(value) in seen:
-        return False
-    seen.add(id(value))
-    parts = [*parts_of(value).values(), *(value if isinstance(value, dict | set | frozenset | deque) else ())]
-    if is_dataclass(type(value)):
-        parts += [getattr(value, field.name, None) for field in dataclasses.fields(value) if not field.compare]
-    return hasattr(value, "get_secret_value") or any(_has_secret(part, seen) for part in parts)
+def check_not_masked(value: Any, same: Any) -> None:
+    """Raise ValueError if `same` has a secret's mask in its place. `==` misses that in a field that it ignores."""
+    secrets = list(_secrets(value))
+    masks = {_MASK, *map(str, secrets)} - {_text_in(each) for each in secrets}
+    if secrets and any(_text_in(each) in masks for each in _secrets(same)):
+        raise ValueError("a secret would be stored masked; make it a plain SecretStr field of a model")
+
+
+def _text_in(secret: Any) -> str:
+    content = secret.get_secret_value()
+    return content.decode(errors="replace") if isinstance(content, bytes) else str(content)
+
+
+def _secrets(top: Any) -> Iterator[Any]:
+    left, seen = [top], set[int]()
+    while left:
+        if id(value := left.pop()) in seen:
+            continue
+        seen.add(id(value))
+        if hasattr(type(value), "get_secret_value"):
+            yield value
+        elif is_dataclass(type(value)):
+            left += [getattr(value, field.name, None) for field in dataclasses.fields(value)]
+        else:
+            left += [*parts_of(value).values(), *(value if isinstance(value, dict | set | frozenset | deque) else ())]
 
 
 def _computed_keys(model: Any) -> set[str]:
