@@ -313,6 +313,16 @@ def test_no_mask_is_stored_in_a_field_that_is_not_compared(kind: Any, stored: An
         encode(model, decode(model, json.dumps({"it": {"secret": stored}}).encode()))
 
 
+def test_a_model_that_only_refers_to_a_secret_is_not_asked_for_it() -> None:
+    class Reference(pydantic.BaseModel):
+        variable: str
+
+        def get_secret_value(self) -> str:
+            raise KeyError(self.variable)
+
+    assert encode(list[Reference], [Reference(variable="A")]) == b'[{"variable": "A"}]'
+
+
 def test_asterisks_are_taken_for_a_mask_exactly_if_there_is_a_secret() -> None:
     @dataclass
     class Inner:

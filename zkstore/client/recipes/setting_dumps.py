@@ -94,10 +94,10 @@ def _secrets(top: Any) -> Iterator[Any]:
         if id(value := left.pop()) in seen:
             continue
         seen.add(id(value))
-        if hasattr(type(value), "get_secret_value"):
+        if is_dataclass(type(value)):
+            left += [getattr(value, field.name, None) for field in dataclasses.fields(value) if field.init]
+        elif hasattr(type(value), "get_secret_value") and not is_model(type(value)):  # A model's own may ask a vault.
             yield value
-        elif is_dataclass(type(value)):
-            left += [getattr(value, field.name, None) for field in dataclasses.fields(value)]
         else:
             left += [*parts_of(value).values(), *(value if isinstance(value, dict | set | frozenset | deque) else ())]
 
