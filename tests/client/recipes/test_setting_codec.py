@@ -323,6 +323,12 @@ def test_a_model_that_only_refers_to_a_secret_is_not_asked_for_it() -> None:
     assert encode(list[Reference], [Reference(variable="A")]) == b'[{"variable": "A"}]'
 
 
+def test_a_secret_that_a_model_loads_itself_stays_masked() -> None:
+    loaded = Annotated[pydantic.SecretStr, pydantic.AfterValidator(lambda _: pydantic.SecretStr("tea"))]
+    model = pydantic.create_model("Model", password=(loaded, ...))
+    assert encode(model, model(password="")) == b'{"password": "**********"}'
+
+
 def test_asterisks_are_taken_for_a_mask_exactly_if_there_is_a_secret() -> None:
     @dataclass
     class Inner:

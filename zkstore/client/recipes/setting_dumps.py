@@ -6,7 +6,7 @@ import dataclasses
 import json
 import math
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
 from typing import Any, Final
@@ -24,13 +24,14 @@ def plain_of(value: Any) -> Any:
         # pydantic reads fields by their aliases, and must not be given its computed fields back.
         options = {"by_alias": True, "round_trip": True, "warnings": False} if model_fields(value) else {}
         dumped = json.loads(value.model_dump_json(**options), parse_constant=lambda _: None)
-        with_words = _readable(value, dumped, str)
-        with_nulls = with_words if with_words == dumped else _readable(value, dumped, lambda _: None)
-        with suppress(ValueError):  # pydantic dumps infinity as null, and a model may have learnt to read that.
-            if with_nulls != with_words:
-                same = type(value).model_validate_json(json.dumps(with_nulls))
-                return with_nulls if _readable(same, dumped, str) == with_words else with_words
-        return with_words
+        unmasked = _readable(value, dumped, unmasks=True)
+        masked = unmasked if unmasked == dumped else _readable(value, dumped, unmasks=False)
+        # A model may load its secret itself, or take null for infinity. Its validators may raise anything.
+        with suppress(Exception):
+            if masked != unmasked:
+                same = type(value).model_validate_json(json.dumps(masked))
+                return masked if _readable(same, dumped, unmasks=True) == unmasked else unmasked
+        return unmasked
     if is_dataclass(type(value)):
         return {field.name: plain_of(getattr(value, field.name)) for field in dataclasses.fields(value) if field.init}
     if isinstance(value, dict):
@@ -38,34 +39,37 @@ def plain_of(value: Any) -> Any:
     return [plain_of(item) for item in value] if isinstance(value, list | tuple) else value
 
 
-def _readable(value: Any, dumped: Any, spell: Callable[[float], str | None]) -> Any:
-    """Mend what pydantic has dumped for `value` but would not read back: secrets, infinity and one-way aliases."""
-    if hasattr(type(value), "get_secret_value") and dumped == _MASK:
+def _readable(value: Any, dumped: Any, *, unmasks: bool) -> Any:
+    """Mend what pydantic has dumped but would not read back: aliases, and with `unmasks` secrets and infinity."""
+    if unmasks and dumped == _MASK and hasattr(type(value), "get_secret_value"):
         secret = value.get_secret_value()
         return secret.decode() if isinstance(secret, bytes) else plain_of(secret)
-    if isinstance(value, float) and dumped is None and not math.isfinite(value):
-        return spell(value)
+    if unmasks and dumped is None and isinstance(value, float) and not math.isfinite(value):
+        return str(value)
     if (root := without_root(value)) is not value:
-        return _readable(root, dumped, spell)
+        return _readable(root, dumped, unmasks=unmasks)
     if ((fields := model_fields(value)) or is_dataclass(type(value))) and isinstance(dumped, dict):
         names = {field.serialization_alias or name: name for name, field in fields.items()}
         mended = unknown_keys.Dump(_computed_keys(value))
         for key, item in dumped.items():
             if name := names.get(key):
                 read = _keys_read(value, name)
-                key, item = read[0] if read and key not in read else key, _readable(getattr(value, name), item, spell)
+                key = read[0] if read and key not in read else key
+                item = _readable(getattr(value, name), item, unmasks=unmasks)
             elif not fields:
-                item = _readable(_dumped_as(key, value, dumped), item, spell)
+                item = _readable(_dumped_as(key, value, dumped), item, unmasks=unmasks)
             mended[key] = item
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
-        return {key: _readable(part, dumped[key], spell) for key, part in zip(dumped, value.values(), strict=True)}
+        return {
+            key: _readable(part, dumped[key], unmasks=unmasks) for key, part in zip(dumped, value.values(), strict=True)
+        }
     if (
         isinstance(value, list | tuple | set | frozenset | deque)
         and isinstance(dumped, list)
         and len(value) == len(dumped)
     ):
-        return [_readable(part, item, spell) for part, item in zip(value, dumped, strict=True)]
+        return [_readable(part, item, unmasks=unmasks) for part, item in zip(value, dumped, strict=True)]
     return dumped
 
 
@@ -83,6 +87,11 @@ def check_not_masked(value: Any, same: Any) -> None:
         raise ValueError("a secret would be stored masked; make it a plain SecretStr field of a model")
 
 
+def _is_secret(value: Any) -> bool:
+    """Return whether this is one of pydantic's secrets. Another class's method of that name may ask a vault."""
+    return getattr(getattr(type(value), "get_secret_value", None), "__module__", None) == "pydantic.types"
+
+
 def _text_in(secret: Any) -> str:
     content = secret.get_secret_value()
     return content.decode(errors="replace") if isinstance(content, bytes) else str(content)
@@ -96,7 +105,7 @@ def _secrets(top: Any) -> Iterator[Any]:
         seen.add(id(value))
         if is_dataclass(type(value)):
             left += [getattr(value, field.name, None) for field in dataclasses.fields(value) if field.init]
-        elif hasattr(type(value), "get_secret_value") and not is_model(type(value)):  # A model's own may ask a vault.
+        elif _is_secret(value):
             yield value
         else:
             left += [*parts_of(value).values(), *(value if isinstance(value, dict | set | frozenset | deque) else ())]
