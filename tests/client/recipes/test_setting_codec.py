@@ -177,8 +177,6 @@ MORE = pydantic.create_model("More", __base__=Login, user=(str, "me"))(password=
         (Annotated[float, pydantic.BeforeValidator(lambda it: it or float("inf"))], float("inf"), '"it": null'),
         (UNLIMITED_AS_NULL, -1.0, '"it": null'),
         (Login, {"password": "tea"}, '"it": {"password": "tea"}'),
-        (int, pydantic.Field(1, serialization_alias="out"), '"it": 1'),
-        (int, pydantic.Field(1, validation_alias="in"), '"in": 1'),
         (int, pydantic.Field(1, validation_alias=pydantic.AliasChoices("a", "b"), serialization_alias="b"), '"b": 1'),
     ],
 )
@@ -329,6 +327,14 @@ def test_a_secret_that_a_model_loads_itself_stays_masked() -> None:
     assert encode(model, model(password="")) == b'{"password": "**********"}'
 
 
+@pytest.mark.parametrize("secret", [pydantic.SecretStr("tea"), pydantic.SecretBytes(b"\xff")])
+def test_a_secret_from_the_environment_stays_out_of_the_znode(secret: Any) -> None:
+    key = pydantic.Field(default_factory=lambda: secret, validation_alias="KEY")
+    model = pydantic.create_model("Model", key=(type(secret), key))
+    stored = b'{"key": "**********", "new": 1}'
+    assert with_unknown_keys(model, encode(model, model()), stored) == stored
+
+
 def test_asterisks_are_taken_for_a_mask_exactly_if_there_is_a_secret() -> None:
     @dataclass
     class Inner:
@@ -448,6 +454,15 @@ def test_a_model_may_read_the_key_that_it_computes() -> None:
             return self.raw.rstrip("/")
 
     assert with_unknown_keys(Model, encode(Model, Model(raw="b/")), b'{"url": "a/"}') == b'{"raw": "b/"}'
+
+
+@pytest.mark.parametrize(("alias", "written", "read"), [("serialization", "a", "it"), ("validation", "it", "a")])
+def test_a_one_way_alias_is_mended_only_for_a_value_that_needs_it(alias: str, written: str, read: str) -> None:
+    model = pydantic.create_model("Model", it=(int, pydantic.Field(1, **{f"{alias}_alias": "a"})))
+    default, other = encode(model, model()), encode(model, model(**{read: 2}))
+    assert (json.loads(default), json.loads(other)) == ({written: 1}, {read: 2})
+    assert with_unknown_keys(model, other, default) == other
+    assert with_unknown_keys(model, default, other) == default
 
 
 class Host(pydantic.BaseModel):

@@ -17,6 +17,7 @@ from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hi
 from zkstore.client.recipes import unknown_keys
 from zkstore.client.recipes.setting_dumps import (
     check_not_masked,
+    hidden_in,
     is_dataclass,
     is_model,
     model_fields,
@@ -65,15 +66,31 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
 def encode(kind: Any, value: Any) -> bytes:
     """Encode `value`. Raises ValueError unless `decode` would give the same value back."""
     try:
-        same = decode(kind, _encode(kind, value))
-        check_not_masked(value, same)
-        _check_same(value, same, is_in_model=False)
-        data = _encode(kind, same)
-        if same != value:  # A dict that has become a model is dumped by that model's rules only now.
-            _check_same(same, decode(kind, data), is_in_model=False)
+        data = _as_dumped(kind, value)
+        return _as_mended(kind, value) if data is None else data
     except (TypeError, RecursionError) as error:
         raise ValueError(str(error)) from None
-    return data
+
+
+def _as_dumped(kind: Any, value: Any) -> bytes | None:
+    """Return pydantic's own encoding, if that is read back. So a secret that a model loads itself stays masked."""
+    with suppress(ValueError):
+        same = decode(kind, _encode(kind, value, mends=False))
+        if same == value and hidden_in(same) == hidden_in(value):
+            return _encode(kind, same, mends=False)
+    return None
+
+
+def _as_mended(kind: Any, value: Any) -> bytes:
+    same = decode(kind, _encode(kind, value, mends=True))
+    check_not_masked(value, same)
+    _check_same(value, same, is_in_model=False)
+    data = _encode(kind, same, mends=True)
+    if same == value:
+        return data
+    # A dict that has become a model is dumped by that model's rules only now.
+    _check_same(same, decode(kind, data), is_in_model=False)
+    return _as_dumped(kind, same) or data
 
 
 def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
@@ -138,7 +155,8 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
         if _is_retyped(value, kept, set()) or (plain_of(kept) != dump and plain_of(decode(kind, data)) == dump):
             raise ValueError("it is not read the same each time, so its unknown keys cannot be kept; `set` drops them")
 
-    unknown_keys.carry_over(old, new, lambda plain: plain_of(typed(plain)), check)
+    known = plain_of(typed(old), mends=plain_of(value, mends=False) != new)  # Its keys must be named as in `new`.
+    unknown_keys.carry_over(old, known, new, lambda plain: plain_of(typed(plain)), check)
     return json.dumps(new, ensure_ascii=False).encode()
 
 
@@ -154,7 +172,7 @@ def _is_retyped(value: Any, other: Any, seen: set[tuple[int, int]]) -> bool:
     )
 
 
-def _encode(kind: Any, value: Any) -> bytes:
+def _encode(kind: Any, value: Any, *, mends: bool) -> bytes:
     if kind is bytes:
         if not isinstance(value, bytes | bytearray):
             raise ValueError(f"expected bytes, got {reprlib.repr(value)}")
@@ -163,7 +181,7 @@ def _encode(kind: Any, value: Any) -> bytes:
         return (_BOM * value.startswith(_BOM) + value + "\n" * value.endswith("\n")).encode()
     if kind is str:
         raise _unexpected(str, value)
-    plain = plain_of(value)
+    plain = plain_of(value, mends=mends)
     if isinstance(plain, str) and (_is_enum(kind) or get_origin(kind) is Literal):
         return plain.encode()
     return json.dumps(plain, ensure_ascii=False, allow_nan=False).encode()

@@ -7,7 +7,6 @@ import json
 import math
 from collections import deque
 from collections.abc import Iterator
-from contextlib import suppress
 from enum import Enum
 from typing import Any, Final
 
@@ -16,60 +15,58 @@ from zkstore.client.recipes import unknown_keys
 _MASK: Final = "**********"
 
 
-def plain_of(value: Any) -> Any:
-    """Return the JSON value that stands for `value`. Raises ValueError."""
+def plain_of(value: Any, *, mends: bool = True) -> Any:
+    """Return the JSON value that stands for `value`. Without `mends`, a model is as pydantic dumps it."""
     if isinstance(value, Enum):
         return value.value if isinstance(value.value, str) else value.name
     if is_model(type(value)):
         # pydantic reads fields by their aliases, and must not be given its computed fields back.
         options = {"by_alias": True, "round_trip": True, "warnings": False} if model_fields(value) else {}
         dumped = json.loads(value.model_dump_json(**options), parse_constant=lambda _: None)
-        unmasked = _readable(value, dumped, unmasks=True)
-        masked = unmasked if unmasked == dumped else _readable(value, dumped, unmasks=False)
-        # A model may load its secret itself, or take null for infinity. Its validators may raise anything.
-        with suppress(Exception):
-            if masked != unmasked:
-                same = type(value).model_validate_json(json.dumps(masked))
-                return masked if _readable(same, dumped, unmasks=True) == unmasked else unmasked
-        return unmasked
+        return _readable(value, dumped, mends=mends)
     if is_dataclass(type(value)):
-        return {field.name: plain_of(getattr(value, field.name)) for field in dataclasses.fields(value) if field.init}
+        return {
+            field.name: plain_of(getattr(value, field.name), mends=mends)
+            for field in dataclasses.fields(value)
+            if field.init
+        }
     if isinstance(value, dict):
-        return {key: plain_of(item) for key, item in value.items()}
-    return [plain_of(item) for item in value] if isinstance(value, list | tuple) else value
+        return {key: plain_of(item, mends=mends) for key, item in value.items()}
+    return [plain_of(item, mends=mends) for item in value] if isinstance(value, list | tuple) else value
 
 
-def _readable(value: Any, dumped: Any, *, unmasks: bool) -> Any:
-    """Mend what pydantic has dumped but would not read back: aliases, and with `unmasks` secrets and infinity."""
-    if unmasks and dumped == _MASK and hasattr(type(value), "get_secret_value"):
+def _readable(value: Any, dumped: Any, *, mends: bool) -> Any:
+    """Mark the computed keys in a dump. With `mends`, make its secrets, infinities and one-way aliases readable."""
+    if mends and dumped == _MASK and hasattr(type(value), "get_secret_value"):
         secret = value.get_secret_value()
-        return secret.decode() if isinstance(secret, bytes) else plain_of(secret)
-    if unmasks and dumped is None and isinstance(value, float) and not math.isfinite(value):
+        return secret.decode(errors="surrogateescape") if isinstance(secret, bytes) else plain_of(secret)
+    if mends and dumped is None and isinstance(value, float) and not math.isfinite(value):
         return str(value)
     if (root := without_root(value)) is not value:
-        return _readable(root, dumped, unmasks=unmasks)
+        return _readable(root, dumped, mends=mends)
     if ((fields := model_fields(value)) or is_dataclass(type(value))) and isinstance(dumped, dict):
         names = {field.serialization_alias or name: name for name, field in fields.items()}
         mended = unknown_keys.Dump(_computed_keys(value))
         for key, item in dumped.items():
             if name := names.get(key):
-                read = _keys_read(value, name)
-                key = read[0] if read and key not in read else key
-                item = _readable(getattr(value, name), item, unmasks=unmasks)
+                if mends and (read := _keys_read(value, name)) and key not in read:
+                    mended.computed.add(key)  # The model writes it without reading it, as it does a computed one.
+                    key = read[0]
+                item = _readable(getattr(value, name), item, mends=mends)
             elif not fields:
-                item = _readable(_dumped_as(key, value, dumped), item, unmasks=unmasks)
+                item = _readable(_dumped_as(key, value, dumped), item, mends=mends)
             mended[key] = item
         return mended
     if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
         return {
-            key: _readable(part, dumped[key], unmasks=unmasks) for key, part in zip(dumped, value.values(), strict=True)
+            key: _readable(part, dumped[key], mends=mends) for key, part in zip(dumped, value.values(), strict=True)
         }
     if (
         isinstance(value, list | tuple | set | frozenset | deque)
         and isinstance(dumped, list)
         and len(value) == len(dumped)
     ):
-        return [_readable(part, item, unmasks=unmasks) for part, item in zip(value, dumped, strict=True)]
+        return [_readable(part, item, mends=mends) for part, item in zip(value, dumped, strict=True)]
     return dumped
 
 
@@ -79,11 +76,17 @@ def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
     return getattr(instance, key if key in names or len(names) != len(dumped) else names[list(dumped).index(key)], None)
 
 
+def hidden_in(value: Any) -> set[str]:
+    """Return the secrets and infinities that pydantic does not dump. `==` misses them in a field that it ignores."""
+    parts = list(_all_parts(value))
+    infinite = {str(each) for each in parts if isinstance(each, float) and not math.isfinite(each)}
+    return infinite | {_text_in(each) for each in parts if _is_secret(each)}
+
+
 def check_not_masked(value: Any, same: Any) -> None:
-    """Raise ValueError if `same` has a secret's mask in its place. `==` misses that in a field that it ignores."""
-    secrets = list(_secrets(value))
-    masks = {_MASK, *map(str, secrets)} - {_text_in(each) for each in secrets}
-    if secrets and any(_text_in(each) in masks for each in _secrets(same)):
+    """Raise ValueError if `same` has the mask of one of the secrets of `value` in its place."""
+    masks = {_MASK, *map(str, filter(_is_secret, _all_parts(value)))}
+    if masks & (hidden_in(same) - hidden_in(value)):
         raise ValueError("a secret would be stored masked; make it a plain SecretStr field of a model")
 
 
@@ -94,19 +97,18 @@ def _is_secret(value: Any) -> bool:
 
 def _text_in(secret: Any) -> str:
     content = secret.get_secret_value()
-    return content.decode(errors="replace") if isinstance(content, bytes) else str(content)
+    return content.decode(errors="surrogateescape") if isinstance(content, bytes) else str(content)
 
 
-def _secrets(top: Any) -> Iterator[Any]:
+def _all_parts(top: Any) -> Iterator[Any]:
     left, seen = [top], set[int]()
     while left:
-        if id(value := left.pop()) in seen:
+        if type(value := left.pop()) in (str, int, bool) or id(value) in seen:
             continue
         seen.add(id(value))
+        yield value
         if is_dataclass(type(value)):
             left += [getattr(value, field.name, None) for field in dataclasses.fields(value) if field.init]
-        elif _is_secret(value):
-            yield value
         else:
             left += [*parts_of(value).values(), *(value if isinstance(value, dict | set | frozenset | deque) else ())]
 

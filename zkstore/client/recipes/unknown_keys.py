@@ -26,13 +26,12 @@ class Dump(dict[str, Any]):
         self.computed = computed
 
 
-def carry_over(stored: Any, new: Any, read: Callable[[Any], Any], check: Callable[[], None]) -> None:
+def carry_over(stored: Any, known: Any, new: Any, read: Callable[[Any], Any], check: Callable[[], None]) -> None:
     """Add the unknown keys of `stored` to `new`.
 
     `read` returns what the type makes of a JSON value, as JSON. `check` raises ValueError if `new` has changed its
     meaning.
     """
-    known = read(stored)
     if known == stored:
         return
     successors, unknown = _successors(known, new), []
