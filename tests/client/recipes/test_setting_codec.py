@@ -366,8 +366,8 @@ def test_a_kept_key_does_not_override_a_change_with_a_value_of_another_type(step
         def stamp(self) -> Any:
             return {"hosts": self.hosts, "stamp": next(stamps)}
 
-    data = encode(Model, Model(hosts=""))
-    assert with_unknown_keys(Model, data, b'{"hosts": ["a"], "servers": ["a"]}') == data
+    data = with_unknown_keys(Model, encode(Model, Model(hosts="")), b'{"hosts": ["a"], "servers": ["a"]}')
+    assert json.loads(data) | {"stamp": 0} == {"hosts": "", "stamp": 0}
 
 
 @dataclass(eq=False)
@@ -462,7 +462,21 @@ def test_a_one_way_alias_is_mended_only_for_a_value_that_needs_it(alias: str, wr
     default, other = encode(model, model()), encode(model, model(**{read: 2}))
     assert (json.loads(default), json.loads(other)) == ({written: 1}, {read: 2})
     assert with_unknown_keys(model, other, default) == other
-    assert with_unknown_keys(model, default, other) == default
+    assert json.loads(with_unknown_keys(model, default, other)) == {read: 1}  # Another program's default may differ.
+
+
+def test_a_deprecated_field_is_stored_without_a_warning() -> None:
+    model = pydantic.create_model("Model", it=(Path, pydantic.Field("data", deprecated=True)))
+    stored = b'{"it": "data", "new": 1}'
+    assert with_unknown_keys(model, encode(model, model()), stored) == stored
+
+
+def test_a_validator_may_fail_on_the_mask_of_a_secret() -> None:
+    login = Annotated[
+        pydantic.SecretStr, pydantic.AfterValidator(lambda it: it.get_secret_value().split(":")[1] and it)
+    ]
+    model = pydantic.create_model("Model", it=(login, ...))
+    assert encode(model, model(it="a:b")) == b'{"it": "a:b"}'
 
 
 class Host(pydantic.BaseModel):

@@ -16,6 +16,7 @@ from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hi
 
 from zkstore.client.recipes import unknown_keys
 from zkstore.client.recipes.setting_dumps import (
+    Mends,
     check_not_masked,
     hidden_in,
     is_dataclass,
@@ -74,10 +75,10 @@ def encode(kind: Any, value: Any) -> bytes:
 
 def _as_dumped(kind: Any, value: Any) -> bytes | None:
     """Return pydantic's own encoding, if that is read back. So a secret that a model loads itself stays masked."""
-    with suppress(ValueError):
-        same = decode(kind, _encode(kind, value, mends=False))
+    with suppress(ValueError, TypeError, LookupError):  # A validator may stumble over a mask or a null.
+        same = decode(kind, _encode(kind, value, mends=()))
         if same == value and hidden_in(same) == hidden_in(value):
-            return _encode(kind, same, mends=False)
+            return _encode(kind, same, mends=())
     return None
 
 
@@ -127,7 +128,7 @@ def _is_dropped(model: Any, name: str, same: Any) -> bool:
         probed = _typed(type(model), plain_of(model.model_copy(update={name: unknown_keys.PROBE})))
     except Exception:  # noqa: BLE001 - A user's validator may raise anything.
         return False
-    return bool(getattr(probed, name) == same)
+    return bool(vars(probed)[name] == same)
 
 
 def _changed(value: Any, same: Any, *, is_in_model: bool) -> ValueError:
@@ -144,6 +145,11 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     except ValueError:  # One of them is a bare word.
         return data
     value = decode(kind, data)
+    mends: Mends = True if _as_dumped(kind, value) is None else unknown_keys.keys_in(old)
+    # A stored alias must stay even if its value is the default, because another program's default may differ.
+    if mends is not True and plain_of(value, mends=mends) != plain_of(value, mends=()):
+        data = _encode(kind, value, mends=mends)
+        new, value = json.loads(data), decode(kind, data)
     dump = plain_of(value)
 
     def typed(plain: Any) -> Any:
@@ -155,7 +161,7 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
         if _is_retyped(value, kept, set()) or (plain_of(kept) != dump and plain_of(decode(kind, data)) == dump):
             raise ValueError("it is not read the same each time, so its unknown keys cannot be kept; `set` drops them")
 
-    known = plain_of(typed(old), mends=plain_of(value, mends=False) != new)  # Its keys must be named as in `new`.
+    known = plain_of(typed(old), mends=mends)
     unknown_keys.carry_over(old, known, new, lambda plain: plain_of(typed(plain)), check)
     return json.dumps(new, ensure_ascii=False).encode()
 
@@ -172,7 +178,7 @@ def _is_retyped(value: Any, other: Any, seen: set[tuple[int, int]]) -> bool:
     )
 
 
-def _encode(kind: Any, value: Any, *, mends: bool) -> bytes:
+def _encode(kind: Any, value: Any, *, mends: Mends) -> bytes:
     if kind is bytes:
         if not isinstance(value, bytes | bytearray):
             raise ValueError(f"expected bytes, got {reprlib.repr(value)}")

@@ -6,17 +6,20 @@ import dataclasses
 import json
 import math
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, Literal, TypeAlias
 
 from zkstore.client.recipes import unknown_keys
+
+Mends: TypeAlias = Literal[True] | Container[str]
+"""What to mend in a model's dump: everything, or only the fields that it reads from one of these one-way aliases."""
 
 _MASK: Final = "**********"
 
 
-def plain_of(value: Any, *, mends: bool = True) -> Any:
-    """Return the JSON value that stands for `value`. Without `mends`, a model is as pydantic dumps it."""
+def plain_of(value: Any, *, mends: Mends = True) -> Any:
+    """Return the JSON value that stands for `value`."""
     if isinstance(value, Enum):
         return value.value if isinstance(value.value, str) else value.name
     if is_model(type(value)):
@@ -35,12 +38,12 @@ def plain_of(value: Any, *, mends: bool = True) -> Any:
     return [plain_of(item, mends=mends) for item in value] if isinstance(value, list | tuple) else value
 
 
-def _readable(value: Any, dumped: Any, *, mends: bool) -> Any:
-    """Mark the computed keys in a dump. With `mends`, make its secrets, infinities and one-way aliases readable."""
-    if mends and dumped == _MASK and hasattr(type(value), "get_secret_value"):
+def _readable(value: Any, dumped: Any, *, mends: Mends) -> Any:
+    """Mark the computed keys in a dump. Make its secrets, infinities and one-way aliases readable."""
+    if mends is True and dumped == _MASK and hasattr(type(value), "get_secret_value"):
         secret = value.get_secret_value()
         return secret.decode(errors="surrogateescape") if isinstance(secret, bytes) else plain_of(secret)
-    if mends and dumped is None and isinstance(value, float) and not math.isfinite(value):
+    if mends is True and dumped is None and isinstance(value, float) and not math.isfinite(value):
         return str(value)
     if (root := without_root(value)) is not value:
         return _readable(root, dumped, mends=mends)
@@ -49,10 +52,12 @@ def _readable(value: Any, dumped: Any, *, mends: bool) -> Any:
         mended = unknown_keys.Dump(_computed_keys(value))
         for key, item in dumped.items():
             if name := names.get(key):
-                if mends and (read := _keys_read(value, name)) and key not in read:
+                read = _keys_read(value, name)
+                better = [each for each in read if key not in read and (mends is True or each in mends)]
+                if better:
                     mended.computed.add(key)  # The model writes it without reading it, as it does a computed one.
-                    key = read[0]
-                item = _readable(getattr(value, name), item, mends=mends)
+                    key = better[0]
+                item = _readable(vars(value).get(name), item, mends=True if better else mends)
             elif not fields:
                 item = _readable(_dumped_as(key, value, dumped), item, mends=mends)
             mended[key] = item
@@ -130,7 +135,8 @@ def _keys_read(model: Any, name: str) -> list[str]:
 def parts_of(value: Any) -> dict[Any, Any]:
     """Return the items or the compared fields of a value, by key, index or name."""
     if fields := model_fields(value):
-        return {name: getattr(value, name) for name in fields} | (value.model_extra or {})
+        # `getattr` would warn of a deprecated field.
+        return {name: part for name, part in vars(value).items() if name in fields} | (value.model_extra or {})
     if is_dataclass(type(value)):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.compare}
     return value if isinstance(value, dict) else dict(enumerate(value)) if isinstance(value, list | tuple) else {}

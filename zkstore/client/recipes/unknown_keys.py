@@ -62,6 +62,11 @@ def carry_over(stored: Any, known: Any, new: Any, read: Callable[[Any], Any], ch
             )
 
 
+def keys_in(value: Any) -> set[str]:
+    """Return the keys of a JSON value's objects, at any depth."""
+    return {key for item, _ in _objects(value, 0) for key in item}
+
+
 def _computed(item: _Object | None) -> set[str]:
     return item.computed if isinstance(item, Dump) else set()
 
