@@ -333,6 +333,8 @@ def test_a_secret_from_the_environment_stays_out_of_the_znode(secret: Any) -> No
     model = pydantic.create_model("Model", key=(type(secret), key))
     stored = b'{"key": "**********", "new": 1}'
     assert with_unknown_keys(model, encode(model, model()), stored) == stored
+    outer = pydantic.create_model("Outer", it=(model, pydantic.Field(default_factory=model, validation_alias="IT")))
+    assert with_unknown_keys(outer, encode(outer, outer()), b'{"IT": {}}') == b'{"IT": {"key": "**********"}}'
 
 
 def test_asterisks_are_taken_for_a_mask_exactly_if_there_is_a_secret() -> None:
@@ -463,6 +465,12 @@ def test_a_one_way_alias_is_mended_only_for_a_value_that_needs_it(alias: str, wr
     assert (json.loads(default), json.loads(other)) == ({written: 1}, {read: 2})
     assert with_unknown_keys(model, other, default) == other
     assert json.loads(with_unknown_keys(model, default, other)) == {read: 1}  # Another program's default may differ.
+
+
+def test_a_stored_alias_is_not_given_a_default_that_it_would_read_as_another_value() -> None:
+    in_ms = Annotated[int, pydantic.AfterValidator(lambda it: 1000 * it)]
+    model = pydantic.create_model("Model", timeout_ms=(in_ms, pydantic.Field(5000, validation_alias="timeout_s")))
+    assert decode(model, with_unknown_keys(model, encode(model, model()), b'{"timeout_s": 5}')).timeout_ms == 5000
 
 
 def test_a_deprecated_field_is_stored_without_a_warning() -> None:

@@ -9,6 +9,7 @@ import json
 import math
 import reprlib
 import warnings
+from collections.abc import Container
 from contextlib import suppress
 from enum import Enum
 from types import NoneType, UnionType
@@ -73,12 +74,12 @@ def encode(kind: Any, value: Any) -> bytes:
         raise ValueError(str(error)) from None
 
 
-def _as_dumped(kind: Any, value: Any) -> bytes | None:
+def _as_dumped(kind: Any, value: Any, aliases: Container[str] = ()) -> bytes | None:
     """Return pydantic's own encoding, if that is read back. So a secret that a model loads itself stays masked."""
-    with suppress(ValueError, TypeError, LookupError):  # A validator may stumble over a mask or a null.
-        same = decode(kind, _encode(kind, value, mends=()))
+    with suppress(ValueError, TypeError, LookupError, AttributeError):  # A validator may stumble over a mask or a null.
+        same = decode(kind, _encode(kind, value, mends=aliases))
         if same == value and hidden_in(same) == hidden_in(value):
-            return _encode(kind, same, mends=())
+            return _encode(kind, same, mends=aliases)
     return None
 
 
@@ -145,11 +146,13 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     except ValueError:  # One of them is a bare word.
         return data
     value = decode(kind, data)
-    mends: Mends = True if _as_dumped(kind, value) is None else unknown_keys.keys_in(old)
+    mends: Mends = True if _as_dumped(kind, value) is None else ()
+    aliases = unknown_keys.keys_in(old)
     # A stored alias must stay even if its value is the default, because another program's default may differ.
-    if mends is not True and plain_of(value, mends=mends) != plain_of(value, mends=()):
-        data = _encode(kind, value, mends=mends)
-        new, value = json.loads(data), decode(kind, data)
+    if not mends and plain_of(value, mends=aliases) != plain_of(value, mends=()):
+        with suppress(Exception):  # A validator that has never seen the default may raise anything.
+            if aliased := _as_dumped(kind, value, aliases):
+                data, mends, new, value = aliased, aliases, json.loads(aliased), decode(kind, aliased)
     dump = plain_of(value)
 
     def typed(plain: Any) -> Any:

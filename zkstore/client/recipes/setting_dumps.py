@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, TypeAlias
 from zkstore.client.recipes import unknown_keys
 
 Mends: TypeAlias = Literal[True] | Container[str]
-"""What to mend in a model's dump: everything, or only the fields that it reads from one of these one-way aliases."""
+"""What to mend in a model's dump: everything, or only the keys that it reads under one of these one-way aliases."""
 
 _MASK: Final = "**********"
 
@@ -57,7 +57,7 @@ def _readable(value: Any, dumped: Any, *, mends: Mends) -> Any:
                 if better:
                     mended.computed.add(key)  # The model writes it without reading it, as it does a computed one.
                     key = better[0]
-                item = _readable(vars(value).get(name), item, mends=True if better else mends)
+                item = _readable(vars(value).get(name), item, mends=mends)
             elif not fields:
                 item = _readable(_dumped_as(key, value, dumped), item, mends=mends)
             mended[key] = item
