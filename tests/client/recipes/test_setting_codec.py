@@ -471,6 +471,9 @@ def test_a_stored_alias_is_not_given_a_default_that_it_would_read_as_another_val
     in_ms = Annotated[int, pydantic.AfterValidator(lambda it: 1000 * it)]
     model = pydantic.create_model("Model", timeout_ms=(in_ms, pydantic.Field(5000, validation_alias="timeout_s")))
     assert decode(model, with_unknown_keys(model, encode(model, model()), b'{"timeout_s": 5}')).timeout_ms == 5000
+    outer = make_dataclass("Outer", [("it", model, field(compare=False))])
+    data = with_unknown_keys(outer, encode(outer, outer(model())), b'{"it": {"timeout_s": 5}}')
+    assert decode(outer, data).it.timeout_ms == 5000
 
 
 def test_a_deprecated_field_is_stored_without_a_warning() -> None:

@@ -151,8 +151,9 @@ def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
     # A stored alias must stay even if its value is the default, because another program's default may differ.
     if not mends and plain_of(value, mends=aliases) != plain_of(value, mends=()):
         with suppress(Exception):  # A validator that has never seen the default may raise anything.
-            if aliased := _as_dumped(kind, value, aliases):
-                data, mends, new, value = aliased, aliases, json.loads(aliased), decode(kind, aliased)
+            same = decode(kind, aliased := _as_dumped(kind, value, aliases) or data)
+            if aliased != data and unknown_keys.content_of(plain_of(same)) == unknown_keys.content_of(plain_of(value)):
+                data, mends, new, value = aliased, aliases, json.loads(aliased), same
     dump = plain_of(value)
 
     def typed(plain: Any) -> Any:

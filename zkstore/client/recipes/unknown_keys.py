@@ -175,20 +175,20 @@ def _in_order_of(known: list[Any], stored: list[Any]) -> list[Any] | None:
 def _successors(known: Any, new: Any) -> dict[int, Any]:
     """Return what each known object has become, by its id: an object of `new`, None, or _UNCLEAR."""
     pairs = list(_pairs(known, new))
-    arrived = Counter(_content(each) for each, _ in _objects(new, 0))
-    arrived -= Counter(_content(item) for item, home in pairs if _content(item) == _content(home))
+    arrived = Counter(content_of(each) for each, _ in _objects(new, 0))
+    arrived -= Counter(content_of(item) for item, home in pairs if content_of(item) == content_of(home))
     # An object that has left its place and is found in another may have moved, as when a spare becomes the primary.
     return {
-        id(item): _UNCLEAR if _content(item) != _content(home) and arrived[_content(item)] else home
+        id(item): _UNCLEAR if content_of(item) != content_of(home) and arrived[content_of(item)] else home
         for item, home in pairs
     }
 
 
-def _content(value: Any) -> str:
+def content_of(value: Any) -> str:
     """Return a text for comparisons that ignores order, since each reading may reorder a set."""
     if isinstance(value, dict):
-        return "{" + ",".join(sorted(f"{key!r}:{_content(part)}" for key, part in value.items())) + "}"
-    return "[" + ",".join(sorted(map(_content, value))) + "]" if isinstance(value, list) else repr(value)
+        return "{" + ",".join(sorted(f"{key!r}:{content_of(part)}" for key, part in value.items())) + "}"
+    return "[" + ",".join(sorted(map(content_of, value))) + "]" if isinstance(value, list) else repr(value)
 
 
 def _pairs(known: Any, new: Any) -> Iterator[tuple[_Object, Any]]:
