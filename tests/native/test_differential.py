@@ -57,7 +57,7 @@ def test_release_735a9d00_did_the_same(runs: Runs, released_code: Callable[[str]
     )
 
 
-@pytest.mark.parametrize("release", ["74e34755", "dc6ee43d", "c1625a32", "da9ba56c"])
+@pytest.mark.parametrize("release", ["74e34755", "dc6ee43d", "c1625a32", "da9ba56c", "bb949c85"])
 def test_release_with_keepers_requests_did_the_same(
     release: str, runs: Runs, released_code: Callable[[str], Path]
 ) -> None:
