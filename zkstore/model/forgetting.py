@@ -29,6 +29,11 @@ def placeholder(data: bytes) -> bytes:
     return _PLACEHOLDER[: len(data)].ljust(len(data), b".")
 
 
+def is_placeholder(data: bytes | None) -> bool:
+    """Return whether `data` stands for a value that was erased."""
+    return data is not None and data[:1] == _PLACEHOLDER[:1] and data == placeholder(data)
+
+
 class ForgetTarget(NamedTuple):
     """The target of an erasure: one znode, and optionally its subtree.
 
