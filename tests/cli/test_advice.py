@@ -201,19 +201,19 @@ def test_advice_has_no_password(server: ServerProcess, client: BlockingClient, r
 def test_an_interrupted_undo_or_restore_says_how_to_finish_the_same_writes(
     server: ServerProcess, client: BlockingClient, run: Run, error: type[BaseException]
 ) -> None:
-    async def fail(*_: object) -> None:
+    async def fail(*_: object, **__: object) -> None:
         raise error
 
     before, zxid = tree(client), client.set(f"{TOP}/config", b"spoilt").mzxid
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(executor._Run, "write", fail)
         copy = ["--subtree", TOP, "--as", "/copy", "--to", f"127.0.0.1:{server.port}"]
-        assert f"again with --at {zxid:#x} to finish" in run("restore", server.data_dir, *copy, code=1)
+        assert f"again with --at {zxid:#x} --merge to finish" in run("restore", server.data_dir, *copy, code=1)
         command = advice(run("undo", TOP, "--apply", code=1))
     client.create(f"{TOP}/order", b"paid")
     run(*command)
     assert tree(client) == before | {"/order": b"paid"}
-    run("restore", server.data_dir, *copy, "--at", hex(zxid))
+    run("restore", server.data_dir, *copy, "--at", hex(zxid), "--merge")
     assert (sorted(client.children("/copy")), client.get("/copy/config")[0]) == (["config", "db"], b"spoilt")
 
 

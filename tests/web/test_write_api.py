@@ -14,7 +14,7 @@ from tests.waiting import DEADLINE_S
 from tests.web.in_process import OWNER, ApiCaller, live_web_ui
 from tests.web.users import ALICE
 from zkstore.client import Client
-from zkstore.client.restoring import executor
+from zkstore.client.restoring import refreshing
 from zkstore.model import acl as acls
 from zkstore.model.acl import CREATE, Acl
 from zkstore.net.http.messages import Request
@@ -238,9 +238,9 @@ async def test_an_undo_that_changes_acls_says_that_it_may_be_done_in_part(
         async def somebody_is_quicker(*_: object) -> None:
             await live.client.set_acl("/b", acls.OPEN_ACL + acls.READ_ACL)
 
-        monkeypatch.setattr(executor, "verify_unchanged", somebody_is_quicker)
-        error = (await browser.order("take-back", **which, mark=plan["mark"]))["error"]
-        assert error.startswith("somebody has changed /b meanwhile; some of the writes may be made already")
+        monkeypatch.setattr(refreshing, "verify_unchanged", somebody_is_quicker)
+        reply = await browser.order("take-back", **which, mark=plan["mark"])
+        assert reply["warnings"] == ["/b: its ACL was changed meanwhile, and stays as it is"]
         assert (await live.client.get("/a"))[0] == b"1"
 
 

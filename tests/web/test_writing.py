@@ -13,7 +13,6 @@ from tests.web.in_process import OWNER, live_web_ui
 from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.restoring import subtrees
 from zkstore.client.session.state import SessionState
-from zkstore.errors import BadVersionError
 from zkstore.history.access import HistoryAccess
 from zkstore.history.undo import LiveUndo
 from zkstore.model.acl import SUPER
@@ -124,8 +123,7 @@ async def test_no_part_of_a_long_undo_overwrites_what_somebody_has_changed_since
         plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/").since, before)
         await client.set(paths[-1], b"somebody else's")
 
-        with pytest.raises(BadVersionError):
-            await undo_review.carry_out(client, plan)
+        assert await undo_review.carry_out(client, plan) == ["/n299: it was changed meanwhile, and stays as it is"]
 
         assert (await client.get(paths[-1]))[0] == b"somebody else's"
 

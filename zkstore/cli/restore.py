@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import argparse
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-import trio
-
-from zkstore.cli.common import server_options, terminal
+from zkstore.cli.common import planned_writes, server_options, terminal
 from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.copying import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
@@ -18,10 +17,11 @@ from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, 
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
 from zkstore.cli.common.verdict import Result, conclude
-from zkstore.client.restoring import executor, subtrees
+from zkstore.client.restoring import executor, preview, subtrees
+from zkstore.client.restoring.executor import Outcome
 from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.control import live_plans
-from zkstore.errors import StorageError, ZkStoreError
+from zkstore.errors import StorageError
 from zkstore.history import deletions
 from zkstore.model import paths
 from zkstore.offline.backup import restore
@@ -43,12 +43,16 @@ To restore an ensemble, stop all members, restore each from the same backup, and
 Never restore a single member: start it on a directory that has only its myid. See `zkstore manual recovery`.
 
 A live server (--to), which may be Apache's, gets one subtree: data, ACLs, containers, TTLs and the counters of
-sequential names. Ephemerals are left out, and Stats are reset. If the path is in use, you need --overwrite, which also
-deletes znodes created since. An ACL that would refuse the writes gets a temporary entry for you. A large
-subtree is written in several transactions; if the command is interrupted, run it again to finish. For a subtree, SOURCE
-may be anything that `zkstore inspect` opens, such as the data directory of an Apache server.
+sequential names. Ephemerals and forgotten values are left out, and Stats are reset. For a subtree, SOURCE may be
+anything that `zkstore inspect` opens, such as the data directory of an Apache server. If the path is in use, choose:
 
-Exit code 0: it is done (or shown); 1: it could not be done; 2: wrong usage.
+  --merge      creates what is missing, and fills znodes that were recreated empty. Other znodes stay, and are named.
+  --overwrite  also replaces values and ACLs, and deletes znodes created since. Stop the subtree's writers first.
+
+The command first says who gains or loses access. An ACL that would refuse the writes gets a temporary entry for you.
+A large subtree is written in several transactions; an interrupted command says how to finish.
+
+Exit code 0: it is done (or shown); 1: it could not be done, or a znode was left out; 2: wrong usage.
 
 examples:
   zkstore restore monday.zkb /var/lib/zkstore-new
@@ -67,8 +71,14 @@ def main(arguments: list[str]) -> int:
         parser.error("name a new directory, or a live server with --to HOST:PORT and --subtree PATH")
     if (options.server is None) != (options.subtree is None):
         parser.error("--subtree PATH and --to HOST:PORT must be given together")
-    if options.server is None and (options.dry_run or options.overwrite or options.target is not None):
-        parser.error("--dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything")
+    if options.server is None and (options.dry_run or options.merge or options.overwrite or options.target is not None):
+        parser.error(
+            "--merge, --dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything"
+        )
+    if options.merge and options.overwrite:
+        parser.error("--merge keeps what is there, and --overwrite replaces it; choose one")
+    if options.server is not None:
+        server_options.log_in_as_owner_by_default(options)
     return conclude("restore", partial(_restore, options), stopped="stopped")
 
 
@@ -107,33 +117,34 @@ def _into_server(
         raise StorageError(f"there is no {below} at {view.zxid:#x}", where=options.source, advice=advice)
     if deletion := deletions.under_way(source, below.encode(), view.zxid):
         source.report.warn(f"{deletion.warning_for(view.zxid)}. For all of it, use --at {deletion.whole_zxid:#x}")
-    finish = f"Run it again with --at {view.zxid:#x} to finish"  # "1h ago" and "now" move on.
-    try:
-        (_, steps, _), warnings = trio.run(_restore_subtree, options, wanted, progress)
-    except KeyboardInterrupt:
-        raise StorageError("stopped" if options.dry_run else f"stopped; the writes so far stay. {finish}") from None
-    except ZkStoreError as error:
-        error.__notes__ = [note.replace(executor.RUN_AGAIN, finish) for note in getattr(error, "__notes__", ())]
-        raise
-    source.report.warn(*warnings)
+    # "1h ago" and "now" move on, and programs may add znodes to the part that is back.
+    finish = f"Run it again with --at {view.zxid:#x}{'' if options.overwrite else ' --merge'} to finish"
+    plan, outcome = planned_writes.run(partial(_restore_subtree, options, wanted, progress), lambda: finish)
+    source.report.warn(*outcome.warnings)
+    planned_writes.print_omissions("restore", outcome)
+    code = 1 if outcome.omissions and not options.dry_run else 0
     time_ms = source.time_ms_at(view.zxid)  # For one subtree, it is not worth reading all znodes.
     if options.json:
-        steps_value = [step_value(step) for step in steps]
-        return Result(value={"zxid": f"{view.zxid:#x}", "steps": steps_value, "last_write_ms": time_ms})
+        value = {"zxid": f"{view.zxid:#x}", "steps": list(map(step_value, plan.steps)), "last_write_ms": time_ms}
+        return Result(value=value | planned_writes.effects_value(preview.of(plan), outcome), code=code)
     if time_ms is not None:
         terminal.print_error(f"zkstore restore: in this tree, {LastWrite(time_ms)}")
     if options.dry_run:
-        for step in steps:
+        for step in plan.steps:
             terminal.print_text(step_text(step))
-    done = "writes that would be done" if options.dry_run else "writes done"
-    counts = ", ".join(
-        f"{count:,} {verb.value}" for verb in StepVerb if (count := sum(step.verb is verb for step in steps))
-    )
-    action = "would restore" if options.dry_run else "restored"
-    target = f" to {options.target}" if options.target else ""
-    terminal.print_text(f"{action} {below} as of zxid {view.zxid:#x}{target}; {done}: {counts or 'none'}")
+    terminal.print_text(_summary(options, f"{below} as of zxid {view.zxid:#x}", plan, outcome))
     note_ephemerals(ephemerals)
-    return Result("")
+    planned_writes.print_shortfall(outcome)
+    return Result("", code=code)
+
+
+def _summary(options: argparse.Namespace, what: str, plan: Plan, outcome: Outcome) -> str:
+    conflicts = {omission.path for omission in set(outcome.omissions) - set(plan.omissions)}
+    verbs = Counter(step.verb for step in plan.steps if step.path not in conflicts)
+    counts = ", ".join(f"{verbs[verb]:,} {verb.value}" for verb in StepVerb if verbs[verb])
+    action, done = ("would restore", "writes that would be done") if options.dry_run else ("restored", "writes done")
+    target = f" to {options.target}" if options.target else ""
+    return f"{action} {what}{target}; {done}: {counts or 'none'}"
 
 
 def _counted(znodes: Iterator[tuple[bytes, bytes]], progress: Callable[[str], None]) -> Iterator[tuple[bytes, bytes]]:
@@ -145,13 +156,17 @@ def _counted(znodes: Iterator[tuple[bytes, bytes]], progress: Callable[[str], No
 
 async def _restore_subtree(
     options: argparse.Namespace, wanted: dict[bytes, bytes], progress: Callable[[str], None]
-) -> tuple[Plan, list[str]]:
+) -> tuple[Plan, Outcome]:
     target = options.target or options.subtree
     async with client_of(options.server, options) as client:
-        plan = await live_plans.for_restore(client, target, wanted, progress, overwrites=options.overwrite)
+        if options.merge:
+            plan = await live_plans.for_merge(client, wanted, progress)
+        else:
+            plan = await live_plans.for_restore(client, target, wanted, progress, overwrites=options.overwrite)
+        planned_writes.print_preview("restore", preview.of(plan))
         if options.dry_run:
-            return plan, []
-        return plan, await executor.execute(client, plan, progress, advance_max=options.advance_max)
+            return plan, Outcome(len(plan.steps), plan.omissions)
+        return plan, await executor.execute(client, plan, progress, advance_max=options.advance_max, merges=True)
 
 
 def _parser() -> Parser:
@@ -163,10 +178,11 @@ def _parser() -> Parser:
     parser.add_argument("source", type=Path, metavar="SOURCE", help="a backup, a data directory or a snapshot folder")
     parser.add_argument("directory", type=Path, nargs="?", metavar="DIR", help="the new data directory; must be empty")
     parser.add_argument("--at", metavar="ZXID|TIME", help="restore the tree as of this zxid or time (default: now)")
-    parser.add_argument("--subtree", metavar="PATH", help="the subtree to restore into the live server")
+    parser.add_argument("--subtree", "--path", metavar="PATH", help="the subtree to restore into the live server")
     parser.add_argument(
         "--as", dest="target", metavar="PATH", help="the path that the subtree gets (default: its old path)"
     )
+    parser.add_flag("--merge", text="add what is missing, and keep what is there already")
     parser.add_flag("--overwrite", text="change and delete what is there already")
     parser.add_flag("--dry-run", text="show what would be written, and write nothing")
     add_advance_max(parser)

@@ -5,13 +5,11 @@ from __future__ import annotations
 import argparse
 import os
 import shlex
-from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-import trio
-
-from zkstore.cli.common import credentials, server_options, terminal, tls_flags
+from zkstore.cli.common import credentials, planned_writes, server_options, terminal
 from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
@@ -20,7 +18,8 @@ from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.client import connect_string
-from zkstore.client.restoring import executor
+from zkstore.client.restoring import executor, preview
+from zkstore.client.restoring.executor import Outcome
 from zkstore.control import live_plans, local_servers, remote_history
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.history import undo
@@ -40,10 +39,11 @@ the change that is the last one when it runs, which need not be the one that you
 compared with the server, and nothing is written if one has changed after the txns that are reverted. The writes are one
 transaction if they fit in one request, and otherwise several. An interrupted command says how to finish.
 
-Sequential names continue where they were. If an ACL in the subtree refuses the writes and you may change it, the ACL
-gets a temporary entry for you. Ephemeral znodes belong to their sessions and stay as they are.
+The command first says who gains or loses access. Sequential names continue where they were. If an ACL in the subtree
+refuses the writes and you may change it, the ACL gets a temporary entry for you. Ephemeral znodes belong to their
+sessions and stay as they are. A forgotten value is left out, and so is a znode that changes during a large undo.
 
-Exit code 0: shown, or done; 1: it failed, or somebody changed a znode meanwhile; 2: wrong usage.
+Exit code 0: shown, or done; 1: it failed, or a znode was left out; 2: wrong usage.
 
 examples:
   zkstore undo /app/config
@@ -71,15 +71,14 @@ def main(arguments: list[str]) -> int:
         _use_local_server(parser, options)
     try:
         reverted = None if options.source is None else _plan_from_files(options)
-        warnings: list[str] = []
         if reverted is None or options.server is not None:
-            reverted, warnings = trio.run(_run_on_server, options, reverted)
-        _print(options, reverted, warnings)
-        return 0
+            work = partial(_run_on_server, options, reverted)
+            reverted, outcome = planned_writes.run(work, partial(_finish, options))
+        else:
+            outcome = _show_preview(reverted)
+        _print(options, reverted, outcome)
+        return 1 if options.apply and outcome.omissions else 0
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
-        error.__notes__ = [
-            note.replace(executor.RUN_AGAIN, _finish(options)) for note in getattr(error, "__notes__", ())
-        ]
         credentials.print_failure("undo", error)
         return 1
     except KeyboardInterrupt:
@@ -117,7 +116,9 @@ def _command(options: argparse.Namespace, *words: str) -> str:
 
 
 def _finish(options: argparse.Namespace) -> str:
-    return f"To finish, run: {_command(options, *options.pinned, '--apply')}"
+    """Return how to finish an interrupted undo. By then, programs may have changed the znodes that are back."""
+    flags = ["--apply"] if options.merge else ["--merge", "--apply"]
+    return f"To finish, run: {_command(options, *options.pinned, *flags)}"
 
 
 def _take_znode(options: argparse.Namespace) -> None:
@@ -138,11 +139,7 @@ def _use_local_server(parser: Parser, options: argparse.Namespace) -> None:
             why = f"several servers run here ({', '.join(names)})" if names else "no server of yours was found here"
             parser.error(f"{why}{f' for {source}' if source else ''}; name one with --to HOST:PORT, or with a profile")
         options.server = names[0]
-    if not (len(options.auth) or options.profile or tls_flags.may_request_tls(options)):
-        with suppress(ConfigError):  # The client reports an invalid address.
-            first, *others = connect_string.parse(options.server).addresses
-            if not others:  # A token is for one server only.
-                server_options.log_in_as_owner(options, *first)
+    server_options.log_in_as_owner_by_default(options)
 
 
 def _plan_from_files(options: argparse.Namespace) -> undo.Undo:
@@ -168,8 +165,8 @@ def _until(options: argparse.Namespace) -> int | None:
     return None if options.until is None else time_parsing.require_zxid(options.until)
 
 
-async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None) -> tuple[undo.Undo, list[str]]:
-    """Make or update the plan on the live server, and execute it if --apply is given. Return it with any warnings."""
+async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None) -> tuple[undo.Undo, Outcome]:
+    """Make or update the plan on the live server, and execute it if --apply is given."""
     if reverted is None and (chroot := connect_string.parse(options.server).chroot):
         raise ConfigError(f"history has the server's own paths; name the servers without {chroot}")
     async with client_of(options.server, options) as client:
@@ -180,14 +177,26 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
         elif reverted is None:
             reverted = await remote_history.since(client, path_of(options.subtree), options.since, _until(options))
         _pin(options, reverted)
-        reverted = reverted._replace(plan=await live_plans.for_undo(client, reverted.plan))
-        if not options.apply:
-            return reverted, []
-        progress = progress_to_stderr("zkstore undo")
-        return reverted, await executor.execute(client, reverted.plan, progress, advance_max=options.advance_max)
+        plan = await live_plans.for_undo(client, reverted.plan, merges=options.merge)
+        reverted = reverted._replace(plan=plan)
+        outcome = _show_preview(reverted)
+        if options.apply:
+            progress = progress_to_stderr("zkstore undo")
+            outcome = await executor.execute(
+                client, plan, progress, advance_max=options.advance_max, merges=options.merge
+            )
+        return reverted, outcome
 
 
-def _print(options: argparse.Namespace, reverted: undo.Undo, warnings: list[str]) -> None:
+def _show_preview(reverted: undo.Undo) -> Outcome:
+    """Say whom the undo affects, and return the outcome that is expected."""
+    planned_writes.print_preview("undo", preview.of(reverted.plan))
+    return Outcome(len(reverted.plan.steps), reverted.plan.omissions)
+
+
+def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -> None:
+    planned_writes.print_omissions("undo", outcome)
+    warnings = list(outcome.warnings)
     back_to, plan, steps = zxids.text(reverted.back_to_zxid), reverted.plan, reverted.plan.steps
     if deletion := reverted.cut_short:
         whole = _command(options, *_selection(text_of(deletion.path), deletion.whole_zxid, deletion.zxid))
@@ -198,18 +207,20 @@ def _print(options: argparse.Namespace, reverted: undo.Undo, warnings: list[str]
     if options.json:
         value = {"back_to": back_to, "steps": list(map(step_value, steps)), "ephemerals_left_out": plan.ephemerals}
         applied = {"is_applied": options.apply, "command": command, "warnings": warnings}
-        terminal.print_json({**value, **applied}, indent=2, is_ascii=True)
+        effects = planned_writes.effects_value(preview.of(plan), outcome)
+        terminal.print_json({**value, **applied, **effects}, indent=2, is_ascii=True)
         return
     if options.txn and options.subtree:
         terminal.print_text(f"the last change at or below {path_text(path_of(options.subtree))} is --txn {options.txn}")
     for step in steps:
         terminal.print_text(step_text(step))
     done = "done" if options.apply else "nothing was done" if steps else "nothing to do"
-    print(f"back to {back_to}: {counted(len(steps), 'write')}: {done}")
+    print(f"back to {back_to}: {counted(outcome.written, 'write')}: {done}")
     note_ephemerals(plan.ephemerals)
+    planned_writes.print_shortfall(outcome)
     if command:
         terminal.print_text(f"to make these writes: {command}")
-    if options.txn and options.subtree and not steps:
+    if options.txn and options.subtree and not steps and not outcome.omissions:
         print('to undo an earlier change, name the znode itself, or add a time, such as --since "10m ago"')
 
 
@@ -232,6 +243,7 @@ def _parser() -> Parser:
     parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time to revert the subtree to")
     parser.add_argument("--until", metavar="ZXID", help="with --since: leave the changes after this zxid alone")
     parser.add_flag("--apply", text="make the writes, as they are planned now; the default is a preview")
+    parser.add_flag("--merge", text="leave out the znodes that others have changed since, and undo the rest")
     add_advance_max(parser)
     server_options.add_arguments(
         parser, aliases=["--to"], is_online=lambda options: options.apply or options.profile or not options.source

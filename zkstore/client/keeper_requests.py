@@ -51,11 +51,11 @@ async def count_descendants(sender: RequestSender, path: bytes) -> int | None:
 
 
 async def list_with_data(
-    sender: RequestSender, path: bytes, set_watch: Callable[[int], None] | None
+    sender: RequestSender, path: bytes, set_watch: Callable[[int], None] | None, *, with_data: bool = True
 ) -> ListWithDataResponse | None:
     """Return a znode's children with their Stats and data, or None after any error."""
     if not await _has(sender, Feature.LIST_WITH_STAT_AND_DATA):
         return None
-    request = ListWithDataRequest(path, set_watch is not None, ListKind.ALL, with_stat=True, with_data=True)
+    request = ListWithDataRequest(path, set_watch is not None, ListKind.ALL, with_stat=True, with_data=with_data)
     reply = await sender.request(Opcode.LIST_WITH_STAT_AND_DATA, request.encode(), set_watch)
     return None if reply.code else ListWithDataResponse.decode(reply.body)

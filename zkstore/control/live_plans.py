@@ -3,34 +3,76 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from shlex import quote
 from typing import Final
 
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor, planner, subtrees
-from zkstore.client.restoring.planner import Plan, RecordChange, StepVerb
+from zkstore.client.restoring import logins, pipelining, planner, refreshing, subtrees
+from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.model.paths import parent_of
 
-_CHANGED_ADVICE: Final = "See `zkstore inspect SOURCE history`; a newer --since, or --txn, may still work"
+_CHANGED_ADVICE: Final = (
+    "See `zkstore inspect SOURCE history`; a newer --since, or --txn, may still work. --merge undoes the other znodes"
+)
 
 
-async def for_undo(client: Client, plan: Plan) -> Plan:
-    """Bring a plan from history up to date. Raises StorageError if it no longer fits the server's tree."""
-    by_path = {each.path: each for each in await executor.verify_unchanged(client, plan.written, _CHANGED_ADVICE)}
-    plan = planner.plan(by_path.get(each.path, each) for each in plan.changes)._replace(ephemerals=plan.ephemerals)
-    planner.check_childless(plan.changes)
-    await _require_parents(client, plan.changes)
+async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
+    """Bring a plan from history up to date. Raises StorageError if it no longer fits the server's tree.
+
+    With `merges`, the znodes that others have changed since are left out instead.
+    """
+    plan = await refreshing.refreshed(client, plan, _CHANGED_ADVICE, merges=merges)
+    if not merges:
+        planner.check_childless(plan.changes)
+        await _require_parents(client, plan.changes)
     return plan
+
+
+async def for_merge(client: Client, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
+    """Plan to add `wanted` to the server's tree; see `planner.merge`. Raises StorageError and RequestError."""
+    await logins.resume_login(client, wanted.values())
+    await client.sync()
+    now: dict[bytes, bytes] = {}
+    unreadable: set[bytes] = set()
+
+    async def visit(path: str) -> tuple[None, list[str]] | None:
+        try:
+            if (record := await subtrees.record(client, path)) is not None:
+                now[path.encode()] = record
+                return None, await client.children(path) if records_.stat_of(record).num_children else []
+        except NoNodeError:
+            del now[path.encode()]
+        except NoAuthError:
+            unreadable.add(path.encode())
+        return None
+
+    tops = [path.decode() for path in wanted if path == paths.ROOT or parent_of(path) not in wanted]
+    async for _ in pipelining.subtrees(tops, visit, lambda path: path.encode() in wanted):
+        progress(f"{len(now):,} {'znode' if len(now) == 1 else 'znodes'} read from the server")
+    changes = await subtrees.changes(client, now, wanted)
+    if unreadable:
+        changes = [each for each in changes if unreadable.isdisjoint((each.path, *paths.ancestors(each.path)))]
+    plan = planner.merge(changes)
+    await _require_parents(client, plan.changes)
+    reason = "you may not read it, so it and the znodes below it are neither compared nor written"
+    return plan._replace(omissions=[*plan.omissions, *(Omission(path.decode(), reason) for path in sorted(unreadable))])
+
+
+async def _is_missing(client: Client, path: str) -> bool:
+    with suppress(NoAuthError):  # A client may create below a parent that it cannot read.
+        return await client.exists(path) is None
+    return False
 
 
 async def _require_parents(client: Client, changes: list[RecordChange]) -> None:
     """Raise StorageError if a znode would be recreated below a parent that is missing and not part of the plan."""
     created = {each.path: each for each in changes if each.now is None and each.then is not None}
     for parent in sorted({parent_of(path) for path in created} - created.keys()):
-        if await client.exists(parent.decode()) is None:
+        if await _is_missing(client, parent.decode()):
             child = next(path for path in created if parent_of(path) == parent)
             raise StorageError(
                 f"{child.decode()} cannot be recreated, because {parent.decode()} is gone, too",
@@ -44,11 +86,13 @@ async def for_restore(
     """Plan the writes that turn the subtree at `target` into `wanted`. Raises StorageError and RequestError."""
     in_use = StorageError(
         f"{target} is on the server already" if target != "/" else "there are znodes on the server already",
-        advice="Restore to another path with --as PATH, or replace it with --overwrite (try --dry-run first)",
+        advice="Add what is missing with --merge, which keeps what programs have written there. Or restore to another"
+        " path with --as PATH, or replace it with --overwrite (try --dry-run first)",
     )
+    await logins.resume_login(client, wanted.values())
     await client.sync()
     parent = paths.parent_of(target.encode()).decode()
-    if await client.exists(parent) is None:
+    if await _is_missing(client, parent):
         raise NoNodeError(f"{parent}, below which {target} is to be created")
     is_guarded = not overwrites and await _would_overwrite(client, target)
     try:
@@ -77,9 +121,14 @@ async def _would_overwrite(client: Client, target: str) -> bool:
 
 async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
     now: dict[bytes, bytes] = {}
+    in_the_way: list[str] = []
     async for path, record in subtrees.read(client, target):
         now[path.encode()] = record
         progress(f"{len(now):,} {'znode' if len(now) == 1 else 'znodes'} read from the server")
+        if planner.is_ephemeral(record) and path.encode() in wanted:
+            in_the_way.append(path)
+    if in_the_way:
+        raise NodeExistsError(in_the_way[0])
     plan = planner.plan(await subtrees.changes(client, now, wanted), checks_versions=False)
     plan.steps.sort(key=lambda step: (True, "") if step.verb is StepVerb.DELETE else (False, step.path))  # deletes last
     return plan
@@ -90,12 +139,7 @@ def _resumes_restore(plan: Plan) -> bool:
     return bool(plan.steps and not plan.ephemerals) and all(
         then is not None
         and planner.is_partly_restored(now, then)
-        and (path == paths.ROOT or (not records_.stat_of(now).version and _creation(now) != _creation(then)))
+        and (path == paths.ROOT or (not records_.stat_of(now).version and not planner.is_same_znode(now, then)))
         for path, now, then in plan.changes
         if now is not None
     )
-
-
-def _creation(record: bytes) -> tuple[int, int]:
-    stat = records_.stat_of(record)
-    return stat.czxid, stat.ctime_ms

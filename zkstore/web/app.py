@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import trio
 
 from zkstore.client.client import Client
-from zkstore.client.restoring.executor import ChangedSinceError
+from zkstore.client.restoring.refreshing import ChangedSinceError
 from zkstore.errors import (
     AuthFailedError,
     BadVersionError,

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from zkstore import limits
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor
+from zkstore.client.restoring import executor, refreshing
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
 from zkstore.history.undo import Undo
 from zkstore.model import record
@@ -72,5 +72,5 @@ async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BY
     """Apply the plan. Raises ChangedSinceError, without writing, if a znode that was shown has changed."""
     executor.check_request_sizes(undo.plan, bytes_max)
     # The writes themselves check all versions.
-    await executor.verify_unchanged(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)
-    return await executor.execute(client, undo.plan, bytes_max=bytes_max)
+    await refreshing.verify_unchanged(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)
+    return (await executor.execute(client, undo.plan, bytes_max=bytes_max)).messages

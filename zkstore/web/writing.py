@@ -304,7 +304,7 @@ async def copy(
     is_small = executor.fits(whole, bytes_max) and sum(step.counter for step in whole.steps) <= _ADVANCED_AT_ONCE_MAX
     if is_small and not there:
         with explain_missing_parent(target):
-            return len(wanted), await executor.execute(client, whole, bytes_max=bytes_max)
+            return len(wanted), (await executor.execute(client, whole, bytes_max=bytes_max)).messages
 
     is_copied = moves and wanted.keys() < there.keys()  # a move that was interrupted while deleting the source
     can_be_cut_off = not is_small or any(step.acl != OPEN_ACL or step.counter for step in whole.steps)
@@ -367,7 +367,7 @@ async def _fill(
     changes = await subtrees.changes(client, {path: there[path] for path in there.keys() & wanted.keys()}, wanted)
     plan = await trio.to_thread.run_sync(lambda: planner.plan(changes, checks_versions=False))
     executor.check_request_sizes(plan, bytes_max)
-    return len(plan.steps), await executor.execute(client, plan, bytes_max=bytes_max)
+    return len(plan.steps), (await executor.execute(client, plan, bytes_max=bytes_max)).messages
 
 
 async def import_subtree(

@@ -85,20 +85,34 @@ def test_a_snapshot_brings_back_what_was_there(server: Server, client: KazooClie
     assert status == 200, response
     client.sync("/")
     assert client.get("/a/b")[0] == b"before"
-    assert sorted(client.get_children("/")) == ["a", "lock", "zookeeper"]
+    assert sorted(client.get_children("/")) == ["a", "lock", "new", "zookeeper"]
+    assert client.get_children("/new") == ["lock"]
+    assert json.loads(response)["warnings"] == ["live ephemerals stay, and so do the znodes above them: /new/lock"]
     client.add_auth("digest", "u:p")
     assert client.get("/a/closed")[0] == b"secret"
     assert json.loads(response)["last_zxid"] <= client.last_zxid
 
 
-def test_a_znode_that_has_become_ephemeral_is_recreated(server: Server, client: KazooClient) -> None:
+def test_a_znode_that_has_become_ephemeral_stays_with_its_session(server: Server, client: KazooClient) -> None:
     client.create("/leader", b"elected")
     _, _, snapshot = http(server, "snapshot")
     client.delete("/leader")
     client.create("/leader", b"mine", ephemeral=True)
-    assert http(server, "restore", snapshot)[0] == 200
+    status, _, response = http(server, "restore", snapshot)
+    assert (status, json.loads(response)["warnings"]) == (200, ["/leader: a live ephemeral has its name"])
     data, stat = client.get("/leader")
-    assert (data, stat.ephemeralOwner) == (b"elected", 0)
+    assert (data, stat.ephemeralOwner) == (b"mine", client.client_id[0])
+
+
+def test_a_dry_run_shows_who_would_gain_access_and_writes_nothing(server: Server, client: KazooClient) -> None:
+    client.create("/once-open")
+    _, _, snapshot = http(server, "snapshot")
+    client.set_acls("/once-open", CLOSED)
+    response = json.loads(http(server, "restore?dry_run=true", snapshot)[2])
+    assert response["writes"] == 1
+    assert response["preview"]["access"] == ["world:anyone gains all permissions on /once-open"]
+    client.add_auth("digest", "u:p")
+    assert client.get_acls("/once-open")[0] == CLOSED
 
 
 def test_new_sequential_names_come_after_those_of_a_snapshot(server: Server, client: KazooClient) -> None:

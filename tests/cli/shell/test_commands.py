@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
@@ -11,7 +10,6 @@ from typing import Any
 import pytest
 import trio
 
-from zkstore.cli.common import progress
 from zkstore.cli.shell import program
 from zkstore.cli.shell.commands import execute
 from zkstore.cli.shell.live_shell import LiveShell
@@ -25,27 +23,12 @@ from zkstore.protocol.opcodes import AddWatchMode
 STAT = Stat(1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1)
 
 
-class FakeTransaction:
-    def __init__(self, client: FakeClient) -> None:
-        self.client = client
-        self.paths: list[str] = []
-
-    def delete(self, path: str) -> None:
-        self.paths.append(path)
-
-    async def commit(self) -> None:
-        self.client.transactions.append(self.paths)
-        for path in self.paths:
-            await self.client.delete(path)
-
-
 class FakeClient:
     """The part of `Client` that the commands under test use, on a dict."""
 
     def __init__(self) -> None:
         self.data: dict[str, bytes | None] = {}
         self.acls: dict[str, tuple[Acl, ...]] = {}
-        self.transactions: list[list[str]] = []
         self.config: bytes | None = None
         self.asked: dict[str, Any] = {}
         self.watched: list[str] = []
@@ -97,9 +80,6 @@ class FakeClient:
             raise NotEmptyError(path)
         del self.data[path]
 
-    async def _delete_atomically(self, path: str) -> None:
-        """Change nothing, as on a server that lacks removeRecursive."""
-
     async def get_config(self, *, watch: Any) -> tuple[bytes | None, Stat]:
         return self.config, STAT
 
@@ -119,9 +99,6 @@ class FakeClient:
 
     async def add_watch(self, path: str, mode: AddWatchMode, *, watch: Any) -> None:
         self.asked = {path: mode}
-
-    def transaction(self) -> FakeTransaction:
-        return FakeTransaction(self)
 
     def _check(self, path: str) -> None:
         if path not in self.data:
@@ -225,74 +202,6 @@ async def test_an_unreadable_znode_hides_no_others(shell: LiveShell, capsys: pyt
     for line, shown in (("ls -R /a", "/a\n/a/b\n/a/d\n"), ("tree /a", "/a\n├── b\n└── d\n")):
         assert await execute(shell, split(line)) == 1
         assert capsys.readouterr() == (shown, "Insufficient permission : /a/b\n")
-    assert await execute(shell, split("deleteall /a")) == 1
-    assert "/a/d" in client.data
-
-
-@pytest.mark.trio
-async def test_deleteall_takes_leaves_first_and_in_batches(shell: LiveShell) -> None:
-    client: Any = shell.client
-    assert await execute(shell, ["deleteall", "/a", "-b", "3"]) == 0
-    assert client.transactions == [["/a/b/c", "/a/d", "/a/b"], ["/a"]]
-    assert not [path for path in client.data if path.startswith("/a")]
-
-
-@pytest.mark.trio
-@pytest.mark.parametrize(
-    ("comes", "said"),
-    [("/elsewhere", ""), ("/a/new", "Failed to delete some node(s) in the subtree!\nNode not empty: /a\n")],
-)
-async def test_deleteall_ignores_vanished_znodes_and_names_those_that_block_it(
-    shell: LiveShell, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], comes: str, said: str
-) -> None:
-    client: Any = shell.client
-    list_children = client.children
-
-    async def children(path: str, **options: Any) -> list[str]:
-        if path == "/a/d":  # the last one that is looked at
-            client.data.pop("/a/b/c", None)
-            client.data[comes] = b""
-        names: list[str] = await list_children(path, **options)
-        return names
-
-    monkeypatch.setattr(client, "children", children)
-    assert await execute(shell, ["deleteall", "/a"]) == bool(said)
-    assert capsys.readouterr().err == said
-    assert ("/a" in client.data) == bool(said)
-
-
-@pytest.mark.trio
-async def test_deleteall_asks_for_no_more_than_a_server_takes_at_once(shell: LiveShell) -> None:
-    client: Any = shell.client
-    for number in range(10):
-        await client.create(f"/a/d/{number}" + "ö" * 60_000, b"")
-    assert await execute(shell, ["deleteall", "/a"]) == 0
-    assert [len(paths) for paths in client.transactions] == [4, 4, 6]
-    assert not [path for path in client.data if path.startswith("/a")]
-
-
-@pytest.mark.trio
-async def test_deleteall_reports_its_progress_on_a_terminal_only(
-    shell: LiveShell, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(progress, "_INITIAL_DELAY_S", 0.0)
-    assert await execute(shell, ["deleteall", "/a/d"]) == 0
-    assert capsys.readouterr() == ("", "")
-    terminal = io.StringIO()
-    monkeypatch.setattr(terminal, "isatty", lambda: True)
-    monkeypatch.setattr("sys.stderr", terminal)
-    monkeypatch.setenv("TERM", "xterm")
-    assert await execute(shell, ["deleteall", "/a", "-b", "2"]) == 0
-    shown = terminal.getvalue()
-    assert "1 of 1 znodes listed" in shown and "2 of 3 znodes deleted" in shown
-    assert shown.endswith("\x1b[K")
-
-
-@pytest.mark.trio
-async def test_set_acl_reaches_the_top_last(shell: LiveShell) -> None:
-    client: Any = shell.client
-    assert await execute(shell, ["setAcl", "-R", "/a", "world:anyone:r"]) == 0
-    assert list(client.acls) == ["/a/b", "/a/d", "/a/b/c", "/a"]
 
 
 @pytest.mark.trio

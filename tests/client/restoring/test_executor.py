@@ -14,7 +14,7 @@ from tests.web.in_process import OWNER, LiveWebUi, live_web_ui
 from zkstore.admin.commands.routes import _transfer_routes
 from zkstore.cli import restore, undo
 from zkstore.client import Acl, Client, connect
-from zkstore.client.restoring import executor, planner, subtrees
+from zkstore.client.restoring import executor, interim_acls, planner, sending, subtrees
 from zkstore.client.restoring.planner import RecordChange, StepVerb
 from zkstore.errors import ClientError, ConnectionLossError, NoAuthError, ZkStoreError
 from zkstore.model import acl as acls
@@ -190,7 +190,7 @@ async def test_a_subtree_arrives_with_data_acls_and_counters(
 async def test_a_run_that_is_cut_off_after_every_transaction_is_finished_by_the_next(
     way: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    send, made = executor._send, []
+    send, made = sending._send, []
 
     async def send_one(client: Client, steps: Any) -> None:
         if made:
@@ -203,7 +203,7 @@ async def test_a_run_that_is_cut_off_after_every_transaction_is_finished_by_the_
         await all_three(live.client)
         expected = seen(live, "/t")
         target, run = await WAYS[way](live)
-        monkeypatch.setattr(executor, "_send", send_one)
+        monkeypatch.setattr(sending, "_send", send_one)
         runs = 1
         while not await run():
             assert made, "every run gets further"
@@ -269,8 +269,9 @@ async def test_another_users_znode_is_opened_only_to_the_writer(user: bytes | No
         await executor.execute(
             live.client, plan, lambda _: meanwhile.append(acl_of(live.view.member.replica.tree.records[b"/a"]))
         )
-        writer = ("digest", acls.digest_id(user)) if user else ("ip", "127.0.0.1")
-        assert meanwhile == [(*theirs, Acl(planner.OPENING_PERMS, *writer))]
+        [(*others, writer)] = meanwhile
+        assert (tuple(others), writer.perms, writer.scheme) == (theirs, interim_acls.OPENING_PERMS, "digest")
+        assert writer.id.startswith(acls.digest_id(user) if user else "zkstore-restore:")
         assert seen(live, "/a") == {b"": (b"", theirs, 1), b"/b": (b"", theirs, 0)}
 
 
@@ -287,7 +288,8 @@ async def test_a_closed_parent_is_opened_only_if_it_is_part_of_the_subtree(tmp_p
 
 async def test_a_counter_that_is_too_far_behind_is_named(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
-        [warning] = await executor.execute(live.client, new(a=znode(counter=11), b=znode(counter=10)), advance_max=10)
+        outcome = await executor.execute(live.client, new(a=znode(counter=11), b=znode(counter=10)), advance_max=10)
+        [warning] = outcome.warnings
         assert warning.startswith("sequential names below /a do not continue at 11: that takes 11 creates and deletes")
         assert await live.client.create("/b/", sequential=True) == "/b/0000000010"
 
@@ -306,13 +308,13 @@ async def test_a_znode_that_no_request_can_carry_is_named_with_what_was_done(tmp
 async def test_a_transaction_whose_reply_is_lost_is_not_applied_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    send = executor._send
+    send = sending._send
 
     async def lose_reply(client: Client, steps: Any) -> None:
         await send(client, steps)
         raise ConnectionLossError("lost")
 
-    monkeypatch.setattr(executor, "_send", lose_reply)
+    monkeypatch.setattr(sending, "_send", lose_reply)
     async with live_web_ui(tmp_path / "data") as live:
         await executor.execute(live.client, new(a=znode(), a_b=znode()))
         assert await live.client.children("/a") == ["b"]

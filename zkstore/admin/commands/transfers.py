@@ -25,14 +25,14 @@ from zkstore import errors
 from zkstore.admin.commands.responses import access_denied, command_response, not_serving
 from zkstore.apache import conversion
 from zkstore.client.client import connect
-from zkstore.client.restoring import executor, planner, subtrees
+from zkstore.client.restoring import executor, planner, preview, subtrees
 from zkstore.client.restoring.planner import Plan, RecordChange
 from zkstore.client.session.connection import dial_in_process
 from zkstore.common import child_python
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.model.acl import SUPER, Acl, Identity, digest_id
-from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, quoted, shorten
-from zkstore.model.paths import ROOT, invalid_reason, is_reserved, parent_of, text_of
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, escape_line, quoted, shorten
+from zkstore.model.paths import ROOT, invalid_reason, is_reserved, text_of
 from zkstore.model.record import acl_of
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response, Send
@@ -143,7 +143,7 @@ class _Snapshots:
                     stale = _DAMAGED
                 if stale and request.query.get("allow_stale", "false").lower() != "true":
                     logger.error("a snapshot requested over HTTP was refused: %s", stale)
-                    self._limit = RateLimit(config.admin_command_interval_ms)  # The caller may follow the advice now.
+                    self._limit.reset()  # The caller may follow the advice now.
                     advice = "Use another member, or add allow_stale=true to take what this one has"
                     return command_response("snapshot", {}, f"{stale}. {advice}", status=503)
                 path = Path(made["out"])
@@ -242,6 +242,10 @@ class RateLimit:
         self._next_s = now_s + self._interval_s
         return True
 
+    def reset(self) -> None:
+        """Allow the next action at once."""
+        self._next_s = float("-inf")
+
 
 class _NoSpaceError(errors.StorageError):
     """A snapshot is too large for this server's disk or memory."""
@@ -258,8 +262,8 @@ class RestoreCommand:
 
     In ZooKeeper, each server replaces its own tree with the snapshot. Here the writes are replicated, so restoring on
     one server is enough, and repeating it on the others changes nothing. Znodes that already have the snapshot's data
-    and ACL are not touched. Ephemerals belong to their sessions, and are kept as long as their parents are. Only one
-    restore runs at a time.
+    and ACL are not touched. Ephemerals belong to their sessions, so they stay, and so do the znodes above them. Only
+    one restore runs at a time.
     """
 
     def __init__(self, view: ServerView) -> None:
@@ -268,7 +272,10 @@ class RestoreCommand:
         self._restoring = trio.Lock()
 
     async def handle(self, request: Request, rights: HttpRights) -> Response:
-        """Restore the uploaded snapshot, and respond with the zxid at which the tree matches it."""
+        """Restore the uploaded snapshot, and respond with the zxid at which the tree matches it.
+
+        With `dry_run=true`, only respond with the preview.
+        """
         config = self._view.config()
         if not config.admin_restore_enabled:
             return command_response("restore", {}, "restore is switched off by admin.restore.enabled=false", status=503)
@@ -277,19 +284,17 @@ class RestoreCommand:
             return command_response("restore", {}, RATE_LIMITED, status=429)
         async with self._restoring:
             temp_path = config.data_dir / boot.HTTP_RESTORE
+            is_unfinished = False
             try:
-                await _receive(request, temp_path)
-                wanted = await trio.to_thread.run_sync(_read, temp_path)
-                now = dict(self._view.member.replica.tree.records.items())
-                await _require_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
-                plan = await trio.to_thread.run_sync(_plan, now, wanted)
-                executor.check_request_sizes(plan, config.frame_bytes_max)
-                logger.warning("%s is restoring a snapshot over HTTP: %d writes", request.address, len(plan.steps))
-                peer, identities = (request.acl_address, request.port or 1), _restore_identities(rights)
-                dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities))
-                async with connect(_SERVER, dial=dial) as client:
-                    warnings = await executor.execute(client, plan, bytes_max=config.frame_bytes_max)
-                    zxid = self._view.overview().zxid
+                plan = await self._plan_upload(request, rights, temp_path)
+                is_unfinished = True
+                shown = await trio.to_thread.run_sync(preview.of, plan, config.frame_bytes_max)
+                if request.query.get("dry_run", "false").lower() != "false":
+                    warnings = executor.Outcome(0, plan.omissions).messages
+                    value = {"writes": len(plan.steps), "preview": shown._asdict(), "warnings": warnings}
+                    return command_response("restore", value)
+                outcome, zxid = await self._execute(request, rights, plan)
+                is_unfinished = bool(outcome.omissions)
             except (OSError, errors.ZkStoreError) as error:
                 if isinstance(error, errors.NoAuthError) and not rights.is_admin:
                     raise
@@ -300,9 +305,30 @@ class RestoreCommand:
                 return command_response("restore", {}, text, status=status)
             finally:
                 temp_path.unlink(missing_ok=True)
+                if is_unfinished:
+                    self._limit.reset()  # The caller must be able to finish at once.
+            warnings = [*outcome.messages, *shown.ephemerals]
             for warning in warnings:
-                logger.warning("%s", warning)
+                logger.warning("%s", escape_line(warning))
             return command_response("restore", {"last_zxid": zxid, **({"warnings": warnings} if warnings else {})})
+
+    async def _plan_upload(self, request: Request, rights: HttpRights, temp_path: Path) -> Plan:
+        await _receive(request, temp_path)
+        wanted = await trio.to_thread.run_sync(_read, temp_path)
+        now = dict(self._view.member.replica.tree.records.items())
+        await _require_replaceable(rights, ((path, acl_of(record)) for path, record in now.items()))
+        plan = await trio.to_thread.run_sync(_plan, now, wanted)
+        executor.check_request_sizes(plan, self._view.config().frame_bytes_max)
+        return plan
+
+    async def _execute(self, request: Request, rights: HttpRights, plan: Plan) -> tuple[executor.Outcome, int]:
+        """Make the writes. Return the outcome, and the zxid after the last of them."""
+        logger.warning("%s is restoring a snapshot over HTTP: %d writes", request.address, len(plan.steps))
+        peer, identities = (request.acl_address, request.port or 1), _restore_identities(rights)
+        dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities))
+        async with connect(_SERVER, dial=dial) as client:
+            outcome = await executor.execute(client, plan, bytes_max=self._view.config().frame_bytes_max, merges=True)
+            return outcome, self._view.overview().zxid
 
 
 def _restore_identities(rights: HttpRights) -> tuple[Identity, ...]:
@@ -350,14 +376,10 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
 
 
 def _plan(now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> Plan:
-    """Plan the writes that turn `now` into `wanted`.
-
-    An ephemeral is deleted only if its parent is deleted, or if the snapshot has a znode at its path.
-    """
+    """Plan the writes that turn `now` into `wanted`."""
     changes = []
     for path in sorted_in_steps(chain(now, (path for path in wanted if path not in now))):
         record, then = now.get(path), wanted.get(path)
-        stays = record == then or (then is None and planner.is_ephemeral(record) and parent_of(path) in wanted)
-        if not stays and not is_reserved(path):
+        if record != then and not is_reserved(path):
             changes.append(RecordChange(path, record, then))
-    return planner.plan(changes, checks_versions=False, spares_ephemerals=False)
+    return planner.plan(changes, checks_versions=False)

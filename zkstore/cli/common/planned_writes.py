@@ -1,15 +1,81 @@
-"""Output and options that `cli.undo` and `cli.restore` share for their planned writes."""
+"""Output and options of the commands that write many znodes: `undo`, `restore`, and the shell's recursive ones."""
 
 from __future__ import annotations
 
 import argparse
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import trio
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.acl_format import acl_text, acl_value
 from zkstore.cli.common.screen import data_value, path_text, preview
-from zkstore.client.restoring.executor import ADVANCE_MAX
+from zkstore.client.restoring.counters import ADVANCE_MAX
+from zkstore.client.restoring.executor import RUN_AGAIN, Outcome
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
+from zkstore.client.restoring.preview import Preview, listed
+from zkstore.errors import StorageError, ZkStoreError
+from zkstore.model.escaping import escape_line
+
+T = TypeVar("T")
+
+
+def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T:
+    """Run the writes. If they fail halfway, the error's last note ends with `way_to_finish`.
+
+    Ctrl-C raises StorageError. It reaches only the main task, so the connection is still there to put ACLs back.
+    """
+
+    async def explained() -> T:
+        try:
+            return await work()
+        except (KeyboardInterrupt, BaseExceptionGroup) as interrupt:
+            if isinstance(interrupt, BaseExceptionGroup) and not interrupt.subgroup(KeyboardInterrupt):
+                raise
+            stopped = StorageError("stopped")
+            stopped.__notes__ = getattr(interrupt, "__notes__", [])
+            raise stopped from None
+
+    try:
+        return trio.run(explained, restrict_keyboard_interrupt_to_checkpoints=True)
+    except ZkStoreError as error:
+        error.__notes__ = [note.replace(RUN_AGAIN, way_to_finish()) for note in getattr(error, "__notes__", ())]
+        raise
+
+
+def print_preview(command: str, shown: Preview) -> None:
+    """Say on stderr whom the writes affect. Call this before the first write."""
+    for sentence in shown.sentences:
+        terminal.print_error(f"zkstore {command}: {escape_line(sentence)}")
+
+
+def print_omissions(command: str, outcome: Outcome) -> None:
+    """Name on stderr each znode that is left out."""
+    for omission in outcome.omissions:
+        terminal.print_error(f"zkstore {command}: left out {escape_line(str(omission))}")
+
+
+def shortfall_text(outcome: Outcome) -> str:
+    """Return the end of a last line that admits what is not done, or "" if all is."""
+    parts = []
+    if outcome.omissions:
+        paths = dict.fromkeys(omission.path.encode() for omission in outcome.omissions)
+        parts.append(f"left out {terminal.counted(len(paths), 'znode')}: {escape_line(listed(list(paths)))}")
+    if outcome.warnings:
+        parts.append(f"left {terminal.counted(len(outcome.warnings), 'sequence counter')} behind")
+    return "".join(f"; {part}" for part in parts)
+
+
+def print_shortfall(outcome: Outcome) -> None:
+    """Print a last line on what is not done, if there is any such thing."""
+    if shortfall := shortfall_text(outcome):
+        terminal.print_text(f"not complete{shortfall}")
+
+
+def effects_value(shown: Preview, outcome: Outcome) -> dict[str, Any]:
+    """Convert the preview and the omissions to JSON fields."""
+    return {"preview": shown._asdict(), "omissions": [omission._asdict() for omission in outcome.omissions]}
 
 
 def step_text(step: SubtreeWrite) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -146,6 +147,16 @@ def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_t
                 options.auth = credentials.Identities([(OWNER_SCHEME, server.token.encode())], is_from_flag=False)
             return True
     return False
+
+
+def log_in_as_owner_by_default(options: argparse.Namespace) -> None:
+    """Log in as the owner if the options name no login, and only one server, which is this user's."""
+    if len(options.auth) or options.profile or tls_flags.may_request_tls(options):
+        return
+    with suppress(ConfigError):  # The client reports an invalid address.
+        first, *others = connect_string.parse(options.server).addresses
+        if not others:  # A token is for one server only.
+            log_in_as_owner(options, *first)
 
 
 def _fill_in_tls(options: argparse.Namespace, variables: Mapping[str, str], profile: Profile) -> None:

@@ -24,7 +24,7 @@ from zkstore.cli.diff.znodes import SIGNS, change_of, print_difference
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.client import connect_string
-from zkstore.client.restoring import subtrees
+from zkstore.client.restoring import logins, subtrees
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
@@ -193,7 +193,7 @@ async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> 
         await client.sync()
         znodes = subtrees.read(client, path.decode(), with_zookeepers=options.all or is_reserved(path))
         rows = sorted([(each.encode(), record) async for each, record in znodes])
-        return rows, await subtrees.sees_all_digests(client)
+        return rows, (await logins.rights_of(client)).is_super
 
 
 def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> Result:

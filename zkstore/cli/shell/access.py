@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkstore.cli.common.acl_format import acl_value
 from zkstore.cli.common.terminal import on_a_line
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
-from zkstore.cli.shell.syntax import Command, CommandLine, check_path, data_of, parse_acl
-from zkstore.cli.shell.znodes import subtree
+from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path, data_of, parse_acl
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
+
+if TYPE_CHECKING:
+    from zkstore.cli.shell.live_shell import LiveShell
 
 
 async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
@@ -25,13 +26,16 @@ async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
     return CommandResult(shown, {"acl": acl_value(acl), "stat": formatting.stat_value(stat)})
 
 
-async def _set_acl(shell: Shell, line: CommandLine) -> CommandResult:
+async def _set_acl(shell: LiveShell, line: CommandLine) -> CommandResult:
     path, acl, version = check_path(line.word(0)), parse_acl(line.word(1)), line.number("-v", -1)
     if "-R" in line.flags:
-        for each in (await subtree(shell.client, path))[1:]:
-            with suppress(NoNodeError):  # deleted since the listing
-                await shell.client.set_acl(each, acl, version=version)
-    # Change the subtree's root last, because its new ACL might forbid listing the subtree.
+        from zkstore.cli.shell import recursive_writes
+
+        if "--dry-run" in line.flags:
+            return await recursive_writes.preview_set_acl(shell, path, acl)
+        return await recursive_writes.set_acl(shell, path, acl, version, shows_stat="-s" in line.flags)
+    if "--dry-run" in line.flags:
+        raise UsageError("--dry-run needs -R; getAcl shows the ACL of one znode")
     stat = await shell.client.set_acl(path, acl, version=version)
     return CommandResult(formatting.stat_block(stat) if "-s" in line.flags else None, formatting.stat_value(stat))
 
@@ -207,9 +211,9 @@ COMMANDS = (
     Command("getAcl", "[-s] path", _get_acl, flags=("-s",), min_words=1, max_words=1),
     Command(
         "setAcl",
-        "[-s] [-v version] [-R] path acl",
+        "[-s] [-v version] [-R] path acl [--dry-run]",
         _set_acl,
-        flags=("-s", "-R"),
+        flags=("-s", "-R", "--dry-run"),
         value_options=("-v",),
         min_words=2,
         max_words=2,

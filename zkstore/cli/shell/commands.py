@@ -125,7 +125,7 @@ def is_offline(words: list[str]) -> bool:
 
 
 def is_one_shot(words: list[str]) -> bool:
-    """Return whether a plain `Shell` can run a command, because it sets no watch and does not manage the session."""
+    """Return whether a plain `Shell` can run a command, which then needs neither watches nor an event loop."""
     command = COMMANDS.get(words[0])
     if command is None or help_pages.wants_help(words[1:]):
         return True
@@ -133,7 +133,8 @@ def is_one_shot(words: list[str]) -> bool:
         line = command.parse(words[1:])
     except UsageError:
         return True
-    return not command.needs_live_shell and "-w" not in line.flags
+    sets_many_acls = command.name == "setAcl" and "-R" in line.flags
+    return not (command.needs_live_shell or sets_many_acls or "-w" in line.flags)
 
 
 def _find_command(name: str) -> Command:

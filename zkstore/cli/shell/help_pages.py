@@ -66,7 +66,10 @@ PAGES: Final[Mapping[str, HelpPage]] = {
     "deleteall": HelpPage(
         "delete a znode and all below it",
         "deleteall /app",
-        {"-b": "znodes to delete in one transaction; by default all if the server can, and otherwise 1000"},
+        {
+            "-b": "znodes to delete in one transaction; by default all if the server can, and otherwise 1000",
+            "--dry-run": "only count the znodes, and name the live ephemerals among them",
+        },
     ),
     "tree": HelpPage("draw a znode and all below it", "tree /app --depth 2", {"--depth": "how many levels to draw"}),
     "locks": HelpPage("show who holds, leads and waits", "locks /app", _SEARCH),
@@ -78,7 +81,12 @@ PAGES: Final[Mapping[str, HelpPage]] = {
     "setAcl": HelpPage(
         "set who may do what with a znode",
         "setAcl /app/config world:anyone:r,auth::cdrwa",
-        {**_STAT, "-v": "only if the ACL has this version", "-R": "include the whole subtree"},
+        {
+            **_STAT,
+            "-v": "only if the ACL has this version",
+            "-R": "include the whole subtree",
+            "--dry-run": "with -R, only show who would gain or lose access",
+        },
     ),
     "addauth": HelpPage("add an identity to this session", "addauth digest alice:PASSWORD"),
     "whoami": HelpPage("show this session's identities", "whoami"),

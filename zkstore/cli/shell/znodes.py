@@ -7,7 +7,7 @@ import binascii
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import can_redraw, clear_status, on_a_line
@@ -21,7 +21,9 @@ from zkstore.client.watch_table import EventReceiver
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model.acl import OPEN_ACL, READ, Acl
 
-DELETES_PER_TRANSACTION: Final = 1000
+if TYPE_CHECKING:
+    from zkstore.cli.shell.live_shell import LiveShell
+
 LISTS_AT_ONCE: Final = 100
 """How many listings are pipelined, so that they share one round trip to a distant server."""
 
@@ -154,7 +156,7 @@ async def children_of_each(
 ) -> dict[str, list[str]]:
     """Return the child names of each path that still exists. See `subtree` for `closed`."""
     by_parent: dict[str, list[str]] = {}
-    for some in _batches(paths, LISTS_AT_ONCE, "listed"):
+    for some in _batches(paths):
         for path, names in zip(some, await client.children_of(some, watch=watch), strict=True):
             if isinstance(names, NoAuthError) and closed is not None:
                 closed.append(path)
@@ -165,14 +167,14 @@ async def children_of_each(
     return by_parent
 
 
-def _batches(paths: list[str], count_max: int, done: str) -> Iterator[list[str]]:
+def _batches(paths: list[str]) -> Iterator[list[str]]:
     """Split the paths into batches. A terminal shows the progress; scripts expect only zkCli.sh's output."""
     progress, count = progress_to_stderr("zkstore shell"), 0
-    for some in in_batches(paths, lambda path: len(path.encode()), count_max):
+    for some in in_batches(paths, lambda path: len(path.encode()), LISTS_AT_ONCE):
         yield some
         count += len(some)
         if can_redraw(sys.stderr):
-            progress(f"{count:,} of {len(paths):,} znodes {done}")
+            progress(f"{count:,} of {len(paths):,} znodes listed")
     clear_status()
 
 
@@ -185,31 +187,14 @@ async def _delete(shell: Shell, line: CommandLine) -> CommandResult:
     return CommandResult()
 
 
-async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
-    batch = line.number("-b", DELETES_PER_TRANSACTION)
-    if batch < 1:
+async def _deleteall(shell: LiveShell, line: CommandLine) -> CommandResult:
+    from zkstore.cli.shell import recursive_writes
+
+    batch = line.number("-b", 0) if "-b" in line.values else None
+    if batch is not None and batch < 1:
         raise UsageError("-b takes a number greater than zero")
     top = check_path(line.word(0))
-    if "-b" not in line.values and (count := await shell.client._delete_atomically(top)):
-        return CommandResult(value=count)
-    paths = await subtree(shell.client, top)
-    paths.reverse()  # Children now precede their parents.
-    for some in _batches(paths, batch, "deleted"):
-        transaction = shell.client.transaction()
-        for path in some:
-            transaction.delete(path)
-        try:
-            try:
-                await transaction.commit()
-            except NoNodeError:  # One znode is already gone, perhaps an ephemeral, so the whole multi failed.
-                for path in some:
-                    with suppress(NoNodeError):
-                        await shell.client.delete(path)
-        except RequestError as error:
-            raise ClientError(
-                f"Failed to delete some node(s) in the subtree!\n{formatting.error_line(error)}"
-            ) from error
-    return CommandResult(value=len(paths))
+    return await recursive_writes.delete_all(shell, top, batch, is_dry_run="--dry-run" in line.flags)
 
 
 async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
@@ -306,7 +291,16 @@ COMMANDS = (
     Command(
         "delete", "[-v version] path", _delete, value_options=("-v",), min_words=1, max_words=1, legacy_option="-v"
     ),
-    Command("deleteall", "path [-b batch size]", _deleteall, value_options=("-b",), min_words=1, max_words=1),
+    Command(
+        "deleteall",
+        "path [-b batch size] [--dry-run]",
+        _deleteall,
+        flags=("--dry-run",),
+        value_options=("-b",),
+        min_words=1,
+        max_words=1,
+        needs_live_shell=True,
+    ),
     Command("tree", "[path] [--depth N]", _tree, value_options=("--depth",), max_words=1),
     Command("getEphemerals", "[path]", _get_ephemerals, max_words=1),
     Command("getAllChildrenNumber", "path", _get_all_children_number, min_words=1, max_words=1),

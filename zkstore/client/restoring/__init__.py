@@ -1,5 +1,12 @@
-"""Writes a desired state of znodes to a live server, for undo, restore and copy.
+"""Writes many znodes to a live server: for undo, restore, import, copy, move, and recursive deletes and ACL changes.
 
-`subtrees` reads the current state, `planner` computes the writes, and `executor` performs them. `pipelining` keeps many
-requests in flight for the reading and the writing.
+Other programs use the server meanwhile, so four laws hold:
+
+    bystanders  No program loses a lock or a write, and no sequence number is given twice, unless the user asked for it.
+    access      Nobody gains or loses access, even for a moment, unless the user asked for it or saw it in the preview.
+    values      A placeholder, such as a hidden digest or a forgotten value, is never stored.
+    truth       The outcome names everything that was left out.
+
+`subtrees` reads the current state, `planner` computes the writes, `preview` says whom they affect, and `executor`
+performs them. `recursive` applies one change to a whole subtree. The other modules serve these five.
 """

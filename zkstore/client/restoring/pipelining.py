@@ -30,14 +30,14 @@ async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) ->
             yield path, reply
 
 
-async def subtree(
-    top: str, ask: Callable[[str], Awaitable[tuple[T, list[str]] | None]], is_wanted: Callable[[str], bool]
+async def subtrees(
+    tops: list[str], ask: Callable[[str], Awaitable[tuple[T, list[str]] | None]], is_wanted: Callable[[str], bool]
 ) -> AsyncGenerator[tuple[str, T], None]:
-    """Walk a znode and its wanted descendants, level by level.
+    """Walk some znodes and their wanted descendants, level by level.
 
     `ask` returns a znode's value and the names of its children, or None if the znode is gone.
     """
-    level = [top]
+    level = tops
     while level:
         below: list[str] = []
         async with aclosing(pipelined(level, ask)) as answered:

@@ -1,23 +1,25 @@
-"""Plans the writes that bring znodes into a desired state, for undo, restore, copy, move and import.
+"""Plans the writes that bring znodes into a desired state. This module does no I/O; `executor` executes a plan.
 
-This module does no I/O. `executor` executes a plan.
+`plan` replaces what is there, and `merge` only adds to it. Neither touches an ephemeral or stores a forgotten value.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
+from zkstore.client.restoring import interim_acls
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
-from zkstore.model.acl import ALL, OPEN_ACL, Acl
-from zkstore.model.paths import ancestors, parent_of, text_of
-from zkstore.model.record import acl_of
+from zkstore.model.acl import OPEN_ACL, Acl, redact
+from zkstore.model.forgetting import is_placeholder
+from zkstore.model.paths import ancestors, parent_of, sequence_number_of, text_of
+from zkstore.model.record import acl_of, data_of, stat_of
 
-OPENING_PERMS: Final = ALL | 0x100
-"""The perms of the temporary entry that opens an ACL. Servers store the unknown bit, so a later run recognises it."""
+CHANGED_MEANWHILE: Final = "it was changed meanwhile, and stays as it is"
+DELETED_MEANWHILE: Final = "it was deleted meanwhile, and stays deleted"
 
 
 class RecordChange(NamedTuple):
@@ -55,12 +57,34 @@ class SubtreeWrite(NamedTuple):
     counter: int = 0  # the next sequence number below it, if creating its children does not reach that
 
 
+_ORDER: Final = (StepVerb.DELETE, StepVerb.CREATE, StepVerb.SET, StepVerb.SET_ACL, StepVerb.ADVANCE)
+
+
+class Omission(NamedTuple):
+    """A znode that does not get the state that the user asked for."""
+
+    path: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.path}: {self.reason}"
+
+
 class Plan(NamedTuple):
-    """A list of steps, the changes that they were planned for, and the number of ephemerals that were skipped."""
+    """A list of steps, and the changes that they were planned for.
+
+    Attributes:
+        ephemerals: how many ephemerals, past or live, were left out.
+        live_ephemerals: the paths of those that exist now.
+        kept_parents: the znodes that are not deleted, because a live ephemeral is below them.
+    """
 
     changes: list[RecordChange]
     steps: list[SubtreeWrite]
     ephemerals: int = 0
+    omissions: Sequence[Omission] = ()
+    live_ephemerals: Sequence[bytes] = ()
+    kept_parents: frozenset[bytes] = frozenset()
 
     @property
     def written(self) -> list[RecordChange]:
@@ -72,54 +96,178 @@ class Plan(NamedTuple):
 def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spares_ephemerals: bool = True) -> Plan:
     """Plan the steps for `changes`, which lists parents first. The order is deletes, creates, data, ACLs, counters.
 
-    Ephemerals belong to their sessions, so they are left alone, and the ancestors of a live one are not deleted.
+    Ephemerals belong to their sessions, so they are left alone, and the ancestors of a live one are not deleted. Only
+    a change that the user has asked for a whole subtree may switch `spares_ephemerals` off.
     """
-    kept, ephemerals = _without_ephemerals(changes) if spares_ephemerals else (list(changes), 0)
-    created_counts = Counter(parent_of(path) for path, now, then in kept if now is None and then is not None)
-    steps: dict[StepVerb, list[SubtreeWrite]] = {
-        verb: [] for verb in (StepVerb.DELETE, StepVerb.CREATE, StepVerb.SET, StepVerb.SET_ACL, StepVerb.ADVANCE)
-    }
-
-    def add(step: SubtreeWrite) -> None:
-        steps[step.verb].append(step if checks_versions or step.version is None else step._replace(version=None))
-
-    for name, now, then in kept:
-        path = name.decode()
-        if now is not None and (then is None or is_ephemeral(now)):
-            add(SubtreeWrite(StepVerb.DELETE, path, was=records_.data_of(now), version=records_.stat_of(now).version))
-            now = None
-        if then is None:
-            continue
-        data, acl, counter = records_.data_of(then), acl_of(then), records_.children_ever(then)
-        if counter <= created_counts.get(name, 0) + (0 if now is None else records_.children_ever(now)):
-            counter = 0
-        if now is None:
-            extras = records_.extras_of(then)
-            owner = 0 if extras is None else extras.owner
-            is_container, ttl_ms = owner == records_.CONTAINER_OWNER, records_.ttl_ms_of(owner)
-            add(SubtreeWrite(StepVerb.CREATE, path, data, acl, is_container, ttl_ms, counter=counter))
-            continue
-        stat = records_.stat_of(now)
-        if records_.data_of(now) != data:
-            add(SubtreeWrite(StepVerb.SET, path, data, was=records_.data_of(now), version=stat.version))
-        if acl_of(now) != acl:
-            add(SubtreeWrite(StepVerb.SET_ACL, path, acl=acl, version=stat.aversion))
-        if counter:
-            add(SubtreeWrite(StepVerb.ADVANCE, path, counter=counter))
+    draft = _without_ephemerals(changes) if spares_ephemerals else Plan(list(changes), [])
+    draft = _without_forgotten_values(draft)
+    created_counts = Counter(parent_of(path) for path, now, then in draft.changes if now is None and then is not None)
+    steps: dict[StepVerb, list[SubtreeWrite]] = {verb: [] for verb in _ORDER}
+    for change in draft.changes:
+        for step in _steps_of(change, created_counts.get(change.path, 0)):
+            steps[step.verb].append(step if checks_versions or step.version is None else step._replace(version=None))
     steps[StepVerb.DELETE].sort(key=lambda step: step.path, reverse=True)
-    return Plan(kept, [step for each in steps.values() for step in each], ephemerals)
+    return draft._replace(steps=[step for each in steps.values() for step in each])
 
 
-def _without_ephemerals(changes: Iterable[RecordChange]) -> tuple[list[RecordChange], int]:
-    kept, count = [], 0
-    held: set[bytes] = set()
+def _steps_of(change: RecordChange, children_created: int) -> Iterator[SubtreeWrite]:
+    path, now, then = change.path.decode(), change.now, change.then
+    if then is None:
+        if now is not None:
+            yield SubtreeWrite(StepVerb.DELETE, path, was=data_of(now), version=stat_of(now).version)
+        return
+    data, acl, counter = data_of(then), own_acl(then), records_.children_ever(then)
+    if counter <= children_created + (0 if now is None else records_.children_ever(now)):
+        counter = 0
+    if now is None:
+        owner = _owner_of(then)
+        is_container, ttl_ms = owner == records_.CONTAINER_OWNER, records_.ttl_ms_of(owner)
+        yield SubtreeWrite(StepVerb.CREATE, path, data, acl, is_container, ttl_ms, counter=counter)
+        return
+    stat = stat_of(now)
+    if data_of(now) != data:
+        yield SubtreeWrite(StepVerb.SET, path, data, was=data_of(now), version=stat.version)
+    if acl_of(now) != acl:
+        yield SubtreeWrite(StepVerb.SET_ACL, path, acl=acl, version=stat.aversion)
+    if counter:
+        yield SubtreeWrite(StepVerb.ADVANCE, path, counter=counter)
+
+
+def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
+    kept: list[RecordChange] = []
+    omissions: list[Omission] = []
+    live: list[bytes] = []
+    blocked: set[bytes] = set()
+    count = 0
     for change in changes:
-        if is_ephemeral(change.now) or is_ephemeral(change.then):
+        path, now, then = change
+        if is_ephemeral(now):
             count += 1
-            held.update(ancestors(change.path) if change.now is not None else ())
+            live.append(path)
+            if then is not None and not is_ephemeral(then):
+                blocked.add(path)
+                omissions.append(Omission(text_of(path), "a live ephemeral has its name"))
+        elif is_ephemeral(then):
+            count += 1
+            if now is not None:
+                kept.append(change._replace(then=None))
+        elif blocked and parent_of(path) in blocked:
+            blocked.add(path)
+            omissions.append(Omission(text_of(path), "a live ephemeral has the name of a znode above it"))
         else:
             kept.append(change)
-    return [each for each in kept if each.then is not None or each.path not in held], count
+    above_live = {ancestor for path in live for ancestor in ancestors(path)}
+    kept_parents = frozenset(path for path, _, then in kept if then is None and path in above_live)
+    kept = [each._replace(then=each.now) if each.path in kept_parents else each for each in kept]
+    return Plan(kept, [], count, omissions, live, kept_parents)
+
+
+def _without_forgotten_values(draft: Plan) -> Plan:
+    forgotten = {change.path for change in draft.changes if _would_store_placeholder(change)}
+    if not forgotten:
+        return draft
+    restored = (path for path, _, then in draft.changes if then is not None and path not in forgotten)
+    needed_parents = {ancestor for path in restored for ancestor in ancestors(path)}
+    changes, omissions = [], list(draft.omissions)
+    for change in draft.changes:
+        path, now, then = change
+        if then is None or path not in forgotten:
+            changes.append(change)
+            continue
+        if now is not None:
+            # Its old ACL could show the new secret to the readers of the leaked one.
+            changes.append(change._replace(then=_as_it_is(now, then)))
+            result = "it keeps its current value and ACL"
+        elif path in needed_parents:
+            changes.append(change._replace(then=with_content(then, b"", acl_of(then))))
+            result = "it comes back empty"
+        else:
+            result = "it is not created"
+        omissions.append(Omission(text_of(path), f"its old value was forgotten, so {result}"))
+    return draft._replace(changes=changes, omissions=omissions)
+
+
+def _would_store_placeholder(change: RecordChange) -> bool:
+    if change.then is None or not is_placeholder(data := data_of(change.then)):
+        return False
+    return change.now is None or data_of(change.now) != data
+
+
+def merge(changes: Iterable[RecordChange]) -> Plan:
+    """Plan to add the desired znodes to the live tree. Nothing is deleted, and no value is overwritten."""
+    merged_changes, conflicts = [], []
+    for change in changes:
+        result, conflict = merged(change)
+        merged_changes.append(result)
+        if conflict:
+            conflicts.append(Omission(text_of(change.path), conflict))
+    planned = plan(merged_changes)
+    return planned._replace(omissions=[*conflicts, *planned.omissions])
+
+
+def merged(change: RecordChange) -> tuple[RecordChange, str]:
+    """Return the part of a change that overwrites nothing, and why the rest is left out ("" if there is no rest).
+
+    A missing znode is created. One that a program has recreated empty gets its old value, and the stricter of its two
+    ACLs. Any other znode stays as it is, except that its sequence counter catches up.
+    """
+    path, now, then = change
+    if now is None or is_ephemeral(now):
+        return change, ""
+    if then is None or is_ephemeral(then):
+        return change._replace(then=now), ""
+    live_acl, old_acl = own_acl(now), own_acl(then)
+    other_acl = "it has another ACL now, which stays"
+    if _is_recreated_empty(path, now, then):
+        was_acl_chosen = stat_of(now).aversion > 0
+        if live_acl == old_acl or (interim_acls.is_within(old_acl, live_acl) and not was_acl_chosen):
+            return change, ""
+        if interim_acls.is_within(live_acl, old_acl):
+            return change._replace(then=with_content(then, data_of(then), live_acl)), other_acl
+    unchanged = change._replace(then=_as_it_is(now, then))
+    if data_of(now) != data_of(then):
+        return unchanged, f"it has another value{'' if live_acl == old_acl else ' and ACL'} now, and stays as it is"
+    return unchanged, "" if live_acl == old_acl else other_acl
+
+
+def _is_recreated_empty(path: bytes, now: bytes, then: bytes) -> bool:
+    """Return whether `now` looks like the work of `ensure_path`. A sequential znode does not: it may be a new job."""
+    stat = stat_of(now)
+    is_blank = stat.version == 0 and not data_of(now)
+    return is_blank and not is_same_znode(now, then) and sequence_number_of(path) is None
+
+
+def _as_it_is(now: bytes, then: bytes) -> bytes:
+    """Return a desired record that keeps the value and ACL of `now`, and asks only for the counter of `then`."""
+    return with_content(then, data_of(now), own_acl(now))
+
+
+def with_content(record: bytes, data: bytes | None, acl: tuple[Acl, ...]) -> bytes:
+    """Return the record with another value and ACL."""
+    stat = stat_of(record)._replace(data_length=len(data or b""))
+    return records_.make(data, stat, acl, _owner_of(record), has_overflowed=records_.counter_has_overflowed(record))
+
+
+def _owner_of(record: bytes) -> int:
+    extras = records_.extras_of(record)
+    return 0 if extras is None else extras.owner
+
+
+def check_digests(planned: Plan) -> None:
+    """Raise StorageError if the plan would store a hidden digest. Call this for ACLs that a client has read."""
+    for step in planned.steps:
+        check_acl(step.path, step.acl)
+
+
+def check_acl(path: str, acl: tuple[Acl, ...]) -> None:
+    """Raise StorageError if `acl` has the `x` that a client without the admin permission sees in place of a digest."""
+    for entry in acl:
+        if entry.scheme == "digest" and (entry,) == redact((entry,)):
+            raise StorageError(
+                f"{path} would get the ACL entry digest:{entry.id}, whose digest is hidden. That would lock its user"
+                " out, so nothing was written",
+                advice="Read the source as a user that has the admin permission on it",
+            )
 
 
 def check_childless(changes: Iterable[RecordChange]) -> None:
@@ -127,7 +275,7 @@ def check_childless(changes: Iterable[RecordChange]) -> None:
     deleted = [(path, now) for path, now, then in changes if now is not None and then is None]
     leaving = Counter(parent_of(path) for path, _ in deleted)
     for path, now in deleted:
-        if (later := records_.stat_of(now).num_children - leaving[path]) > 0:
+        if (later := stat_of(now).num_children - leaving[path]) > 0:
             raise StorageError(
                 f"{text_of(path)} cannot be deleted: {later} of its children came later",
                 advice="Undo everything that happened below it since then, not this txn alone",
@@ -135,15 +283,21 @@ def check_childless(changes: Iterable[RecordChange]) -> None:
 
 
 def is_partly_restored(now: bytes, then: bytes) -> bool:
-    """Return whether an interrupted run may have left `now`: the data is right, and the ACL is right or still open."""
-    return records_.data_of(now) == records_.data_of(then) and own_acl(now) == own_acl(then) and not is_ephemeral(now)
+    """Return whether an interrupted run may have left `now`: the data is right, and the ACL is right or interim."""
+    return data_of(now) == data_of(then) and own_acl(now) == own_acl(then) and not is_ephemeral(now)
+
+
+def is_same_znode(record: bytes, other: bytes) -> bool:
+    """Return whether two records are versions of one znode. The time tells apart the zxids of two ensembles."""
+    stat, other_stat = stat_of(record), stat_of(other)
+    return (stat.czxid, stat.ctime_ms) == (other_stat.czxid, other_stat.ctime_ms)
 
 
 def own_acl(record: bytes) -> tuple[Acl, ...]:
-    """Return a znode's ACL without the executor's temporary entry."""
-    return tuple(entry for entry in acl_of(record) if entry.perms != OPENING_PERMS)
+    """Return a znode's ACL without the executor's interim changes."""
+    return interim_acls.lasting(acl_of(record))
 
 
 def is_ephemeral(record: bytes | None) -> bool:
     """Return whether the znode exists and is ephemeral."""
-    return record is not None and bool(records_.stat_of(record).ephemeral_owner)
+    return record is not None and bool(stat_of(record).ephemeral_owner)

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 
 from zkstore.client.client import Client
-from zkstore.client.restoring import pipelining
-from zkstore.client.restoring.planner import RecordChange, is_ephemeral
-from zkstore.errors import NodeExistsError, NoNodeError, UnimplementedError
+from zkstore.client.restoring import logins, pipelining
+from zkstore.client.restoring.planner import RecordChange, is_ephemeral, with_content
+from zkstore.errors import NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
-from zkstore.model.acl import Identity
 from zkstore.model.paths import ROOT, is_reserved
 from zkstore.model.record import acl_of
 
@@ -30,18 +29,13 @@ def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) 
 
 
 async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> list[RecordChange]:
-    """Return the changes from `now` to `wanted`. Raises NodeExistsError if a live ephemeral is in the way."""
+    """Return the changes from `now` to `wanted`. ACLs that differ only in digests hidden from the client are equal."""
     result = [RecordChange(path, now.get(path), wanted.get(path)) for path in sorted(now.keys() | wanted.keys())]
-    sees_digests = not now or await sees_all_digests(client)
+    if not now or (await logins.rights_of(client)).is_super:
+        return result
     for at, (path, there, then) in enumerate(result):
-        if there is None or then is None:
-            continue
-        if is_ephemeral(there):  # Fail now, not after half of the writes.
-            raise NodeExistsError(path)
-        if not sees_digests and acls.may_be_redacted(acl_of(there), acl_of(then)):
-            result[at] = RecordChange(
-                path, records_.make(records_.data_of(there), records_.stat_of(there), acl_of(then)), then
-            )
+        if there is not None and then is not None and acls.may_be_redacted(acl_of(there), acl_of(then)):
+            result[at] = RecordChange(path, with_content(there, records_.data_of(there), acl_of(then)), then)
     return result
 
 
@@ -69,7 +63,7 @@ def read(
             pass
         return None
 
-    return pipelining.subtree(top, read_one, is_wanted)
+    return pipelining.subtrees([top], read_one, is_wanted)
 
 
 async def record(client: Client, path: str) -> bytes | None:
@@ -79,16 +73,3 @@ async def record(client: Client, path: str) -> bytes | None:
         return records_.make(data, stat, (await client.get_acl(path))[0], stat.ephemeral_owner)
     except NoNodeError:
         return None
-
-
-async def identities(client: Client) -> list[Identity] | None:
-    """Return this client's identities, or None if the server is older than 3.7 and cannot report them."""
-    try:
-        return [Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()]
-    except UnimplementedError:
-        return None
-
-
-async def sees_all_digests(client: Client) -> bool:
-    """Return whether this client sees ACLs unredacted. Others see `x` for a digest if they may only read the znode."""
-    return acls.has_super(await identities(client) or ())

@@ -1,0 +1,103 @@
+"""The shell's `deleteall` and `setAcl -R`. They need an event loop, so the shell imports this module only for them."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from zkstore.cli.common import planned_writes
+from zkstore.cli.common.progress import progress_to_stderr
+from zkstore.cli.common.terminal import can_redraw, clear_status, counted
+from zkstore.cli.shell import formatting
+from zkstore.cli.shell.formatting import CommandResult
+from zkstore.client.restoring import executor, preview, recursive, sending
+from zkstore.client.restoring.executor import Outcome, Progress
+from zkstore.client.restoring.planner import Omission, Plan
+from zkstore.errors import ClientError, NotEmptyError, RequestError, ZkStoreError
+from zkstore.model.acl import Acl
+from zkstore.model.escaping import escape_line
+
+if TYPE_CHECKING:
+    from zkstore.cli.shell.live_shell import LiveShell
+
+_DELETE_FAILED = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh
+
+
+async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_run: bool) -> CommandResult:
+    """Delete a subtree: in one txn if the server can, unless `batch` limits the deletes per transaction."""
+    client = shell.client
+    recursive.check_deletable(client, top)
+    with _reporting(shell) as progress:
+        outline = await recursive.read_outline(client, top, progress, with_acls=False)
+        plan = recursive.plan_delete(outline, checks_versions=False)
+        if is_dry_run:
+            return _dry_run(plan, f"would delete {counted(len(plan.steps), 'znode')}")
+        for warning in [*preview.of(plan).sentences, *map(str, plan.omissions)]:
+            shell.print_error(f"warning: {escape_line(warning)}")
+        if batch is None and (count := await client._delete_atomically(top)):
+            return CommandResult(value=count)
+        try:
+            outcome = await recursive.delete(client, plan, progress, steps_max=batch or sending.STEPS_MAX, merges=True)
+        except RequestError as error:
+            raise ClientError(f"{_DELETE_FAILED}\n{_error_text(error)}") from error
+    if outcome.omissions:
+        blocked = formatting.error_line(NotEmptyError(outcome.omissions[0].path))
+        raise ClientError(
+            f"{_DELETE_FAILED}\n{blocked}\ndeleted {outcome.written:,} of {counted(len(plan.steps), 'znode')}; the"
+            f" others got new children meanwhile, and are not deleted. {executor.RUN_AGAIN}, once the writers stop"
+        )
+    return CommandResult(value=outcome.written)
+
+
+async def preview_set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...]) -> CommandResult:
+    """Say what `set_acl` would change."""
+    with _reporting(shell) as progress:
+        outline = await recursive.read_outline(shell.client, top, progress, with_acls=True)
+    plan = recursive.plan_set_acl(shell.client, top, outline, acl)
+    return _dry_run(plan, f"would change {counted(len(plan.steps), 'ACL')}")
+
+
+async def set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...], version: int, *, shows_stat: bool) -> CommandResult:
+    """Give a subtree one ACL. As in zkCli.sh, `version` applies to every znode."""
+    with _reporting(shell) as progress:
+        stat, outcome = await recursive.set_acl(
+            shell.client, top, acl, progress, version=version, version_below=version
+        )
+    failure = ""
+    if outcome.omissions:
+        summary = f"set {counted(outcome.written, 'ACL')}{planned_writes.shortfall_text(outcome)}"
+        failure = "\n".join([*_lines(outcome.omissions), summary])
+    text = formatting.stat_block(stat) if shows_stat else None
+    return CommandResult(text, formatting.stat_value(stat), failure=failure)
+
+
+def _dry_run(plan: Plan, summary: str) -> CommandResult:
+    shown, expected = preview.of(plan), Outcome(len(plan.steps), plan.omissions)
+    last_line = f"{summary}{planned_writes.shortfall_text(expected)}; nothing was done"
+    text = "\n".join([*map(escape_line, shown.sentences), *_lines(plan.omissions), last_line])
+    return CommandResult(text, {"count": len(plan.steps), **planned_writes.effects_value(shown, expected)})
+
+
+def _lines(omissions: Sequence[Omission]) -> list[str]:
+    return [escape_line(str(omission)) for omission in omissions]
+
+
+def _error_text(error: ZkStoreError) -> str:
+    return "\n".join([formatting.error_line(error), *getattr(error, "__notes__", ())])
+
+
+@contextmanager
+def _reporting(shell: LiveShell) -> Iterator[Progress]:
+    """Show the progress on a terminal, and say how far the work got if it fails or is interrupted."""
+    try:
+        yield progress_to_stderr("zkstore shell") if can_redraw(sys.stderr) else lambda _: None
+    except ZkStoreError as error:
+        raise ClientError(_error_text(error)) from error
+    except BaseException as interrupt:
+        for note in getattr(interrupt, "__notes__", ()):
+            shell.print_error(f"stopped; {note}")
+        raise
+    finally:
+        clear_status()

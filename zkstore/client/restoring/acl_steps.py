@@ -1,0 +1,200 @@
+"""Changes ACLs before and after a plan's transactions, which cannot change an ACL themselves.
+
+While a znode is written, it grants only what both its old and its new ACL grant. So neither value is ever shown to the
+readers of the other one, even if the run is interrupted. If that ACL would refuse the writes, it gets a temporary entry
+for the writer. The writer gains nothing by that: it creates the znode, or may change its ACL anyway.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cache
+from typing import Final, NamedTuple
+
+import anyio.to_thread
+
+from zkstore import errors
+from zkstore.client.chroot import parent_of
+from zkstore.client.client import Client
+from zkstore.client.restoring import counters, interim_acls, logins, pipelining
+from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite, own_acl
+from zkstore.model import acl as acls
+from zkstore.model.acl import Acl
+from zkstore.model.record import acl_of
+
+_NEEDED_ON_PARENT: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
+_NEEDED_TO_ADVANCE: Final = acls.READ | acls.CREATE | acls.DELETE
+
+
+class _AclWrite(NamedTuple):
+    """An ACL to set, if the znode's ACL still has this version (None: any)."""
+
+    acl: tuple[Acl, ...]
+    version: int | None
+
+
+class AclSteps:
+    """The ACLs of one run: call `open` before its transactions, and `close` or `roll_back` after them."""
+
+    def __init__(self, client: Client, plan: Plan, goals: Mapping[str, counters.Goal]) -> None:
+        self._client = client
+        self._plan = plan
+        self._goals = goals
+        self._rights = logins.Rights(())
+        self._is_allowed = cache(lambda acl, perms: self._rights.allow(acl, perms))
+        self._needs: defaultdict[str, int] = defaultdict(int)
+        self._final = {
+            step.path: _AclWrite(step.acl, step.version) for step in plan.steps if step.verb is StepVerb.SET_ACL
+        }
+        self._original: dict[str, _AclWrite] = {}
+        self._narrowed: set[str] = set()
+        self._created_with_entry: set[str] = set()
+        self._has_login = False
+        self.interim: set[str] = set()
+        """The znodes that may have neither their old nor their new ACL."""
+
+    async def open(self) -> None:
+        """Give the existing znodes the ACLs under which they are written."""
+        guarded = await anyio.to_thread.run_sync(self._find_guarded)
+        if not guarded and not self._goals:
+            return
+        self._rights = await logins.rights_of(self._client)
+        existing = []
+        for change in guarded:
+            path = change.path.decode()
+            if change.now is None:
+                if change.then is not None and not self._is_allowed(own_acl(change.then), self._needs[path]):
+                    self._created_with_entry.add(path)
+            elif path in self._final or not self._is_allowed(acl_of(change.now), self._needs[path]):
+                existing.append(path)
+        if existing:
+            await self._ensure_login()
+        async for _ in pipelining.pipelined(existing, self._open_existing):
+            pass
+
+    def _find_guarded(self) -> list[RecordChange]:
+        """Note what the writes need on each znode. Return those of these znodes that are not, or do not stay, open."""
+        for step in self._plan.steps:
+            if step.verb is StepVerb.SET:
+                self._needs[step.path] |= acls.WRITE
+            elif step.verb in _NEEDED_ON_PARENT:
+                self._needs[parent_of(step.path)] |= _NEEDED_ON_PARENT[step.verb]
+        for path in self._goals:
+            self._needs[path] |= _NEEDED_TO_ADVANCE
+        return [each for each in self._plan.changes if each.path.decode() in self._needs and not stays_open(each)]
+
+    async def _ensure_login(self) -> None:
+        if not self._has_login:
+            await logins.ensure_login(self._client, (each.then or each.now or b"" for each in self._plan.changes))
+            self._has_login = True
+
+    async def _open_existing(self, path: str) -> None:
+        try:
+            live_acl, stat = await self._client.get_acl(path)
+        except errors.NoNodeError:
+            return  # Its writes will report that.
+        old_acl = interim_acls.lasting(live_acl)
+        planned = self._final.get(path)
+        if planned is None and not self._is_allowed(live_acl, acls.ADMIN):
+            return  # The server decides about its writes.
+        if planned is not None and planned.version not in (None, stat.aversion):
+            raise errors.BadVersionError(path, reason="its ACL was changed meanwhile")
+        new_acl = old_acl if planned is None else planned.acl
+        acl = interim_acls.common(old_acl, new_acl)
+        if acl != old_acl:
+            self._narrowed.add(path)
+        if interim_acls.withholds_create(live_acl):  # An interrupted run has left this queue unfinished.
+            acl = interim_acls.without_create(acl)
+        if not self._is_allowed(acl, self._needs[path] | (0 if acl == new_acl else acls.ADMIN)):
+            acl = (*acl, interim_acls.WRITER_ENTRY)
+        if acl not in (old_acl, new_acl):
+            self.interim.add(path)
+        version = stat.aversion
+        if acl != live_acl:
+            version += 1
+            self._original[path] = _AclWrite(live_acl, version)  # The reply may never come.
+            try:
+                await self._client.set_acl(path, acl, version=stat.aversion)
+            except errors.RequestError:
+                del self._original[path]
+                self.interim.discard(path)
+                raise
+        self._final[path] = _AclWrite(new_acl, version)
+        if acl == new_acl:
+            del self._final[path]
+
+    async def adjust(self, transaction: list[SubtreeWrite]) -> list[SubtreeWrite]:
+        """Return the transaction with interim ACLs for the new znodes that need one."""
+        queues = counters.unfinished_queues(transaction, self._goals)
+        if not queues and not self._created_with_entry:
+            return transaction
+        await self._ensure_login()
+        return [self._with_interim_acl(step, is_unfinished_queue=step.path in queues) for step in transaction]
+
+    def _with_interim_acl(self, step: SubtreeWrite, *, is_unfinished_queue: bool) -> SubtreeWrite:
+        if step.verb is not StepVerb.CREATE or not (is_unfinished_queue or step.path in self._created_with_entry):
+            return step
+        self.interim.add(step.path)
+        acl = interim_acls.without_create(step.acl) if is_unfinished_queue else step.acl
+        return step._replace(acl=acl if self._rights.is_super else (*acl, interim_acls.WRITER_ENTRY))
+
+    def on_committed(self, planned: list[SubtreeWrite], sent: list[SubtreeWrite]) -> None:
+        """Note the znodes that were created with an interim ACL."""
+        for step, adjusted in zip(planned, sent, strict=False):
+            if adjusted is not step:
+                self._final[step.path] = _AclWrite(step.acl, 0)
+
+    async def set_early(self, step: SubtreeWrite) -> None:
+        """Take a SET_ACL step that was not in the plan, before its znode is written."""
+        self._final[step.path] = _AclWrite(step.acl, step.version)
+        self._needs[step.path] |= acls.WRITE
+        self._rights = await logins.rights_of(self._client)
+        await self._ensure_login()
+        await self._open_existing(step.path)
+
+    def keep_old_acl(self, path: str) -> None:
+        """Let a znode end with its old ACL, because it holds another client's value and not the planned one."""
+        self._final.pop(path, None)
+        if original := self._original.get(path):
+            self._final[path] = original._replace(acl=interim_acls.lasting(original.acl))
+
+    async def close(self) -> list[Omission]:
+        """Set every ACL to what the plan says. Return the znodes whose ACL another client has changed."""
+        results = pipelining.pipelined(list(self._final), lambda path: self._set(path, self._final[path]))
+        reason = "its ACL was changed meanwhile, and stays as it is"
+        return [Omission(path, reason) async for path, is_set in results if not is_set]
+
+    async def roll_back(self, *, has_written: bool) -> None:
+        """Give existing znodes their old ACLs back after a failure, unless that could expose a new value."""
+        if not has_written:
+            self.interim &= self._original.keys()
+        paths = [path for path in self._original if not (has_written and path in self._narrowed)]
+
+        async def put_back(path: str) -> None:
+            with suppress(errors.RequestError):  # The run has closed it already.
+                await self._set(path, self._original[path])
+            if self._original[path].acl != interim_acls.lasting(self._original[path].acl):
+                self.interim.add(path)
+
+        with suppress(errors.ClientError):
+            async for _ in pipelining.pipelined(paths, put_back):
+                pass
+
+    async def _set(self, path: str, write: _AclWrite) -> bool:
+        """Set an ACL. Return False if it has another version."""
+        try:
+            await self._client.set_acl(path, write.acl, version=-1 if write.version is None else write.version)
+        except errors.NoNodeError:  # The plan has deleted it, or it was a container or a TTL znode.
+            pass
+        except errors.BadVersionError:
+            return False
+        self.interim.discard(path)
+        return True
+
+
+def stays_open(change: RecordChange) -> bool:
+    """Return whether the znode has the open ACL whenever it exists."""
+    _, now, then = change
+    return (now is None or acl_of(now) == acls.OPEN_ACL) and (then is None or acl_of(then) == acls.OPEN_ACL)

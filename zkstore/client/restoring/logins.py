@@ -1,0 +1,65 @@
+"""What the client that executes a plan may do, and the login that it gets if it has none."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from zkstore.client.client import Client
+from zkstore.errors import UnimplementedError
+from zkstore.model import acl as acls
+from zkstore.model.acl import Acl, Identity
+from zkstore.model.record import acl_of
+
+_USER: Final = "zkstore-restore"
+
+
+class Rights:
+    """A client's permissions, as far as its identities show them. Servers before 3.7 report none (None)."""
+
+    def __init__(self, identities: Sequence[Identity] | None) -> None:
+        self._identities = identities
+        self.is_super = acls.has_super(identities or ())
+        self.has_login = any(identity.scheme != "ip" for identity in identities or ())
+
+    def allow(self, acl: tuple[Acl, ...], perms: int) -> bool:
+        """Return whether `acl` grants all of `perms` to the client.
+
+        A server reports only the user name of a digest, so this assumes that the password is right. Without any
+        report, it assumes that the client is every user in `acl`. A wrong guess thus changes no ACL.
+        """
+        users = [Identity(entry.scheme, entry.id) for entry in acl if entry.scheme not in ("world", "ip")]
+        if self._identities is None:
+            return acls.allows_all(acl, perms, users)
+        own_users = [user for user in users if (user.scheme, acls.user_name(user)) in self._identities]
+        return acls.allows_all(acl, perms, [*self._identities, *own_users])
+
+
+async def rights_of(client: Client) -> Rights:
+    """Ask the server who the client is."""
+    try:
+        return Rights([Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()])
+    except UnimplementedError:
+        return Rights(None)
+
+
+async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:
+    """Give an anonymous client a login, because an ACL entry for its address would admit its neighbours too.
+
+    The password is a hash of the `wanted` records. So a later run from the same source can finish an interrupted one,
+    and the login shows nobody a value that they do not have already.
+    """
+    if (await rights_of(client)).has_login:
+        return
+    password = hashlib.sha256()
+    for record in wanted:
+        password.update(record)
+    await client.add_auth("digest", f"{_USER}:{password.hexdigest()}".encode())
+
+
+async def resume_login(client: Client, wanted: Iterable[bytes]) -> None:
+    """Call this before you read the target, which an interrupted run may have left open only to its own login."""
+    closed = [record for record in wanted if acl_of(record) != acls.OPEN_ACL]
+    if closed:
+        await ensure_login(client, closed)

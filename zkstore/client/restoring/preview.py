@@ -1,0 +1,140 @@
+"""Says whom a plan affects besides its user, in the same sentences for the command line and for HTTP."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from zkstore import limits
+from zkstore.client.restoring import executor, interim_acls
+from zkstore.client.restoring.planner import Plan, is_ephemeral, own_acl
+from zkstore.model import acl as acls
+from zkstore.model.acl import Acl, Identity
+from zkstore.model.paths import parent_of, text_of
+
+_NAMED_MAX: Final = 5
+_PERMISSIONS: Final = {
+    acls.READ: "read",
+    acls.WRITE: "write",
+    acls.CREATE: "create",
+    acls.DELETE: "delete",
+    acls.ADMIN: "admin",
+}
+
+
+class Preview(NamedTuple):
+    """Sentences to show before a plan is executed. They reveal no digest.
+
+    Attributes:
+        access: who gains or loses access to existing znodes.
+        new_access: who has access to the new znodes.
+        ephemerals: what happens to live ephemerals, such as locks.
+        cautions: what running programs meet during the writes.
+    """
+
+    access: list[str]
+    new_access: list[str]
+    ephemerals: list[str]
+    cautions: list[str]
+
+    @property
+    def sentences(self) -> list[str]:
+        """All sentences."""
+        return [*self.access, *self.new_access, *self.ephemerals, *self.cautions]
+
+
+def of(plan: Plan, bytes_max: int = limits.FRAME_BYTES_MAX) -> Preview:
+    """Return a plan's preview. `bytes_max` is the server's request limit."""
+    return Preview(_access(plan), _new_access(plan), _ephemerals(plan), _cautions(plan, bytes_max))
+
+
+def _changed_acls(plan: Plan) -> Iterator[tuple[bytes, tuple[Acl, ...], tuple[Acl, ...]]]:
+    """Yield the path, the old ACL and the new ACL of each existing znode whose ACL changes."""
+    for path, now, then in plan.changes:
+        if now is not None and then is not None and own_acl(now) != own_acl(then):
+            yield path, own_acl(now), own_acl(then)
+
+
+def _access(plan: Plan) -> list[str]:
+    paths_by_acls = defaultdict(list)
+    for path, old, new in _changed_acls(plan):
+        paths_by_acls[old, new].append(path)
+    paths_by_effect: defaultdict[str, list[bytes]] = defaultdict(list)
+    for (old, new), paths in paths_by_acls.items():
+        for effect in dict.fromkeys(_effects(old, new)):
+            paths_by_effect[effect] += paths
+    return [f"{effect} on {listed(paths)}" for effect, paths in paths_by_effect.items()]
+
+
+def _effects(old: tuple[Acl, ...], new: tuple[Acl, ...]) -> Iterator[str]:
+    """Yield phrases such as "digest:app loses write"."""
+    before, after = interim_acls.perms_by_identity(old), interim_acls.perms_by_identity(new)
+    old_names, added = set(map(_name_of, before)), after.keys() - before.keys()
+    for identity in {**before, **after}:
+        name = _name_of(identity)
+        if identity in added and name in old_names:
+            name += " with another password"
+        gained, lost = after[identity] & ~before[identity], before[identity] & ~after[identity]
+        if gained:
+            yield f"{name} gains {_permissions(gained)}"
+        if lost:
+            yield f"{name} loses {_permissions(lost)}"
+        if identity in added and after[identity] and not gained and not lost:
+            yield f"{name} keeps {_permissions(after[identity])}"
+
+
+def _new_access(plan: Plan) -> list[str]:
+    paths_by_acl = defaultdict(list)
+    for path, now, then in plan.changes:
+        if now is None and then is not None:
+            paths_by_acl[own_acl(then)].append(path)
+    paths_by_effect: defaultdict[str, list[bytes]] = defaultdict(list)
+    for acl, paths in paths_by_acl.items():
+        granted = interim_acls.perms_by_identity(acl).items()
+        for effect in dict.fromkeys(f"{_name_of(who)} gets {_permissions(perms)}" for who, perms in granted if perms):
+            paths_by_effect[effect] += paths
+    return [f"{effect} on the new {listed(paths)}" for effect, paths in paths_by_effect.items()]
+
+
+def _name_of(identity: Identity) -> str:
+    if identity.scheme == "auth":
+        return "your login"
+    return f"{identity.scheme}:{acls.user_name(identity) or identity.id.partition(':')[0]}"
+
+
+def _permissions(perms: int) -> str:
+    if perms == acls.ALL:
+        return "all permissions"
+    return ", ".join(name for bit, name in _PERMISSIONS.items() if perms & bit)
+
+
+def _ephemerals(plan: Plan) -> list[str]:
+    written = [change for change in plan.changes if is_ephemeral(change.now)]
+    staying = [*plan.live_ephemerals, *(change.path for change in written if change.then is not None)]
+    narrowed = {path for path, old, new in _changed_acls(plan) if not interim_acls.is_within(old, new)}
+    deleted = [change.path for change in written if change.then is None]
+    keeping_parents = [path for path in staying if parent_of(path) in plan.kept_parents]
+    restricted = [path for path in staying if path in narrowed or parent_of(path) in narrowed]
+    effects = {
+        "live ephemerals are deleted, so a held lock can get a second holder": deleted,
+        "live ephemerals stay, and so do the znodes above them": keeping_parents,
+        "live ephemerals come under a stricter ACL, so their owners may be unable to release them": restricted,
+    }
+    return [f"{effect}: {listed(paths)}" for effect, paths in effects.items() if paths]
+
+
+def _cautions(plan: Plan, bytes_max: int) -> list[str]:
+    queues = [path.encode() for path in executor.closed_queues(plan, bytes_max)]
+    if not queues:
+        return []
+    return [
+        f"until all writes are made, creates below {listed(queues)} may fail with NoAuth, so that no sequence number is"
+        " given twice. That cannot hold back a writer that is super or has your login; stop such writers first"
+    ]
+
+
+def listed(paths: Sequence[bytes]) -> str:
+    """Name the first few paths, and count the others."""
+    named = ", ".join(map(text_of, paths[:_NAMED_MAX]))
+    return f"{named} and {len(paths) - _NAMED_MAX:,} more" if len(paths) > _NAMED_MAX else named

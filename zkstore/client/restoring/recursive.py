@@ -1,0 +1,283 @@
+"""Deletes a whole subtree, or gives it one ACL. The user asks for every znode, so ephemerals are included.
+
+Both plans are made from an `Outline`. A delete removes only the znodes of its plan. An ACL also reaches those that are
+created meanwhile, or a busy subtree could never be closed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from zkstore import errors, limits
+from zkstore.client import keeper_requests
+from zkstore.client.chroot import parent_of
+from zkstore.client.client import Client
+from zkstore.client.reply_errors import error_for
+from zkstore.client.restoring import executor, logins, pipelining, planner
+from zkstore.client.restoring.executor import Outcome, Progress
+from zkstore.client.restoring.planner import Omission, Plan, RecordChange
+from zkstore.client.session.frames import PlannedRequest
+from zkstore.model import acl as acls
+from zkstore.model import record
+from zkstore.model.acl import Acl
+from zkstore.model.paths import CONFIG, ROOT, is_at_or_below, is_reserved
+from zkstore.model.quota_paths import QUOTA_ROOT
+from zkstore.model.stat import Stat
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import PathWatchRequest, SetAclRequest
+from zkstore.protocol.responses import Children2Response, StatResponse
+
+_UNDELETABLE: Final = (ROOT, b"/zookeeper", CONFIG, QUOTA_ROOT)
+_UNUSED_VERSION: Final = 2**31 - 1
+_MAY_NOT_LIST: Final = "you may not list its children, so the new ACL does not reach them"
+_MAY_NOT_SET: Final = "you may not change its ACL"
+
+
+class Outline(NamedTuple):
+    """A subtree's records, parents first. Their values do not matter, and for a delete neither do their ACLs.
+
+    Attributes:
+        unreadable: the znodes that the client may not read. Their children are unknown, and their records may be.
+    """
+
+    records: dict[bytes, bytes]
+    unreadable: list[bytes]
+
+
+async def read_outline(client: Client, top: str, progress: Progress = lambda _: None, *, with_acls: bool) -> Outline:
+    """Read a subtree without its values. Raises NoNodeError."""
+    outline = Outline({}, [])
+
+    async def visit(path: str) -> tuple[None, list[str]]:
+        to_visit: list[str] = []
+        try:
+            acl, stat = await client.get_acl(path)
+            outline.records[path.encode()] = record.make(None, stat, acl)
+            if stat.num_children:
+                to_visit = await (client.children(path) if with_acls else _note_leaves(client, path, outline))
+        except errors.NoAuthError:
+            outline.unreadable.append(path.encode())
+        except errors.NoNodeError:
+            if path == top:
+                raise
+        return None, to_visit
+
+    await client.sync()
+    async for _ in pipelining.subtrees([top], visit, lambda _: True):
+        progress(f"{len(outline.records):,} znodes listed")
+    return Outline(dict(sorted(outline.records.items())), sorted(outline.unreadable))
+
+
+async def _note_leaves(client: Client, path: str, outline: Outline) -> list[str]:
+    """Add the childless children to `outline` with one request, if the server can. Return the names of the others."""
+    listing = await keeper_requests.list_with_data(
+        client._sender, client._chroot.to_server(path), None, with_data=False
+    )
+    if listing is None:
+        return await client.children(path)
+    others = []
+    for name, stat in zip(listing.children, listing.stats, strict=True):
+        if stat.num_children:
+            others.append(name.decode())
+        else:
+            outline.records[path.encode().rstrip(ROOT) + ROOT + name] = record.make(None, stat)
+    return others
+
+
+# --- deleting -----------------------------------------------------------------------------------------
+
+
+def check_deletable(client: Client, top: str) -> None:
+    """Raise BadArgumentsError for a znode that no server deletes. Trying would delete everything below it first."""
+    if client._chroot.to_server(top) in _UNDELETABLE:
+        raise errors.BadArgumentsError(top, reason="it belongs to the server, and cannot be deleted with all below it")
+
+
+def plan_delete(outline: Outline, *, checks_versions: bool) -> Plan:
+    """Plan to delete a subtree.
+
+    The plan has no ACLs, so the executor opens none: an ACL that refuses a delete is there to prevent it.
+    """
+    changes = (
+        RecordChange(path, record.make(None, record.stat_of(each)), None) for path, each in outline.records.items()
+    )
+    plan = planner.plan(changes, checks_versions=checks_versions, spares_ephemerals=False)
+    reason = "you may not read it, so it is unknown what is there"
+    return plan._replace(omissions=[Omission(path.decode(), reason) for path in outline.unreadable])
+
+
+async def delete(
+    client: Client,
+    plan: Plan,
+    progress: Progress = lambda _: None,
+    *,
+    bytes_max: int = limits.FRAME_BYTES_MAX,
+    steps_max: int | None = None,
+    merges: bool = False,
+) -> Outcome:
+    """Execute a plan of `plan_delete`. Raises NoAuthError, and deletes nothing, if an ACL forbids a part of it."""
+    refused = plan.omissions[0].path if plan.omissions else await _find_refused_delete(client, plan)
+    if refused is not None:
+        error = errors.NoAuthError(refused)
+        error.add_note("nothing was deleted")
+        raise error
+    return await executor.execute(client, plan, progress, bytes_max=bytes_max, steps_max=steps_max, merges=merges)
+
+
+async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
+    rights = await logins.rights_of(client)
+    if rights.is_super:
+        return None
+    child_by_parent = {parent_of(step.path): step.path for step in plan.steps}
+
+    async def is_refused(parent: str) -> bool:
+        with suppress(errors.NoAuthError, errors.NoNodeError):
+            acl, _ = await client.get_acl(parent)
+            if rights.allow(acl, acls.DELETE):
+                return False
+        # Settings such as skipACL may allow it anyway. So ask the server, which checks the ACL before the version.
+        try:
+            await client.delete(child_by_parent[parent], version=_UNUSED_VERSION)
+        except errors.RequestError as error:
+            return isinstance(error, errors.NoAuthError)
+        return False
+
+    replies = pipelining.pipelined(list(child_by_parent), is_refused)
+    return min([child_by_parent[parent] async for parent, refuses in replies if refuses], default=None)
+
+
+# --- changing ACLs ------------------------------------------------------------------------------------
+
+
+def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
+    """Return a test for the server's own znodes below `top`, except the two kinds whose ACLs are for users to set.
+
+    A limit, a refusal or a request to forget counts only with the ACL that it was created with.
+    """
+
+    def is_internal(path: str) -> bool:
+        server_path = client._chroot.to_server(path)
+        is_for_users = server_path in _UNDELETABLE or is_at_or_below(server_path, QUOTA_ROOT)
+        return is_reserved(server_path) and not is_for_users
+
+    return (lambda _: False) if is_internal(top) else is_internal
+
+
+def plan_set_acl(client: Client, top: str, outline: Outline, acl: tuple[Acl, ...]) -> Plan:
+    """Plan to give `acl` to the znodes that exist now, for a preview of `set_acl`."""
+    is_spared = _spared_by_set_acl(client, top)
+    changes = (
+        RecordChange(path, each, planner.with_content(each, record.data_of(each), acl))
+        for path, each in outline.records.items()
+        if not is_spared(path.decode())
+    )
+    omissions = [
+        Omission(path.decode(), _MAY_NOT_LIST if path in outline.records else _MAY_NOT_SET)
+        for path in outline.unreadable
+        if not is_spared(path.decode())
+    ]
+    return planner.plan(changes, spares_ephemerals=False)._replace(omissions=omissions)
+
+
+async def set_acl(
+    client: Client,
+    top: str,
+    acl: tuple[Acl, ...],
+    progress: Progress = lambda _: None,
+    *,
+    version: int = -1,
+    version_below: int = -1,
+) -> tuple[Stat, Outcome]:
+    """Give `acl` to a subtree, parents first. Return the new Stat of `top`, and the outcome.
+
+    Each znode's children are those that it has when its ACL changes; later ones are created under the new ACL. If `top`
+    is refused, this raises its RequestError and changes nothing. Any other refused znode is an omission.
+    """
+    walk = _AclWalk(client, top, acl, version, version_below)
+    is_spared = _spared_by_set_acl(client, top)
+    top_stat = None
+    try:
+        async for _, stat in pipelining.subtrees([top], walk.visit, lambda path: not is_spared(path)):
+            top_stat = top_stat or stat
+            progress(f"{walk.written:,} ACLs are set")
+    except BaseException as error:
+        if walk.written or not isinstance(error, errors.RequestError):
+            error.add_note(
+                f"only some of the ACLs are set (at least {walk.written:,}). {executor.RUN_AGAIN}, with logins that"
+                " have the read and admin permissions under both the old and the new ACL"
+            )
+        raise
+    assert top_stat is not None
+    return top_stat, Outcome(walk.written, sorted(walk.omissions))
+
+
+@dataclass
+class _AclWalk:
+    client: Client
+    top: str
+    acl: tuple[Acl, ...]
+    version: int
+    version_below: int
+    written: int = 0
+    omissions: list[Omission] = field(default_factory=list)
+
+    async def visit(self, path: str) -> tuple[Stat | None, list[str]]:
+        """Set one znode's ACL. Return its new Stat, unless it was refused, and the names of its children."""
+        version = self.version if path == self.top else self.version_below
+        listing, result = await _list_and_set(self.client, path, self.acl, version)
+        if isinstance(result, Stat):
+            self.written += 1
+            return result, await self._children_at(path, result, listing)
+        if path == self.top or not isinstance(result, errors.RequestError):
+            raise result
+        if not isinstance(result, errors.NoNodeError):
+            is_forbidden = isinstance(result, errors.NoAuthError)
+            reason = _MAY_NOT_SET if is_forbidden else f"the server refused its ACL ({result.name})"
+            self.omissions.append(Omission(path, reason if listing else f"{reason}, and you may not list its children"))
+        return None, listing.names if listing else []
+
+    async def _children_at(self, path: str, stat: Stat, before: _Listing | None) -> list[str]:
+        """Return at least the children that the znode had at `stat`."""
+        if not stat.num_children:
+            return []
+        if before is not None and before.cversion == stat.cversion:
+            return before.names
+        try:
+            return await self.client.children(path)
+        except errors.NoNodeError:
+            return []
+        except errors.NoAuthError:
+            some_are_new = "you may no longer list its children, and the newest may keep their old ACL"
+            self.omissions.append(Omission(path, some_are_new if before else _MAY_NOT_LIST))
+            return before.names if before else []
+
+
+class _Listing(NamedTuple):
+    names: list[str]
+    cversion: int
+
+
+async def _list_and_set(
+    client: Client, path: str, acl: tuple[Acl, ...], version: int
+) -> tuple[_Listing | None, Stat | errors.ZkStoreError]:
+    """List a znode's children and set its ACL, in that order, because the new ACL may forbid the listing.
+
+    The two requests travel together, so that hardly any create comes between them.
+    """
+    server_path = client._chroot.to_server(path)
+    listed, changed = await client._sender.request_all(
+        [
+            PlannedRequest(Opcode.GET_CHILDREN2, PathWatchRequest(server_path, False).encode()),
+            PlannedRequest(Opcode.SET_ACL, SetAclRequest(server_path, acl, version).encode()),
+        ]
+    )
+    listing = None
+    if not listed.code:
+        response = Children2Response.decode(listed.body)
+        listing = _Listing(sorted(name.decode() for name in response.children), response.stat.cversion)
+    if changed.code:
+        return listing, error_for(changed.code, path, Opcode.SET_ACL, client._chroot.prefix)
+    return listing, StatResponse.decode(changed.body).stat

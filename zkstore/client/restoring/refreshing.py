@@ -1,0 +1,103 @@
+"""Compares a plan that was made from history with what the server has now."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from zkstore import errors
+from zkstore.client.client import Client
+from zkstore.client.restoring import interim_acls, logins, pipelining, planner, subtrees
+from zkstore.client.restoring.planner import Omission, Plan, RecordChange, own_acl
+from zkstore.model import record
+from zkstore.model import zxid as zxids
+from zkstore.model.stat import Stat
+
+
+class ChangedSinceError(errors.StorageError):
+    """Another client has changed a znode since it was read."""
+
+
+async def refreshed(client: Client, plan: Plan, advice: str, *, merges: bool = False) -> Plan:
+    """Return the steps of `plan` that remain to be done.
+
+    If another client has changed a znode, this raises ChangedSinceError, or with `merges` leaves that znode as it is.
+    """
+    await logins.resume_login(client, (change.then for change in plan.changes if change.then is not None))
+    conflicts: list[Omission] = []
+    current = await verify_unchanged(client, plan.written, advice, conflicts if merges else None)
+    by_path = {change.path: change for change in current}
+    fresh = planner.plan(by_path.get(change.path, change) for change in plan.changes)
+    omissions = [*plan.omissions, *sorted(conflicts), *fresh.omissions]
+    return plan._replace(changes=fresh.changes, steps=fresh.steps, omissions=omissions)
+
+
+async def verify_unchanged(
+    client: Client, changes: Sequence[RecordChange], advice: str, conflicts: list[Omission] | None = None
+) -> list[RecordChange]:
+    """Return the changes with `now` read from the server, where it is unchanged or as an earlier run left it.
+
+    Raises ChangedSinceError if another client has changed a znode. If `conflicts` is given, it gets that znode instead.
+    """
+
+    async def compare(path: str) -> RecordChange:
+        change, stat = by_path[path], await client.exists(path)
+        why = _difference(stat, None if change.now is None else record.stat_of(change.now))
+        if why is None:
+            if change.now is None or stat is None:
+                return change
+            return change._replace(now=record.with_stat(change.now, stat))
+        changed = ChangedSinceError(f"{path} {why}; somebody has changed it since, and nothing was done", advice=advice)
+        try:
+            current = await subtrees.record(client, path)
+        except errors.NoAuthError:
+            raise changed from None
+        if is_left_by_earlier_run(current, change):
+            return change._replace(now=current)
+        if conflicts is None:
+            raise changed
+        result, conflict = _giving_way(change._replace(now=current))
+        if conflict:
+            conflicts.append(Omission(path, conflict))
+        return result
+
+    by_path = {change.path.decode(): change for change in changes}
+    await client.sync()
+    return [change async for _, change in pipelining.pipelined(list(by_path), compare)]
+
+
+def _giving_way(change: RecordChange) -> tuple[RecordChange, str]:
+    """Like `planner.merged`, for a znode that another client has changed or deleted."""
+    if change.now is None:
+        return change._replace(then=None), planner.DELETED_MEANWHILE
+    if change.then is None:
+        return change._replace(then=change.now), planner.CHANGED_MEANWHILE
+    return planner.merged(change)
+
+
+def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
+    if stat is None:
+        return None if expected is None else "was deleted"
+    if expected is None:
+        return f"was recreated at {zxids.text(stat.czxid)}"
+    if stat.czxid != expected.czxid:
+        return f"is another one: created at {zxids.text(stat.czxid)}, not {zxids.text(expected.czxid)}"
+    versions = [("version", stat.version, expected.version), ("ACL", stat.aversion, expected.aversion)]
+    changed = "; ".join(f"{name} {now}, not {then}" for name, now, then in versions if now != then)
+    return f"was changed: {changed}" if changed else None
+
+
+def is_left_by_earlier_run(current: bytes | None, change: RecordChange) -> bool:
+    """Return whether the executor passes through the record `current` while it makes this change."""
+    _, now, then = change
+    if current is None:
+        return then is None
+    if then is not None and planner.is_partly_restored(current, then):
+        return True
+    if now is None or not planner.is_same_znode(current, now):
+        return False
+    has_old_value = record.stat_of(current).version == record.stat_of(now).version
+    if then is None:
+        return has_old_value and own_acl(current) == own_acl(now)
+    has_new_value = record.data_of(current) == record.data_of(then)
+    expected_acls = (own_acl(now), interim_acls.common(own_acl(now), own_acl(then)))
+    return (has_old_value or has_new_value) and own_acl(current) in expected_acls

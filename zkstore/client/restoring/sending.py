@@ -1,0 +1,146 @@
+"""Sends steps as transactions that fit into the server's request limit.
+
+Here, one ADVANCE step skips one sequence number: it creates a child and deletes it again, so no client ever sees it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final
+
+from zkstore import errors
+from zkstore.client.client import Client
+from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
+from zkstore.model.acl import OPEN_ACL, Acl
+
+STEPS_MAX: Final = 1_000
+"""The most steps per transaction when there are several, so that other clients do not wait long."""
+
+_STEP_BYTES: Final = 40  # a write's overhead in a request, besides its path, data and ACL
+_SINGLE_REQUEST_BYTES: Final = {StepVerb.CREATE: 42, StepVerb.SET: 38, StepVerb.DELETE: 34, StepVerb.SET_ACL: 20}
+"""The exact overhead of a request with a single write."""
+_TTL_BYTES: Final = 8
+_LOSSES_MAX: Final = 3
+_FILLER_NAME: Final = "~zkstore"
+
+
+class Sender:
+    """Commits steps for one run. `bytes_max` is the server's request limit, as far as it is known."""
+
+    def __init__(self, client: Client, bytes_max: int) -> None:
+        self._client = client
+        self._bytes_max = bytes_max
+        self.has_lost_a_reply = False
+
+    async def commit(
+        self,
+        steps: list[SubtreeWrite],
+        adjust: Callable[[list[SubtreeWrite]], Awaitable[list[SubtreeWrite]]] | None = None,
+    ) -> list[SubtreeWrite]:
+        """Commit as many leading steps as fit into one request, and return them as `adjust` has changed them.
+
+        A server does not report its request limit, but just closes the connection. So a lost request is resent in
+        halves.
+        """
+        losses = 0
+        while True:
+            part = steps[: self._count_fitting(steps)]
+            if adjust is not None:
+                part = await adjust(part)
+            try:
+                await _send(self._client, part)
+                return part
+            except errors.ConnectionLossError as error:
+                self.has_lost_a_reply = True
+                if await self._was_applied(part):
+                    return part
+                size = sum(map(bytes_of, part))
+                losses += len(part) == 1
+                if losses == _LOSSES_MAX:
+                    raise errors.ClientError(
+                        f"the server closes the connection at the write of {part[0].path}, which has about {size:,}"
+                        " bytes. Raise jute.maxbuffer at the server if it is below that"
+                    ) from error
+                self._bytes_max = min(self._bytes_max, size // 2)
+
+    def _count_fitting(self, steps: Sequence[SubtreeWrite]) -> int:
+        size = 0
+        for count, step in enumerate(steps):
+            size += bytes_of(step)
+            if size > self._bytes_max:
+                return max(1, count)
+        return len(steps)
+
+    async def _was_applied(self, part: Sequence[SubtreeWrite]) -> bool:
+        """Return whether a transaction whose reply was lost was applied, by its first and last detectable write.
+
+        Another client may have made those writes too. But only one transaction gives both the same zxid.
+        """
+        await self._client.sync()
+        detectable = [step for step in part if _leaves_a_trace(step)]
+        zxids = set()
+        for step in detectable[:1] + detectable[-1:]:
+            stat = await self._client.exists(step.path)
+            if (stat is None) != (step.verb is StepVerb.DELETE):
+                return False
+            if stat is not None:
+                if stat.ephemeral_owner or stat.version == step.version:
+                    return False
+                if stat.version == 0 and stat.data_length != len(step.data or b""):
+                    return False
+                zxids.add(stat.czxid if step.verb is StepVerb.CREATE else stat.mzxid)
+        return bool(detectable) and len(zxids) <= 1
+
+
+def _leaves_a_trace(step: SubtreeWrite) -> bool:
+    """Return whether a Stat shows that the step was applied. The other steps can safely be repeated."""
+    return step.verb in (StepVerb.CREATE, StepVerb.DELETE) or step.version is not None
+
+
+async def _send(client: Client, steps: Iterable[SubtreeWrite]) -> None:
+    transaction = client.transaction()
+    for step in steps:
+        version = -1 if step.version is None else step.version
+        if step.verb is StepVerb.CREATE:
+            transaction.create(step.path, step.data, acl=step.acl, container=step.is_container, ttl_ms=step.ttl_ms)
+        elif step.verb is StepVerb.SET:
+            transaction.set(step.path, step.data, version=version)
+        elif step.verb is StepVerb.ADVANCE:
+            transaction.create(written_path(step), None, acl=OPEN_ACL).delete(written_path(step))
+        else:
+            transaction.delete(step.path, version=version)
+    await transaction.commit()
+
+
+def written_path(step: SubtreeWrite) -> str:
+    """Return the path that a step's request names, and so does its error."""
+    return f"{step.path.rstrip('/')}/{_FILLER_NAME}" if step.verb is StepVerb.ADVANCE else step.path
+
+
+def fit_together(steps: Iterable[SubtreeWrite], bytes_max: int) -> bool:
+    """Return whether the steps fit into one transaction."""
+    for step in steps:
+        bytes_max -= bytes_of(step)
+        if bytes_max < 0:
+            return False
+    return True
+
+
+def bytes_of(step: SubtreeWrite) -> int:
+    """Return an upper bound for a step's share of a transaction."""
+    if step.verb is StepVerb.ADVANCE:
+        return 2 * (len(written_path(step).encode()) + _STEP_BYTES)
+    acl_bytes = _acl_bytes(step.acl) if step.verb is StepVerb.CREATE else 0
+    return len(step.path.encode()) + len(step.data or b"") + acl_bytes + _STEP_BYTES
+
+
+def request_bytes(step: SubtreeWrite) -> int:
+    """Return the exact size of a request with only this step."""
+    size = _SINGLE_REQUEST_BYTES.get(step.verb, 0) + len(step.path.encode()) + len(step.data or b"")
+    if step.verb in (StepVerb.CREATE, StepVerb.SET_ACL):
+        size += _acl_bytes(step.acl) + (0 if step.ttl_ms is None else _TTL_BYTES)
+    return size
+
+
+def _acl_bytes(acl: tuple[Acl, ...]) -> int:
+    return sum(12 + len(entry.scheme.encode()) + len(entry.id.encode()) for entry in acl)
