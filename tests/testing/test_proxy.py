@@ -7,18 +7,21 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+import trio
 from kazoo.client import KazooClient
 
 from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
-from zkstore.client import connect_blocking
+from zkstore.client import connect, connect_blocking
 from zkstore.errors import ConnectionLossError
+from zkstore.model.paths import CONFIG
 from zkstore.protocol import jute
+from zkstore.protocol.multi import TERMINATOR, MultiResponse
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import ConnectRequest, ConnectResponse, CreateRequest, RequestHeader
 from zkstore.testing.chroot import Chroot
 from zkstore.testing.proxy import FaultNotFiredError, Proxy
 from zkstore.testing.requests import IDLE_FAULTS, LASTING_FAULTS, Fault
-from zkstore.testing.servers import Server
+from zkstore.testing.servers import Ensemble, Server
 
 
 class Bare:
@@ -207,3 +210,32 @@ def test_a_chroot_is_hidden_guarded_and_removed(zk_server: Server) -> None:
             proxy.check()
     with connect_blocking(zk_server.address) as client:
         assert not [name for name in client.children("/") if name == "a" or name.startswith("zkstore-test")]
+
+
+def test_no_read_of_the_configuration_shows_an_address_that_bypasses_the_proxy() -> None:
+    def get(path: bytes) -> bytes:
+        header = jute.int32(Opcode.GET_DATA) + jute.boolean(False) + jute.int32(-1)
+        return header + jute.buffer(path) + jute.boolean(False)
+
+    async def read(address: str) -> list[bytes | None]:
+        async with connect(address) as client:
+            reply = await client._session.request(Opcode.MULTI_READ, get(b"/missing") + get(CONFIG) + TERMINATOR)
+            _, in_multi_read = MultiResponse.decode(reply.body).results
+            in_listing = await client.children_with_data("/zookeeper")
+            return [data for data, _ in (await client.get_config(), in_multi_read.response, in_listing["config"])]
+
+    with Ensemble() as ensemble, Proxy(ensemble) as proxy:
+        assert all(b"server.1=" in data for data in trio.run(read, proxy.direct))
+        assert trio.run(read, proxy.address) == [b"", b"", b""]
+        assert {"get", "multi_read", "list_with_stat_and_data"} <= {each.kind for each in proxy.requests}
+
+
+def test_a_program_in_a_chroot_cannot_reconfigure_the_servers(zk_server: Server) -> None:
+    with (
+        pytest.raises(FaultNotFiredError, match="refused to reconfig"),
+        Chroot(zk_server.address) as chroot,
+        Proxy(chroot) as proxy,
+        connect_blocking(proxy.address) as client,
+        pytest.raises(ConnectionLossError),
+    ):
+        client.reconfigure(leaving="1")

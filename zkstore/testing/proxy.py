@@ -76,6 +76,7 @@ class Proxy:
 
     A fault fires once, at the `nth` request from now on that has this `kind` and a path that matches the shell pattern
     `path`. The end of the block raises FaultNotFiredError if a fault has not fired. The proxy cannot read TLS traffic.
+    It shows /zookeeper/config as empty, so that clients such as Curator learn no address that bypasses it.
 
     Attributes:
         address: the connection string that leads through the proxy.

@@ -11,13 +11,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from zkstore.client.session.deadline import PROBE_BODY
 from zkstore.common.system import clock_s
 from zkstore.errors import AuthRequiredError, ProtocolError
 from zkstore.protocol import jute, keeper_handshake
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import XID_EXPIRY, XID_NOTIFICATION, Opcode
+from zkstore.protocol.probe import PROBE_BODY
 from zkstore.protocol.records import ConnectRequest, ConnectResponse, RequestHeader
+from zkstore.testing.hidden_config import hide_config
 from zkstore.testing.requests import Operations, Request
 
 REQUESTS: Final = "requests"
@@ -181,6 +182,8 @@ class Relay:
         if waiting := self._outstanding.get(xid):
             request, operations = waiting[0]
             operations.note_reply(request, Reader(frame[self._xid_end + 8 :]))
+            header, body = frame[4 : self._xid_end + 12], frame[self._xid_end + 12 :]
+            frame = jute.buffer(header + hide_config(request.opcode, operations.body, body))
             if request.fault is not None:
                 self.is_detached, self._withheld = True, frame
         if not self.is_detached:

@@ -10,6 +10,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from zkstore.errors import NoNodeError, ProtocolError, RequestError
+from zkstore.model.paths import CONFIG
 from zkstore.protocol.history import HISTORY
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.mirror import MIRROR
@@ -140,6 +141,7 @@ class Operations:
     """
 
     def __init__(self, opcode: int, body: bytes, chroot: str = "") -> None:
+        self.body = body
         self._chroot = chroot
         self._steps: list[tuple[str, bytes | None, object]] = []
         self._sets_watch = opcode in (Opcode.ADD_WATCH, Opcode.SET_WATCHES, Opcode.SET_WATCHES2, MIRROR)
@@ -157,6 +159,8 @@ class Operations:
                     self._sets_watch = reader.boolean()
         self.paths = tuple(path_text(path, chroot) for _, path, _ in self._steps if path)
         written = [path_text(path) for kind, path, _ in self._steps if kind in WRITE_KINDS]
+        if opcode == Opcode.RECONFIG:  # It names no path, so no chroot confines it.
+            written = [path_text(CONFIG)]
         self.stray_write = next((path for path in written if not f"{path}/".startswith(f"{chroot}/")), "")
 
     def note_reply(self, request: Request, reply: Reader) -> None:

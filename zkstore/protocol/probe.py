@@ -1,0 +1,9 @@
+"""The probe: an ordinary multi that changes nothing, by which a lock's holder confirms its session with the leader."""
+
+from typing import Final
+
+from zkstore.protocol.multi import MultiRequest, Op
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import CheckVersionRequest
+
+PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", -1)),)).encode()
