@@ -253,3 +253,38 @@ async def test_a_server_without_create2_is_asked_once_and_other_requests_do_not_
                 nursery.start_soon(client.create_with_stat, "/a")
         assert await client.create_with_stat("/a") == ("/a", STAT)
         assert ensemble.opcodes.count(Opcode.CREATE2) == 1
+
+
+@pytest.mark.parametrize("rate", [15, 100])
+@pytest.mark.parametrize("is_reading", [False, True])
+async def test_a_pipeline_that_takes_longer_than_the_timeout_keeps_a_session_that_is_relied_on(
+    server: Any, connect: Connect, autojump_clock: Any, rate: int, is_reading: bool
+) -> None:
+    async with serving(server) as ensemble, connect() as client:
+        lease = await client.session_lease()
+        with lease.relied_on():
+            await trio.sleep(5)
+            ensemble.delay_s = 1 / rate
+            async with trio.open_nursery() as nursery:
+                for _ in range(15 * rate):
+                    nursery.start_soon(lambda: client.exists("/a") if is_reading else client.set("/a", b""))
+            assert client.session_id == lease.session_id
+            assert len(ensemble.connections) == 1
+
+
+async def test_requests_that_were_held_back_fail_with_those_before_them(
+    server: Any, connect: Connect, autojump_clock: Any
+) -> None:
+    async def write() -> None:
+        with pytest.raises(ConnectionLossError):
+            await client.set("/a", b"")
+
+    async with serving(server) as ensemble, connect() as client:
+        lease = await client.session_lease()
+        with lease.relied_on():
+            ensemble.delay_s = 0.2
+            async with trio.open_nursery() as nursery:
+                for _ in range(100):
+                    nursery.start_soon(write)
+                await trio.sleep(0.1)
+                await ensemble.connections[0].stream.aclose()

@@ -43,6 +43,10 @@ _IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
 _UNIMPLEMENTED: Final = UnimplementedError.code
 _REQUEST_HEAD: Final = struct.Struct(">iii")
 
+_WINDOW_MIN: Final = 16
+_PROMPT_REPLY: Final = 1 / 20
+"""A reply is prompt if it comes within this fraction of the session timeout."""
+
 _NEWER_OPCODES: Final = frozenset(
     {
         Opcode.CREATE2,
@@ -235,11 +239,19 @@ class Call:
 
 
 class Connection:
-    """What a session has in flight on one connection, from its handshake on."""
+    """What a session has in flight on one connection, from its handshake on.
+
+    Only a recently sent write confirms a session (see `deadline`), and a server answers in order. A long pipeline to a
+    slow or rate-limited server would therefore cost a holder its lock. So while `is_paced`, only a window of requests
+    is in flight. The others wait in `backlog`. They fail with the connection, so that a pipeline never has a gap.
+    """
 
     def __init__(self, number: int, loop: Loop, unsupported: set[int], reconnect: Callable[[str], None]) -> None:
         self.sent: deque[Call] = deque()
         self.sent_identities: list[Call] = []
+        self.backlog: deque[Call] = deque()
+        self.is_paced = False
+        self._window = _WINDOW_MIN
         self.pings: list[float] = []  # the send times of the pings in flight
         self.is_ping_due = False
         self.sent_s = self.received_s = loop.now()
@@ -269,9 +281,13 @@ class Connection:
             frames.append(jute.buffer(RequestHeader(XID_SET_WATCHES, opcode).encode() + body))
         return b"".join(frames)
 
-    def dequeue_frames(self, waiting: dict[Call, None]) -> bytes:
+    def dequeue_frames(self, waiting: dict[Call, None], probe: Call | None) -> bytes:
         """Move the requests that can be sent now from `waiting` to those in flight, and return their frames."""
         now_s, sent, untried, frames = self._loop.now(), self.sent, self.untried, []
+        if not sent and not self.backlog:
+            self._window = _WINDOW_MIN  # The server may have become slower since the last pipeline.
+        while self.backlog and self._has_room():
+            frames.append(self._put_in_flight(self.backlog.popleft(), now_s))
         calls = iter(list(waiting))
         waiting.clear()
         for call in calls:
@@ -286,15 +302,31 @@ class Connection:
             elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
                 waiting.update(dict.fromkeys((call, *calls)))
             elif not call.done.done():  # It is done if asyncio has cancelled the caller.
-                call.sent_s = now_s
-                (self.sent_identities if call.xid == XID_AUTH else sent).append(call)
-                frames.append(call.frame)
+                if self._has_room() or call is probe:
+                    frames.append(self._put_in_flight(call, now_s))
+                else:
+                    self.backlog.append(call)
         if self.is_ping_due and not frames:
             self.pings.append(now_s)
             frames.append(PING)
         if frames:
             self.sent_s, self.is_ping_due = now_s, False
         return b"".join(frames)
+
+    def _has_room(self) -> bool:
+        return not self.is_paced or len(self.sent) < self._window
+
+    def _put_in_flight(self, call: Call, now_s: float) -> bytes:
+        call.sent_s = now_s
+        (self.sent_identities if call.xid == XID_AUTH else self.sent).append(call)
+        return call.frame
+
+    def adapt_window(self, latency_s: float, timeout_s: float) -> None:
+        """Widen the window after a prompt reply, which doubles it with each round trip. Narrow it after a late one."""
+        if latency_s <= timeout_s * _PROMPT_REPLY:
+            self._window += 1
+        elif self._window > _WINDOW_MIN:
+            self._window -= 1
 
     def _must_wait(self, call: Call) -> bool:
         return not (self.untried - _ALWAYS_PIPELINED).isdisjoint((call.opcode, self.sent[0].opcode))
@@ -307,10 +339,11 @@ class Connection:
             self.untried = self.untried - {opcode}
 
     def fail_sent(self, failure_of: Callable[[Call], Failure]) -> None:
-        for call in (*self.sent, *self.sent_identities):
+        for call in (*self.sent, *self.sent_identities, *self.backlog):
             call.fail(failure_of(call))
         self.sent.clear()
         self.sent_identities.clear()
+        self.backlog.clear()
 
 
 def _reason(error: Exception) -> str:

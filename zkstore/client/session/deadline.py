@@ -24,15 +24,10 @@ from zkstore.errors import NoAuthError, SessionExpiredError, SessionMovedError
 from zkstore.model.integers import hex_text
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.multi import MultiRequest, MultiResponse, Op
-from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import CheckVersionRequest
+from zkstore.protocol.multi import MultiResponse
 
 if TYPE_CHECKING:
     import logging
-
-PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", -1)),)).encode()
-"""The probe: a write that changes nothing."""
 
 NO_SESSION_CODES: Final = (SessionExpiredError.code, SessionMovedError.code)
 """A reply with any other code shows that the server had the session."""

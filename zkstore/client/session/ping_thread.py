@@ -18,12 +18,13 @@ import anyio
 from zkstore.client import loops
 from zkstore.client.connect_string import Address
 from zkstore.client.session.connection import ServerConnection, StreamDialler
-from zkstore.client.session.deadline import MARGIN, NO_SESSION_CODES, PROBE, PROBE_BODY, SessionLifetime, is_committed
+from zkstore.client.session.deadline import MARGIN, NO_SESSION_CODES, PROBE, SessionLifetime, is_committed
 from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import ConnectionLossError, ProtocolError
 from zkstore.model.integers import unpack_int32
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.probe import PROBE_BODY
 from zkstore.protocol.records import PathWatchRequest, RequestHeader
 
 _XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.

@@ -43,7 +43,6 @@ from zkstore.client.session.deadline import (
     MARGIN,
     NO_SESSION_CODES,
     PROBE,
-    PROBE_BODY,
     Deadline,
     SessionLifetime,
     is_committed,
@@ -69,6 +68,7 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.keeper import Feature
 from zkstore.protocol.mirror import XID_MIRROR
 from zkstore.protocol.opcodes import WRITES, XID_AUTH, XID_NOTIFICATION, XID_PING, XID_SET_WATCHES, Opcode
+from zkstore.protocol.probe import PROBE_BODY
 from zkstore.protocol.records import ConnectRequest, ConnectResponse, SaslPacket
 from zkstore.protocol.responses import WatcherEvent
 
@@ -346,7 +346,7 @@ class Session:
     @property
     def is_idle(self) -> bool:
         """Whether no request is queued or in flight."""
-        return not self._waiting and not (self._connection and self._connection.sent)
+        return not self._waiting and not (self._connection and (self._connection.sent or self._connection.backlog))
 
     async def probe(self, life: SessionLifetime) -> None:
         """Send a write that changes nothing, to confirm the session with the leader."""
@@ -818,9 +818,10 @@ class Session:
             ):
                 await stream.send(data)
             while True:
-                if self._waiting or connection.is_ping_due:
+                if self._waiting or connection.backlog or connection.is_ping_due:
                     self.check_deadline()
-                    if self.server is not None and (data := connection.dequeue_frames(self._waiting)):
+                    connection.is_paced = self.life is not None and self.life.deadline.reliers > 0
+                    if self.server is not None and (data := connection.dequeue_frames(self._waiting, self._probe)):
                         await stream.send(data)
                         continue
                 connection.idle_sender = latch = self._loop.latch()
@@ -853,6 +854,8 @@ class Session:
                 if zxid > 0:
                     self.last_zxid = zxid
                 call = sent.popleft()
+                if connection.backlog:
+                    connection.adapt_window(now_s - call.sent_s, self.timeout_ms / 1000)
                 if code not in NO_SESSION_CODES:
                     answered_sent_s = call.sent_s
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):
@@ -860,7 +863,7 @@ class Session:
                 if call.opcode in connection.untried:
                     connection.note_tried(call.opcode, code)
                 call.complete(code, body)
-        if self._waiting and not sent:
+        if connection.backlog or (self._waiting and not sent):
             connection.wake_sender()
         if self._former_zxid and self.last_zxid:
             if self.last_zxid < self._former_zxid and self.state is SessionState.CONNECTED:

@@ -25,6 +25,7 @@ from zkstore.native.primitives import int32_at
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import decode_ops
 from zkstore.protocol.opcodes import MULTIS, UNTHROTTLED, WITHOUT_PATH, Opcode
+from zkstore.protocol.probe import PROBE_BODY
 from zkstore.protocol.records import decode_operation
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.stats import Stats
@@ -33,7 +34,9 @@ from zkstore.replica.waiting import Hold
 _NS_PER_MS: Final[i64] = 1_000_000
 _BURST_NS: Final[i64] = 100_000_000  # A bucket saves the tokens of this long, so that a late timer loses none.
 _RECENT_MS: Final = 3_000
+_FREE_PROBE_INTERVAL_MS: Final = 50
 
+_MULTI: Final = int(Opcode.MULTI)
 _MULTI_READ: Final = int(Opcode.MULTI_READ)
 _SAMPLE_BYTES: Final[i64] = 64 << 10
 
@@ -104,8 +107,8 @@ class Limiter:
     """
 
     __slots__ = (
-        "_busy", "_by_connection", "_by_subtree", "_delayed_ms", "_has_rates", "_owed", "_rated", "_refused",
-        "_stats", "_subtree_bytes_max", "buckets", "has_refusals", "is_active", "on_delay",
+        "_busy", "_by_connection", "_by_subtree", "_delayed_ms", "_has_rates", "_owed", "_probed_ms", "_rated",
+        "_refused", "_stats", "_subtree_bytes_max", "buckets", "has_refusals", "is_active", "on_delay",
     )  # fmt: skip
 
     def __init__(self, stats: Stats) -> None:
@@ -123,6 +126,7 @@ class Limiter:
         # The tokens that a delayed request still needs. It waits for the first, and an empty dict lets it pass.
         self._owed: dict[ClientConnection, dict[Bucket, int]] = {}
         self._delayed_ms: dict[ClientConnection, int] = {}
+        self._probed_ms: dict[ClientConnection, int] = {}
 
     def update(self, limits: Iterable[ClientLimit]) -> None:
         """Put these rates and refusals in force, instead of the earlier ones. Of two for one target, the last wins."""
@@ -145,7 +149,7 @@ class Limiter:
     def _update_is_active(self) -> None:
         self.is_active = self._has_rates or bool(self._busy)
         if not self.is_active:
-            for by_connection in (self._by_connection, self._owed, self._delayed_ms):
+            for by_connection in (self._by_connection, self._owed, self._delayed_ms, self._probed_ms):
                 by_connection.clear()
 
     def refusal(self, host: str) -> str | None:
@@ -179,10 +183,21 @@ class Limiter:
         owed = self._tokens(own, opcode, body)
         if not owed or (connection.is_preauthenticated and _is_exempt(connection)):
             return False
+        if opcode == _MULTI and self._is_free_probe(connection, body, now_ms):
+            return False
         if self._pay(connection, owed, now_ms):
             return False
         self._owed[connection] = owed
         self._stats.requests_delayed += 1
+        return True
+
+    def _is_free_probe(self, connection: ClientConnection, body: Reader, now_ms: int) -> bool:
+        """Return whether a multi is the probe, which is a lock holder's ping. A flood of probes is not free."""
+        if not body.data.startswith(PROBE_BODY, body.offset, body.end):
+            return False
+        if connection in self._probed_ms and now_ms - self._probed_ms[connection] < _FREE_PROBE_INTERVAL_MS:
+            return False
+        self._probed_ms[connection] = now_ms
         return True
 
     def _limits_of(self, connection: ClientConnection) -> list[Bucket]:
@@ -266,6 +281,7 @@ class Limiter:
         """Forget a connection that has ended."""
         self._by_connection.pop(connection, None)
         self._delayed_ms.pop(connection, None)
+        self._probed_ms.pop(connection, None)
         for bucket in self._owed.pop(connection, ()):
             bucket.waiting.pop(connection, None)
 
