@@ -107,7 +107,10 @@ class History:
         )
 
     async def resolve(self, text: str) -> int:
-        """Return the zxid for a text such as "0x10000002a", "2026-03-01T14:00" or "2h ago", by the server's clock."""
+        """Return the zxid for a text such as "0x10000002a", "2026-03-01T14:00" or "2h ago", by the server's clock.
+
+        A time without an offset is in the server's zone. For your own, pass `moment.astimezone().isoformat()`.
+        """
         return await self._query(Kind.RESOLVE, int, text=text)
 
     async def get_at(self, path: str, zxid: int) -> tuple[bytes | None, Stat]:

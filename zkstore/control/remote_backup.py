@@ -25,6 +25,7 @@ from zkstore.limits import PASSWORD_BYTES
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
 from zkstore.offline.backup import backup_writer
 from zkstore.offline.backup.backup_writer import BackupSummary
+from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.offline.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.protocol import segment as segments_
@@ -164,7 +165,7 @@ async def _write(
                 where=job.servers,
                 advice="Log in as super with --auth-file, or leave out --history",
             )
-        zxid = None if job.at is None else await client.history.resolve(job.at)
+        zxid = None if job.at is None else await client.history.resolve(time_parsing.with_zone(job.at))
         source = RemoteSource(client, job.servers, history)
         report = source.info.report
         if not is_synced:

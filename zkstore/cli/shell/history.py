@@ -17,8 +17,10 @@ FROM = "--from"
 
 
 async def _zxid(shell: Shell, text: str, path: str) -> int:
+    from zkstore.offline.inspection import time_parsing  # Imported here so that other commands start faster.
+
     try:
-        return await shell.client.history.resolve(text)
+        return await shell.client.history.resolve(time_parsing.with_zone(text))
     except RequestError as error:  # This request has no path, so report the command's path.
         raise type(error)(path) from error
 

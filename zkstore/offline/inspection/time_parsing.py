@@ -121,6 +121,21 @@ def to_absolute(text: str, now_ms: int) -> str:
     return instant.isoformat(timespec="seconds" if _TO_THE_SECOND.search(text) else "milliseconds")
 
 
+def with_zone(text: str) -> str:
+    """Add this machine's offset to a date or a time of day, so that a server in another zone reads the same moment.
+
+    Other texts stay as they are: the server measures "2h ago" by the clock of its txns, and explains what is invalid.
+    """
+    try:
+        lowered = _lowered(text)
+        if zxid_of(text) is not None or lowered == "now" or _ago_ms(lowered) is not None:
+            return text
+        time_ms = time_ms_of(text, now_ms())
+    except StorageError:
+        return text
+    return time_text(time_ms, "seconds" if _TO_THE_SECOND.search(text) else "milliseconds")
+
+
 def _lowered(text: str) -> str:
     if len(text) > _CHARACTERS_MAX:
         raise _invalid_time(text)
