@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
@@ -14,8 +15,11 @@ import pytest
 from tests import small_disk
 from tests.storage.histories import History
 from zkstore.cli import reset
+from zkstore.cli.main import main
+from zkstore.client import connect_blocking
 from zkstore.storage import history_archive
 from zkstore.storage.store import Store
+from zkstore.testing.servers import Ensemble, Server
 
 
 def opened(root: Path, log: Path | None = None) -> Store:
@@ -149,3 +153,25 @@ def test_a_lost_format_file_is_no_obstacle_but_a_log_directory_is_no_data_direct
     assert member.reset() == 0
     with closing(opened(member.data, member.log)) as store:
         assert store.is_new
+
+
+def test_a_standalone_server_is_told_that_it_starts_empty_and_how_to_go_back(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Server(tmp_path / "the data") as server, connect_blocking(server.address) as client:
+        client.create("/app")
+    assert reset.main([str(server.data_dir)]) == 0
+    said = capsys.readouterr().out
+    assert "EMPTY" in said and "from the others" not in said
+    _, *command, _ = shlex.split(said.split("`")[1])
+    assert main([*command, str(tmp_path / "new")]) == 0
+    with closing(Store.open(tmp_path / "new")) as store:
+        assert b"/app" in store.recover().tree.records
+
+
+def test_a_member_is_told_that_it_gets_the_tree_from_the_others(capsys: pytest.CaptureFixture[str]) -> None:
+    with Ensemble() as ensemble:
+        leader = ensemble.leader()
+        leader.stop()
+        assert reset.main([str(leader.data_dir)]) == 0
+    assert "from the others" in capsys.readouterr().out

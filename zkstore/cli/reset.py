@@ -14,6 +14,7 @@ _EPILOG: Final = """\
 Nothing is deleted. The data moves to DIR/former-TIME, which `zkstore inspect`, `diff` and `restore` read, and myid
 stays. A log on another volume moves to former-TIME there. If the command is interrupted, run it again.
 Reset one member at a time, while the others serve. `zkstore manual recovery` covers the other cases.
+A standalone server has nobody to get the tree from, so it starts empty.
 
 example:
   zkstore reset /var/lib/zkstore
@@ -32,5 +33,5 @@ def main(arguments: list[str]) -> int:
     except (ZkStoreError, OSError) as error:
         terminal.print_error(f"zkstore reset: {error}")
         return 1
-    print(*lines, "start the server with its zoo.cfg, and it gets the tree from the others", sep="\n")
+    print(*lines, sep="\n")
     return 0

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from contextlib import closing, suppress
 from pathlib import Path
 
+from zkstore.consensus import membership
 from zkstore.errors import StorageError, ZkStoreError
+from zkstore.model.paths import CONFIG
+from zkstore.model.record import data_of
+from zkstore.offline.inspection.source import open_source
 from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.storage import directory, history_archive
 from zkstore.storage.durable_files import disk_usage_bytes
@@ -15,7 +20,7 @@ from zkstore.storage.lock import holder_of
 
 
 def set_aside(root: Path, log_directory: Path | None) -> list[str]:
-    """Set the data aside, and return the lines that say where it is. Raises ZkStoreError and OSError."""
+    """Set the data aside, and return lines on where it is and what comes next. Raises ZkStoreError and OSError."""
     place = directory.locate(root, log_directory)
     if holder := holder_of(place.root):
         raise ZkStoreError(f"{root} is in use by {holder}; stop that server first")
@@ -41,7 +46,23 @@ def _describe(place: directory.DataDirectory, kept: Path) -> list[str]:
     for volume, tree_bytes in {place.log_root: 0, place.root: disk_usage_bytes(kept / "tree")}.items():
         if (free_bytes := shutil.disk_usage(volume).free) < 2 * (tree_bytes + JOURNAL_BYTES):
             lines.append(f"{volume} has only {free_bytes:,} bytes free: make room, or move the old data elsewhere")
+    if _names_other_members(kept):
+        lines.append("start the server with its zoo.cfg, and it gets the tree from the others that this file names")
+    else:
+        lines.append(
+            "no other member was found in the old data: unless its zoo.cfg names some, this server starts with an EMPTY"
+            f" tree. `zkstore restore {shlex.quote(str(kept))} NEW_DIR` brings the old tree back"
+        )
     return lines
+
+
+def _names_other_members(kept: Path) -> bool:
+    """Return whether the data is known to be that of an ensemble of several servers. Damage may hide that."""
+    with suppress(ZkStoreError, OSError), open_source(kept) as source:
+        record = source.view().get(CONFIG)
+        if record is not None and (config := data_of(record)):
+            return len(membership.parse(config).by_id) > 1
+    return False
 
 
 def _check_own_log(place: directory.DataDirectory, owner: directory.DataDirectory) -> None:
