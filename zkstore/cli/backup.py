@@ -124,6 +124,7 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
             )
     if report.findings:
         report.warn("this backup does not count as the last backup")
+    written.forgotten.add_to(report, is_failure=False)  # The copy is exact. A restore of it fails instead.
     done = "the backup was made"
     if is_piped:
         return Result(claim=f"{_as_text(value)}; check what has arrived with `zkstore verify`", done=done)

@@ -19,7 +19,7 @@ from zkstore.model.sessions import without_tombstones
 from zkstore.offline.apache import snapshot_writer
 from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
 from zkstore.offline.backup import jsonlines
-from zkstore.offline.backup.content import TreeContent
+from zkstore.offline.backup.content import NotedContent, TreeContent
 from zkstore.offline.inspection.report import Report
 from zkstore.offline.inspection.source import Source
 from zkstore.storage.log_metadata import Epochs
@@ -37,6 +37,7 @@ behind it is. --allow-stale exports the member's data anyway.
                    Only an earlier export is replaced. It holds all data, old values too, and the digests in ACLs.
 
 Exit code 0: the export is complete; 1: it failed, and no file was written, except such a database; 2: wrong usage.
+Znodes with forgotten data are named. With --format apache, the directory is then made, but the exit code is 1.
 
 examples:
   zkstore export --format apache /var/lib/zkstore /var/lib/zookeeper-new
@@ -59,10 +60,11 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
     with open_for_copy("export", options, report, takes_any=options.format == "sqlite") as (source, zxid):
         if options.format == "sqlite":
             value = _write_sqlite(options, source, zxid, progress)
-        elif options.format == "apache":
-            value = _write_apache(options, source, source.whole_view(zxid), progress)
         else:
-            value = _write_lines(options, source, source.whole_view(zxid), progress)
+            content, is_for_a_server = NotedContent(source.whole_view(zxid)), options.format == "apache"
+            write = _write_apache if is_for_a_server else _write_lines
+            value = write(options, source, content, progress)
+            content.forgotten.add_to(source.report, is_failure=is_for_a_server)
     if not value:
         return Result()
     value["stale"] = stale_text(report)

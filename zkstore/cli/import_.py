@@ -19,6 +19,7 @@ from zkstore.model.escaping import quoted
 from zkstore.model.integers import parse_long
 from zkstore.offline.apache import importing
 from zkstore.offline.backup import jsonlines_reader, new_directory
+from zkstore.offline.inspection.placeholders import report_hidden_digests
 from zkstore.offline.inspection.report import Report
 from zkstore.storage.tree_image import Progress, gc_paused
 
@@ -38,7 +39,8 @@ To write JSON lines by hand, begin with this first line. Then add one line for e
   {"path": "/app/color", "data": "blue"}
 Zxids and session ids are hexadecimal with 0x, and decimal without it.
 
-Exit code 0: DIR is now a data directory; 1: the import failed; 2: wrong usage.
+Exit code 0: DIR is now a data directory; 1: the import failed, or DIR was made but has placeholders for forgotten data
+or hidden digests (user:x), whose znodes are named; 2: wrong usage.
 
 examples:
   zkstore import /var/lib/zookeeper /var/lib/zkstore
@@ -81,6 +83,7 @@ def _import_apache(kind: ImportKind, options: argparse.Namespace, report: Report
         run = partial(importing.import_directory, log_directory=options.log_directory, up_to_zxid=options.up_to)
     landed, recovery = run(options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress)
     report.include(recovery.report)
+    report.include(landed.report)
     origin = {"from": [file.name for file in recovery.used], "txns": recovery.past.txns}
     return {**tree_fields(landed), **origin, "notes": recovery.notes, "left_out": recovery.left_out}
 
@@ -106,6 +109,8 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
             expected=len(lines.records),
             gives_up_later=True,  # The exporting server may have committed more txns since.
         )
+    report_hidden_digests(lines.records.items(), landed.report)
+    report.include(landed.report)
     return {**tree_fields(landed), "from": [options.source.name], "notes": [], "left_out": []}
 
 

@@ -17,6 +17,7 @@ from zkstore.model.txns import CloseSessionTxn, MultiTxn, parts_of, paths_of
 from zkstore.offline.archives import head_of
 from zkstore.offline.backup.atomic_files import atomic_write
 from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.offline.inspection.txn_listing import TXN_TYPE_NAMES
@@ -62,7 +63,9 @@ def write(source: Source, zxid: int, out: Path, progress: Progress) -> dict[str,
         ):
             database.executescript(_SCHEMA)
             if view is not None:
-                database.executemany(f"INSERT INTO znodes VALUES (?{', ?' * 14})", _znodes(view, progress))
+                forgotten = ForgottenZnodes()
+                database.executemany(f"INSERT INTO znodes VALUES (?{', ?' * 14})", _znodes(view, forgotten, progress))
+                forgotten.add_to(source.report, is_failure=False)
             _write_history(database, source, zxid, view, progress)
             progress("indexing the paths")
             database.execute(_INDEX)
@@ -88,10 +91,10 @@ def _is_export(file: Path) -> bool:
     return False
 
 
-def _znodes(view: View, progress: Progress) -> Iterator[tuple[Any, ...]]:
+def _znodes(view: View, forgotten: ForgottenZnodes, progress: Progress) -> Iterator[tuple[Any, ...]]:
     count = 0
     for rows in view.slices():
-        for path, record in rows:
+        for path, record in forgotten.noting(rows):
             stat, parent = records_.stat_of(record), None if path == ROOT else text_of(parent_of(path))
             owner = hex_text(stat.ephemeral_owner) if stat.ephemeral_owner else None
             data, acl = _data(records_.data_of(record)), _acl(records_.acl_of(record))

@@ -77,7 +77,7 @@ def open_for_copy(
 
 def stale_text(report: Report) -> str | None:
     """Return the JSON field `stale`: why a copy does not count as the last backup, or None."""
-    return next((finding.message for finding in report.findings), None)
+    return next((finding.message for finding in report.findings if finding.kind is not Kind.PLACEHOLDER), None)
 
 
 def _set_terms(info: SourceInfo, options: argparse.Namespace, *, wants_end: bool) -> None:

@@ -24,6 +24,7 @@ _MEANINGS: Final = {
     Kind.STALE: "the member may be behind its ensemble",
     Kind.UNVERIFIED: "the tree is unverified",
     Kind.REDUNDANT: "a file of the source is damaged or missing",
+    Kind.PLACEHOLDER: "real values are missing",
 }
 
 
@@ -129,4 +130,6 @@ def _reason(report: Report) -> str:
     worst, *others = failures or report.findings
     more = f" (and {len(others):,} more)" if others else ""
     advice = [each.advice for each in (report, *report.parts) if failures and each.advice]
+    if failures and worst.kind is Kind.PLACEHOLDER:  # The sources' advice is about damage.
+        advice = ["Set the real values before programs use this tree"]
     return ". ".join([f"{_MEANINGS[worst.kind]}: {worst.message}{more}", *advice])

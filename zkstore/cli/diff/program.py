@@ -31,6 +31,7 @@ from zkstore.model.paths import ROOT, is_reserved
 from zkstore.offline import any_source
 from zkstore.offline.inspection import diff
 from zkstore.offline.inspection.folding import FoldedTotals
+from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.report import Report
 from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.lmdb_file.page_file import Rows
@@ -47,7 +48,8 @@ With --members, or with more than two directories, the command compares the memb
 stopped at different zxids. It says which is newest, whether they agree at their last common zxid, and where they first
 differ. That covers ephemerals, sessions and Stats.
 
-Exit code 0: equal; 1: different; 2: wrong usage, or something could not be read.
+Exit code 0: equal; 1: different; 2: wrong usage, or something could not be read. Forgotten data cannot be compared,
+so trees that have any are never called equal.
 
 examples:
   zkstore diff data --from "2h ago"
@@ -117,7 +119,9 @@ def main(arguments: list[str]) -> int:
             after = _open(second, second_log, path, options, stack, report)
             if not (before.has_path or after.has_path):
                 raise StorageError(f"there is no {path_text(path)} in {before.name}, and none in {after.name}")
-            return (_print_growth if options.growth else _print)(before, after, path, options, screen)
+            if options.growth:
+                return _print_growth(before, after, path, options, screen)
+            return _print(before, after, path, options, screen, report)
 
     return conclude("diff", compare, failure_code=2)
 
@@ -196,7 +200,9 @@ async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> 
         return rows, (await logins.rights_of(client)).is_super
 
 
-def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> Result:
+def _print(
+    before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen, report: Report
+) -> Result:
     """Print all differences."""
     counts = dict.fromkeys(SIGNS, 0)
     progress = progress_to_stderr("zkstore diff")
@@ -204,9 +210,10 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
     has_ephemerals = options.ephemerals or options.stat or (before.zxid is not None and before.zxid == after.zxid)
     has_kinds, has_digests = before.has_kinds and after.has_kinds, before.has_digests and after.has_digests
     skipped: list[bytes] = []
+    forgotten = ForgottenZnodes(has_ephemerals=has_ephemerals)
     for each in diff.differences(
-        _counted(before, progress),
-        after.slices,
+        _noted(_counted(before, progress), forgotten),
+        _noted(after.slices, forgotten),
         has_stats=options.stat,
         has_ephemerals=has_ephemerals,
         has_kinds=has_kinds,
@@ -218,6 +225,7 @@ def _print(before: _Side, after: _Side, path: bytes, options: argparse.Namespace
         counts[change_of(each)] += 1
         print_difference(each, screen, has_details=options.data)
     summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count)
+    forgotten.add_to(report, is_failure=not summary)  # Equal placeholders may stand for different data.
     names = f"{before.name} and {after.name}{'' if path == ROOT else f' below {path_text(path)}'}"
     differing = f"{len(skipped):,} of them {'differs' if len(skipped) == 1 else 'differ'}; " if skipped else ""
     compared = {
@@ -258,6 +266,13 @@ def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Na
     return Result(code=int(bool(grown)))
 
 
+def _noted(slices: Iterable[Rows], forgotten: ForgottenZnodes) -> Iterator[Rows]:
+    for rows in slices:
+        for path, record in rows:
+            forgotten.note(path, record)
+        yield rows
+
+
 def _counted(side: _Side, progress: Callable[[str], None]) -> Iterator[Rows]:
     count = 0
     for rows in side.slices:
@@ -283,7 +298,9 @@ def _parser() -> Parser:
     parser.add_argument(
         "--to", dest="until", metavar="ZXID|TIME", help="the end of the range that --from begins (default: the newest)"
     )
-    parser.add_argument("--path", default="/", metavar="ZNODE", help="compare only this znode and its subtree")
+    parser.add_argument(
+        "--path", "--subtree", default="/", metavar="ZNODE", help="compare only this znode and its subtree"
+    )
     parser.add_argument(
         "--log-directory",
         type=Path,

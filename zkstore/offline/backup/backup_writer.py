@@ -17,9 +17,10 @@ from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.sessions import closing_session_id
-from zkstore.offline.backup.content import TreeContent, verified_znodes, znode_count
+from zkstore.offline.backup.content import NotedContent, TreeContent, verified_znodes, znode_count
 from zkstore.offline.inspection import backup_format
 from zkstore.offline.inspection.backup_format import BLOCK_BYTES, SEGMENTS, ZNODES, ImageEntry, Index, LogEntry
+from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.source import open_source
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.offline.inspection.tree_usage import progress_text
@@ -56,6 +57,7 @@ class BackupSummary(NamedTuple):
     """A summary of a new backup.
 
     `first_zxid` is the oldest zxid that it covers. Its txns up to `committed_zxid` are known to be committed.
+    `forgotten` are the znodes of its newest tree that hold a placeholder.
     """
 
     zxid: int
@@ -66,6 +68,7 @@ class BackupSummary(NamedTuple):
     first_zxid: int
     segments: int
     size_bytes: int
+    forgotten: ForgottenZnodes
 
 
 def write(
@@ -97,7 +100,8 @@ def write(
         segments, log = writer.log(source, oldest.zxid, view.zxid)
         images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
     crc = log.end[1] if log is not None and log.end[0] == view.zxid else _crc_at(source, view.zxid)
-    images.append(writer.image(view, crc))
+    noted = NotedContent(view)
+    images.append(writer.image(noted, crc))
     if log is None and (time_ms := source.time_ms_at(view.zxid)) is not None:
         log = LogEntry((view.zxid, crc), (view.zxid, crc), None, time_ms, ())  # It has no txn, but the last one's time.
     info = source.info
@@ -128,6 +132,7 @@ def write(
         images[0].zxid if log is not None else newest.zxid,
         segments,
         writer.at,
+        noted.forgotten,
     )
 
 

@@ -8,6 +8,7 @@ from typing import Protocol
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, session_digest
+from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.view import View
 
 
@@ -34,9 +35,30 @@ class TreeContent(Protocol):
         ...
 
 
+class NotedContent:
+    """A `TreeContent` that collects its forgotten znodes while it is read."""
+
+    def __init__(self, content: TreeContent) -> None:
+        self._content = content
+        self.zxid = content.zxid
+        self.znodes_expected = znode_count(content)
+        self.forgotten = ForgottenZnodes()
+
+    @property
+    def digest(self) -> int:
+        return self._content.digest
+
+    @property
+    def sessions(self) -> Mapping[int, SessionRecord]:
+        return self._content.sessions
+
+    def znodes(self) -> Iterator[tuple[bytes, bytes]]:
+        return self.forgotten.noting(self._content.znodes())
+
+
 def znode_count(content: TreeContent) -> int | None:
     """Return the number of znodes, or None if that would require reading them."""
-    return content.znodes_expected if isinstance(content, View) else None
+    return content.znodes_expected if isinstance(content, View | NotedContent) else None
 
 
 def verified_znodes(content: TreeContent) -> Iterator[tuple[bytes, bytes]]:

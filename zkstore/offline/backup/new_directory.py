@@ -18,12 +18,15 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.common.checksum import crc32
 from zkstore.errors import DirectoryUnusableError, StorageError
+from zkstore.model import client_limits
 from zkstore.model import record as records_
 from zkstore.model.client_limits import LIMITS
 from zkstore.model.paths import CONFIG
 from zkstore.model.sessions import without_tombstones
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.zxid import epoch_of
+from zkstore.offline.inspection.placeholders import ForgottenZnodes
+from zkstore.offline.inspection.report import Report
 from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import IMPORT_TEMP_NAME
@@ -48,12 +51,13 @@ _BATCH_ZNODES: Final = 20_000
 
 
 class NewDirectory(NamedTuple):
-    """A summary of the new data directory."""
+    """A summary of the new data directory. `report` names its placeholders, and the limits that it lacks."""
 
     zxid: int
     digest: int
     znodes: int
     sessions: int
+    report: Report
 
 
 def require_empty(root: Path) -> None:
@@ -154,10 +158,13 @@ def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -
     return Epochs(accepted, current)
 
 
-def _without_settings(znode: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
+def _without_settings(znode: tuple[bytes, bytes], report: Report) -> tuple[bytes, bytes]:
     path, record = znode
     if (path != CONFIG and not path.startswith(_LIMIT_PREFIX)) or not records_.data_of(record):
         return znode
+    with suppress(ValueError):  # The znode is no limit.
+        limit = client_limits.decode(path, record)
+        report.warn(f"a new directory has no limits or refusals, so this is left out: {limit}")
     stat = records_.stat_of(record)._replace(data_length=0)
     return path, records_.make(b"", stat, owner=stat.ephemeral_owner) + record[records_.image_end(record) :]
 
@@ -179,7 +186,9 @@ def _build(
         incoming = store.begin_incoming()
         digest = sum(session_digest(number, session) for number, session in sessions.items())
         count, batch = 0, []
-        for znode in map(_without_settings, znodes):
+        report, forgotten = Report(temporary.parents[1]), ForgottenZnodes()
+        for original in forgotten.noting(znodes):
+            znode = _without_settings(original, report)
             batch.append(znode)
             digest += crc32(znode[1], crc32(znode[0]))
             if len(batch) == _BATCH_ZNODES:
@@ -203,7 +212,8 @@ def _build(
         store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")
         store.install(incoming)
         marker = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
-        return NewDirectory(zxid, digest, count, len(without_tombstones(sessions)))
+        forgotten.add_to(report, is_failure=True)
+        return NewDirectory(zxid, digest, count, len(without_tombstones(sessions)), report)
     finally:
         is_gone = not all(each.is_in_place for each in store.locks)
         store.close(None if is_gone else marker)

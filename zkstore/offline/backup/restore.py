@@ -32,7 +32,9 @@ def restore(
     damaged, and StorageError if it does not cover `zxid`. A failure leaves nothing behind.
     """
     new_directory.require_empty(root)
-    return _land(source, source.whole_view(zxid), root, progress)
+    landed = _land(source, source.whole_view(zxid), root, progress)
+    source.report.include(landed.report)
+    return landed
 
 
 class RepairResult(NamedTuple):
@@ -53,6 +55,7 @@ def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda 
     Afterwards, the source's report has failures unless the new tree is proved to be right and complete.
     """
     done, report = _save(source, root, progress), source.report
+    report.include(done.landed.report)
     if done.left_out.first_zxid:
         report.add(
             Kind.MISSING, f"the txns after {done.landed.zxid:#x} up to {done.left_out.last_zxid:#x} are left out"

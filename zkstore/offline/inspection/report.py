@@ -30,6 +30,8 @@ class Kind(StrEnum):
     """The tree can be read, but nothing proves that it is right."""
     REDUNDANT = "redundant"
     """A file is damaged, but the tree can be proved without that part."""
+    PLACEHOLDER = "placeholder"
+    """A znode has a placeholder instead of its real data or digest. The files are intact."""
 
 
 class Finding(NamedTuple):

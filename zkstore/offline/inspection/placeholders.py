@@ -1,0 +1,61 @@
+"""Finds the znodes with forgotten data or hidden digests, so that no command passes them off as real."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from zkstore.model import acl as acls
+from zkstore.model import forgetting
+from zkstore.model import record as records_
+from zkstore.model.integers import INT32
+from zkstore.model.paths import is_reserved, text_of
+from zkstore.offline.inspection.report import Kind, Report
+
+_SHORTEST: Final = forgetting.placeholder(b"?")
+
+
+class ForgottenZnodes:
+    """Collects the znodes that have the placeholder of `forget` as their data."""
+
+    def __init__(self, *, has_ephemerals: bool = True) -> None:
+        self._has_ephemerals = has_ephemerals
+        self._paths: set[bytes] = set()
+        self._is_certain = False
+
+    def note(self, path: bytes, record: bytes) -> None:
+        """Remember the znode if its data is a placeholder."""
+        if not record.startswith(_SHORTEST, INT32.size):  # This saves a copy of nearly all data.
+            return
+        if not self._has_ephemerals and records_.stat_of(record).ephemeral_owner:
+            return
+        data = records_.data_of(record)
+        if data and data == forgetting.placeholder(data) and not is_reserved(path):
+            self._paths.add(path)
+            self._is_certain |= data != _SHORTEST
+
+    def noting(self, znodes: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the znodes, and note each."""
+        for path, record in znodes:
+            self.note(path, record)
+            yield path, record
+
+    def add_to(self, report: Report, *, is_failure: bool) -> None:
+        """Add a finding for each znode. If all hold only "(", which may well be real, the command does not fail."""
+        own = Report(report.where)
+        holds = "holds" if self._is_certain else "may hold"
+        for path in sorted(self._paths):
+            own.add(Kind.PLACEHOLDER, f"{text_of(path)} {holds} a placeholder for forgotten data")
+        if not (is_failure and self._is_certain):
+            own.accepted.add(Kind.PLACEHOLDER)
+        if self._paths:
+            report.include(own)
+
+
+def report_hidden_digests(znodes: Iterable[tuple[bytes, bytes]], report: Report) -> None:
+    """Add a finding for each znode whose ACL has `user:x`, as in an export by somebody who may not see digests."""
+    for path, record in znodes:
+        for entry in records_.acl_of(record):
+            if entry.scheme == "digest" and acls.redact((entry,)) == (entry,):
+                problem = f"the ACL of {text_of(path)} has the hidden digest {entry.id}, which no password matches"
+                report.add(Kind.PLACEHOLDER, problem)
