@@ -19,13 +19,13 @@ import trio
 
 from tests.small_disk import fill, small_disk
 from tests.waiting import DEADLINE_S, wait_until
-from zkstore.cli.crash_test import main
+from zkstore.cli.crash_test import _remote_caveat, main
 from zkstore.client import connect, connect_blocking, digest_acl
 from zkstore.errors import ConnectionLossError
 from zkstore.testing.crash_test import local
 from zkstore.testing.crash_test.ledger import Ledger
 from zkstore.testing.process import ChildServer
-from zkstore.testing.servers import Server
+from zkstore.testing.servers import Ensemble, Server
 
 pytestmark = pytest.mark.thorough
 
@@ -169,3 +169,18 @@ def test_a_running_server_is_checked_after_its_outage(zk_server: Server, loses_d
     assert report["lost"] == (report["acknowledged"] if loses_data else 0)
     with connect_blocking(zk_server.address) as client:
         assert not any("crash-test" in name for name in client.children("/"))
+
+
+@pytest.mark.trio
+async def test_a_change_of_leader_is_reported_although_the_client_saw_no_outage() -> None:
+    ledger = Ledger()
+
+    async def caveat_after_a_write(server: Server) -> str:
+        async with connect(server.address) as client:
+            await ledger._write_next(client, f"{ledger.path}/0")
+        return _remote_caveat(ledger.findings)
+
+    with Ensemble() as ensemble:
+        assert "no outage" in await caveat_after_a_write(ensemble.leader())
+        ensemble.leader().crash()
+        assert "a change of leader" in await caveat_after_a_write(ensemble.leader())

@@ -61,7 +61,10 @@ def test_a_stopped_directory_forgets(directory: Path, capsys: pytest.CaptureFixt
     assert capsys.readouterr().out == "forgotten: 3 earlier versions of /app/db\n"
     assert holding(directory, SECRET) == []
     assert main(["forget", "/app/db", "--data-dir", str(directory)]) == 0
-    assert capsys.readouterr().out == "nothing to forget: history has no earlier versions of /app/db\n"
+    assert capsys.readouterr().out == (
+        "nothing to forget: history has no earlier versions of /app/db;"
+        " znodes below it were not searched, so add -R for those\n"
+    )
     assert findings(directory) == []
 
 

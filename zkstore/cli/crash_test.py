@@ -25,7 +25,7 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.client import connect
 from zkstore.errors import NoAuthError, NoNodeError, ZkStoreError
 from zkstore.testing.crash_test import disk, local, remote
-from zkstore.testing.crash_test.ledger import Ledger
+from zkstore.testing.crash_test.ledger import Findings, Ledger
 
 _NAME: Final = "zkstore crash-test"
 _LOCAL_S: Final = 30.0
@@ -37,7 +37,8 @@ in DIR.
 With --server or --profile, the command kills nothing. It writes at full speed below a new znode, and remembers on this
 machine what was acknowledged. Cut the power of a server that you can spare, and start it again; end the test with
 Ctrl-C. DIR is then optional, and receives the list of acknowledged writes if the test fails. ZKSTORE_SERVER alone never
-selects this mode.
+selects this mode. The test's 2,000 znodes are open to all clients. They use up any quota or rate limit that covers
+them, at the cost of the programs that share it.
 
 Exit code 0: nothing is lost; 1: a write is lost, or the server has not recovered; 2: the test could not begin;
 3: the disk has become full or unusable during the test.
@@ -57,7 +58,10 @@ _MEMORY_CAVEAT: Final = (
 _OUTAGE_CAVEAT: Final = (
     "An outage tests the disk only if it was a power cut, and in an ensemble only if it hit all servers."
 )
-_NO_OUTAGE_CAVEAT: Final = "There was no outage, so this run proves nothing about recovery."
+_NO_OUTAGE_CAVEAT: Final = "This client saw no outage and no election, so this run proves nothing about recovery."
+_ELECTION_CAVEAT: Final = (
+    "The writes survived a change of leader, during which this client stayed connected.\n" + _OUTAGE_CAVEAT
+)
 
 
 def main(arguments: list[str]) -> int:
@@ -177,8 +181,14 @@ def _report(ledger: Ledger, folder: Path | None, *, is_local: bool) -> dict[str,
         "disk_problem": findings.disk_problem or None,
         "kept_folder": folder and str(folder),
         "kept_znode": ledger.path if ledger.has_path else None,
-        "caveat": _KILL_CAVEAT if is_local else _OUTAGE_CAVEAT if findings.crashes else _NO_OUTAGE_CAVEAT,
+        "caveat": _KILL_CAVEAT if is_local else _remote_caveat(findings),
     }
+
+
+def _remote_caveat(findings: Findings) -> str:
+    if findings.crashes:
+        return _OUTAGE_CAVEAT
+    return _ELECTION_CAVEAT if len(findings.epochs) > 1 else _NO_OUTAGE_CAVEAT
 
 
 def _as_text(report: dict[str, Any]) -> str:
@@ -197,6 +207,8 @@ def _as_text(report: dict[str, Any]) -> str:
         "kept znode": report["kept_znode"],
     }
     verdict = [f"FAILED: {problem}" for problem in report["problems"]] or [report["caveat"]]
+    if report["kept_znode"] and not report["problems"]:
+        verdict.append(f"{report['kept_znode']} could not be deleted, so delete it yourself.")
     return "\n".join([*(f"{name:<15}{value}" for name, value in rows.items() if value), "", *verdict])
 
 

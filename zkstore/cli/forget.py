@@ -27,9 +27,10 @@ from zkstore.storage.forgetting import forget_offline
 _EPILOG: Final = """\
 This erases the earlier data of PATH from every file of every server. The current data stays, so if you want to erase
 a leaked password, write the new one first. History still shows who changed the znode and when, and that data was
-forgotten.
+forgotten. The znodes below PATH keep their earlier data, unless you add -R.
 
-You must be the user super (`zkstore manual security`). A server that is down erases the data when it returns.
+You must be the user super (`zkstore manual security`). A server that is down erases the data when it returns. It may
+need the whole tree from the leader then, and loses its own history.
 --data-dir works on the directory of a stopped server; in an ensemble, run it on each server's directory.
 
 Backups, exports and copies keep the old data. The disk may keep it for a while, too: the files are rewritten, but
@@ -123,12 +124,16 @@ def _lines(options: argparse.Namespace, result: ForgetResult) -> list[str]:
         lines.append(f"no server has forgotten {what} yet")
         lines.append("the request stays; a server's log says what delays it, such as no room for a copy of its files")
     elif any(report.was_there for report in result.reports.values()):
-        lines.append(f"nothing to forget: history has no earlier versions of {what}{where}")
+        hint = "" if options.recursive else "; znodes below it were not searched, so add -R for those"
+        lines.append(f"nothing to forget: history has no earlier versions of {what}{where}{hint}")
     else:
         lines.append(f"nothing to forget: {what} was never there, as far as history reaches; is the path right?")
     if result.missing:
         missing = ", ".join(map(str, sorted(result.missing)))
-        lines.append(f"not yet: server {missing}; it forgets by itself when it is back or less busy")
+        lines.append(
+            f"not yet: server {missing}; it forgets by itself when it is back or less busy. If it needs the whole tree"
+            " from the leader then, it loses its own history"
+        )
     for path in sorted({path for report in result.reports.values() for path in report.still_there}):
         lines.append(f"note: {path} still holds the data of a forgotten version; write something new there")
     for server_id, report in sorted(result.reports.items()):

@@ -18,6 +18,8 @@ import trio
 
 from zkstore.client import Client
 from zkstore.errors import BadVersionError, ConnectionLossError, NoNodeError, ZkStoreError
+from zkstore.model.stat import Stat
+from zkstore.model.zxid import epoch_of
 from zkstore.testing.durations import Times
 
 _WRITERS: Final = 8
@@ -33,6 +35,7 @@ class Findings:
         unchecked: the acknowledged writes since the last comparison with the tree.
         crashes: their number by cause: "kill -9", a failpoint, or "outage" for a server of the operator's.
         disk_problem: why the disk has ended the test, if it has.
+        epochs: those in which writes were acknowledged. A client may stay connected through an election.
     """
 
     acknowledged: int = 0
@@ -41,6 +44,7 @@ class Findings:
     problems: list[str] = field(default_factory=list)
     disk_problem: str = ""
     crashes: Counter[str] = field(default_factory=Counter)
+    epochs: set[int] = field(default_factory=set)
     recoveries: Times = field(default_factory=Times)
     writes: Times = field(default_factory=Times)
     syncs: Times = field(default_factory=Times)
@@ -98,10 +102,12 @@ class Ledger:
         multi.create(f"{path}/{number}", _data_of(path, number))
         if number > _CHILDREN_KEPT:
             multi.delete(f"{path}/{number - _CHILDREN_KEPT}")
-        await multi.commit()
+        stat, *_ = await multi.commit()
+        assert isinstance(stat, Stat)
         self.durable[path], self.acknowledged_s = number, time.monotonic()
         self.findings.acknowledged += 1
         self.findings.unchecked += 1
+        self.findings.epochs.add(epoch_of(stat.mzxid))
         self.findings.writes.add_since(began_s)
 
     async def check(self, client: Client) -> bool:

@@ -24,7 +24,10 @@ async def run(ledger: Ledger, connect: Callable[[], Client], duration_s: float, 
             creating.shield = True  # `finish` has to know whether there is something to remove.
             await client.create(ledger.path)
             ledger.has_path = True
-    tell(f"writing below {ledger.path}; if you can spare the server, cut its power and start it again. Ctrl-C ends")
+    tell(
+        f"writing below {ledger.path}; this uses up any quota or rate limit there. If you can spare the server, cut its"
+        " power and start it again. Ctrl-C ends"
+    )
     with trio.move_on_after(duration_s):
         await _write_through_outages(ledger, connect, tell)
 
