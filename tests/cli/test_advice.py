@@ -67,7 +67,8 @@ storage/lmdb_version.py | reinstall_command( | test_installation_advice.py | adv
 server/assembly.py | to install zkstore again | test_installation_advice.py | advised_installation_ends
 storage/missing_files.py | Move that data away | interop/test_advice.py | moved_away_as_advised
 client/restoring/executor.py | with --advance-max | cli/test_advice.py | counter_is_advanced_as_advised
-cli/limiting/limit.py | `zkstore lift` | cli/test_limiting.py | missing_znode_says_so
+cli/limiting/limit.py | `zkstore lift --only limit` | cli/test_limiting.py | missing_znode_says_so
+offline/resetting.py | `zkstore restore | cli/test_reset.py | standalone_server_is_told
 cli/verify.py | `zkstore scrub` | cli/test_scrub.py | refused_backup_works
 admin/commands/transfers.py | `zkstore scrub` | cli/test_scrub.py | refused_backup_works
 control/remote_backup.py | directory with --allow-stale | interop/test_advice.py | cut_off_member_is_copied

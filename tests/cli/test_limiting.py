@@ -13,7 +13,7 @@ import pytest
 from tests.waiting import wait_until
 from zkstore.cli.main import main
 from zkstore.cli.top import layout
-from zkstore.client import SessionState, connect_blocking
+from zkstore.client import READ_ACL, SessionState, connect_blocking, digest_acl
 from zkstore.control import admin_ports, local_servers
 from zkstore.errors import ClientError
 from zkstore.model.acl import digest_id
@@ -82,7 +82,7 @@ def test_an_operator_who_refuses_everybody_has_a_way_back(server: Server, capsys
     with pytest.raises(ClientError), connect_blocking(server.address, connect_timeout_ms=200):
         pass
     assert main(["status", server.address]) == 1
-    assert "`zkstore lift 0.0.0.0/0`" in capsys.readouterr().out
+    assert "`zkstore lift 0.0.0.0/0 --only refuse`" in capsys.readouterr().out
     run(capsys, server, "lift", "0.0.0.0/0")
     with connect_blocking(server.address) as client:
         assert client.exists("/")
@@ -130,7 +130,7 @@ def test_a_limit_on_a_missing_znode_says_so(server: Server, capsys: Capture) -> 
         assert ("there is no znode" in capsys.readouterr().out) == (target == "/shpo")
     with connect_blocking(server.address) as client:
         client.create("/shpo")
-    run(capsys, server, "lift", "/shpo")
+    run(capsys, server, "lift", "--only", "limit", "/shpo")
     assert sorted(targets(capsys, server)) == [("/", 10), ("10.0.0.7", 10)]
 
 
@@ -165,6 +165,7 @@ def test_a_restored_directory_starts_without_limits(server: Server, capsys: Capt
     run(capsys, server, "refuse", "127.0.0.1", "--for", "forever")
     server.stop()
     assert main(["restore", str(server.data_dir), str(tmp_path / "new")]) == 0
+    assert "refuse address 127.0.0.1" in capsys.readouterr().err
     with Server(tmp_path / "new") as restored, connect_blocking(restored.address):
         wait_until(lambda: restored.run(lambda service: not service.replica.tree.children.get(LIMITS)))
 
@@ -175,6 +176,7 @@ def test_a_restored_directory_starts_without_limits(server: Server, capsys: Capt
         (["limit", "/a", "0"], "the rate is"),
         (["limit", "/a", "5", "--for", "5"], "not a duration"),
         (["refuse", "/a"], "only an address"),
+        (["refuse", "localhost"], "or a network (10.0.0.0/24), not a host name"),
         (["end", "bob"], "named by its id"),
     ],
 )
@@ -203,3 +205,66 @@ def test_any_server_acts_for_the_whole_ensemble(capsys: Capture) -> None:
         ensemble.leader()
         ensemble.wait_until_serving()
         assert len(run(capsys, other, "lift", "127.0.0.0/8")["lifted"]) == 1
+
+
+def printed(capsys: Capture, server: Server, *words: str) -> str:
+    capsys.readouterr()
+    assert main([*words, "--server", server.address]) == 0
+    out, errors = capsys.readouterr()
+    return errors + out
+
+
+def test_a_refusal_is_extended_but_never_shortened(server: Server, capsys: Capture) -> None:
+    run(capsys, server, "refuse", "10.0.0.7")
+    assert not run(capsys, server, "refuse", "10.0.0.7", "--for", "forever")["is_unchanged"]
+    assert "lasts longer, so it stays" in printed(capsys, server, "refuse", "10.0.0.7", "--for", "1s")
+    assert [each["until_ms"] for each in run(capsys, server, "limits")["limits"]] == [None]
+
+
+def test_a_command_names_the_limits_that_it_replaces_and_those_that_stay(server: Server, capsys: Capture) -> None:
+    for refused in ("10.0.0.0/24", "10.0.0.7", "10.0.1.0/24", "::/64"):
+        run(capsys, server, "refuse", refused, "--for", "forever")
+    said = printed(capsys, server, "limit", "10.0.0.7", "50")
+    assert "can lose its session and its lock" in said and "still in force: the refusal of 10.0.0.7" in said
+    said = printed(capsys, server, "limit", "10.0.0.7", "5", "--for", "1h")
+    assert "will not come back: the limit of 10.0.0.7 to 50 " in said
+    assert printed(capsys, server, "lift", "10.0.0.7", "--only", "refuse").count("still in force") == 2
+    assert printed(capsys, server, "lift", "10.0.0.7").splitlines() == [
+        "lifted the limit of address 10.0.0.7",
+        "still in force: the refusal of 10.0.0.0/24, until you lift it",
+    ]
+
+
+def test_a_limit_that_matches_no_client_says_so(server: Server, capsys: Capture) -> None:
+    with connect_blocking(server.address, auth=[("digest", b"bob:secret")]) as bob:
+        bob.exists("/")
+        for target in ("digest:bob", "127.0.0.0/8"):
+            assert "no client" not in printed(capsys, server, "limit", target, "100")
+        for target in ("digest:bbo", "10.0.0.7"):
+            assert "no client" in printed(capsys, server, "limit", target, "100")
+
+
+def test_a_downgrade_says_that_refused_addresses_will_get_in(server: Server, capsys: Capture) -> None:
+    run(capsys, server, "refuse", "10.0.0.7")
+    assert "lets refused addresses in" in printed(capsys, server, "downgrade", "--auth", "digest:super:secret")
+
+
+def test_a_downgrade_that_times_out_keeps_an_earlier_request(server: Server, capsys: Capture) -> None:
+    downgrade = ("downgrade", "--auth", "digest:super:secret")
+    printed(capsys, server, *downgrade)
+    assert main([*downgrade, "--server", server.address, "--timeout", "1ms"]) == 1  # That is before its first poll.
+    assert "cancelled" in printed(capsys, server, *downgrade, "--cancel")
+
+
+def test_setquota_finishes_an_interrupted_run_and_warns_of_an_open_quota(server: Server, capsys: Capture) -> None:
+    setquota = ["shell", "--server", server.address, "--auth", "digest:ops:pw", "setquota", "-N", "5", "/team"]
+    with connect_blocking(server.address) as client:
+        client.create("/team")
+        client.create("/zookeeper/quota/team/zookeeper_limits", b"count=3,bytes=-1", makepath=True)
+        client.set_acl("/zookeeper", READ_ACL)
+        assert main(setquota) == 0
+        assert client.get("/zookeeper/quota/team/zookeeper_stats")[0].startswith(b"count=1,")
+        assert "anybody" not in capsys.readouterr().err
+        client.set_acl("/zookeeper/quota", digest_acl("ops", "pw"))
+        assert main(setquota) == 0
+        assert "anybody can change this quota" in capsys.readouterr().err

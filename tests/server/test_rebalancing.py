@@ -41,3 +41,11 @@ def test_new_sessions_are_sent_on_only_beyond_the_share_and_briefly_for_each_add
     world.pass_time(3_000)
     assert (is_sent_on("10.0.0.1"), is_sent_on("10.0.0.2")) == (False, True)
     assert rebalancing.resumed_count() == 0
+
+
+def test_shedding_spares_the_sessions_of_the_servers_own_http_port() -> None:
+    world = World()
+    outer, inner = world.client(), world.client()
+    inner.connection.is_preauthenticated = True
+    assert Rebalancing(world.replica).shed(100) == 1
+    assert outer.is_ended and not inner.is_ended

@@ -12,6 +12,7 @@ from zkstore.client import Client
 from zkstore.consensus import membership
 from zkstore.errors import ClientError, InvalidAclError, NoAuthError, NodeExistsError, NoNodeError, UnimplementedError
 from zkstore.model import downgrade_request, forget_requests
+from zkstore.model.client_limits import LIMITS
 from zkstore.model.downgrade_request import DOWNGRADE, ORDER, DowngradeRequest
 from zkstore.model.forget_requests import FORGOTTEN, SUPER_ACL, ForgetReport
 from zkstore.model.forgetting import SCRATCH_BYTES, ForgetTarget
@@ -98,12 +99,13 @@ async def downgrade(client: Client, who: str, wait_s: float | None) -> tuple[str
 
 
 async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[str, tuple[str, ...]]:
-    """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw the request."""
+    """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw a new request."""
+    was_requested = False
     try:
         await _make_parent(client, DOWNGRADE.decode())
         await client.create(ORDER.decode(), downgrade_request.encode(DowngradeRequest(who)), acl=SUPER_ACL)
     except NodeExistsError:
-        pass  # This command, or an earlier one that did not wait, has already made the request.
+        was_requested = True
     except InvalidAclError:
         raise ClientError(
             "the leader already runs release 0.1.0, or Apache ZooKeeper; continue with the other servers"
@@ -114,9 +116,15 @@ async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[s
             await trio.sleep(_POLL_INTERVAL_S)
             hindrances = downgrade_request.decode((await client.get(ORDER.decode()))[0]).hindrances
     if hindrances == ():
-        return "servers can now go back to release 0.1.0, one at a time; --cancel reverses this", ()
+        outcome = "servers can now go back to release 0.1.0, one at a time; --cancel reverses this"
+        if (limits := await client.exists(LIMITS.decode())) and limits.num_children:
+            outcome += ". That release ignores what `zkstore limits` lists, so it lets refused addresses in"
+        return outcome, ()
+    hindrances = hindrances or ("no leader has accepted the downgrade in time",)
+    if was_requested:  # A rollback may be under way, which relies on that request.
+        return "nothing was changed; the earlier request stays until you run --cancel", hindrances
     await _cancel_downgrade(client)
-    return "nothing was changed", hindrances or ("no leader has accepted the downgrade in time",)
+    return "nothing was changed", hindrances
 
 
 async def _cancel_downgrade(client: Client) -> tuple[str, tuple[str, ...]]:

@@ -61,6 +61,15 @@ class Target(NamedTuple):
     def __str__(self) -> str:
         return f"{self.kind} {self.text}"
 
+    def contains(self, other: Target) -> bool:
+        """Return whether `other` is this target, or a part of this network or subtree."""
+        if self.kind is other.kind is Kind.SUBTREE:
+            return f"{other.text}/".startswith(f"{self.text.rstrip('/')}/")
+        if self.kind is other.kind is Kind.ADDRESS:
+            outer, inner = ipaddress.ip_network(self.text), ipaddress.ip_network(other.text)
+            return inner.network_address in outer and inner.prefixlen >= outer.prefixlen
+        return self == other
+
 
 class ClientLimit(NamedTuple):
     """One limit.
@@ -106,7 +115,7 @@ def parse(action: Action, fields: Mapping[str, object], who: str) -> ClientLimit
             f"a session is named by its id, such as 0x100003a2b4c0007, not by {quoted(given)};"
             " `zkstore top --clients` shows each client's"
         )
-    target, rate, duration = parse_target(given), fields.get("rate"), fields.get("duration_s")
+    target, rate, duration = parse_target(given, action), fields.get("rate"), fields.get("duration_s")
     if action is Action.REFUSE and target.kind is not Kind.ADDRESS:
         raise ValueError(f"only an address or a network can be refused, not the {target}")
     duration_s = None if duration is None else parse_int(duration, "duration_s", 1, _DURATION_S_MAX)
@@ -120,7 +129,7 @@ def _parse_rate(given: object) -> float:
     return given
 
 
-def parse_target(given: object) -> Target:
+def parse_target(given: object, action: Action = Action.LIMIT) -> Target:
     """Parse a session id, an address or network, SCHEME:USER, or a path. Raises ValueError."""
     if type(given) is int or (isinstance(given, str) and _NUMBER.fullmatch(given)):
         return Target(Kind.SESSION, hex_text(parse_long(given)))
@@ -136,6 +145,8 @@ def parse_target(given: object) -> Target:
         if (match := _WITH_PORT.fullmatch(given)) and network_of(host := match[1] or match[2]):
             raise ValueError(f"a client's port changes with each connection; name {host} alone")
     fault = "the target is missing" if given is None else f"{quoted(given)} is no target"
+    if action is Action.REFUSE:
+        raise ValueError(f"{fault}; name an IP address (10.0.0.7) or a network (10.0.0.0/24), not a host name")
     raise ValueError(
         f"{fault}; name a session (0x100003a2b4c0007), an address (10.0.0.7, 10.0.0.0/24), an identity (digest:bob) or"
         " a subtree (/app)"

@@ -92,10 +92,14 @@ class Rebalancing:
         return len(chosen)
 
     def shed(self, percentage: int) -> int:
-        """Close a random `percentage` of the connections that have a session, and return how many."""
-        attached = list(self._replica.by_session.values())
+        """Close a random `percentage` of the connections that have a session, and return how many.
+
+        Those of the server's own HTTP port stay: they cannot move, and may be in the middle of a restore.
+        """
+        attached = [each for each in self._replica.by_session.values() if not each.is_preauthenticated]
         chosen = random.sample(attached, round(len(attached) * percentage / 100))
         for connection in chosen:
+            self._replica.role.touch(connection.session_id)  # The client gets its whole timeout to reconnect.
             connection.end(None)
         return len(chosen)
 

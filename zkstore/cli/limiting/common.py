@@ -100,3 +100,15 @@ def second_text(time_ms: int) -> str:
 def until_text(limit: Fields) -> str:
     """Say how long a limit lasts."""
     return "until you lift it" if limit["until_ms"] is None else f"until {second_text(limit['until_ms'])}"
+
+
+def limit_text(limit: Fields) -> str:
+    """Describe a rate limit or a refusal."""
+    if limit["action"] == "refuse":
+        return f"the refusal of {limit['target']}, {until_text(limit)}"
+    return f"the limit of {limit['target']} to {limit['rate']} requests a second, {until_text(limit)}"
+
+
+def still_in_force(fields: Fields) -> list[str]:
+    """Return a line for each other limit that applies to the target. Servers before 0.9.0 name none."""
+    return [f"still in force: {limit_text(each)}" for each in fields.get("others", ())]

@@ -21,6 +21,5 @@ def main(arguments: list[str]) -> int:
 
 def _describe(fields: common.Fields) -> str:
     nouns = {"limit": "limit", "refuse": "refusal"}
-    return "\n".join(
-        f"lifted the {nouns[each['action']]} of {each['kind']} {each['target']}" for each in fields["lifted"]
-    )
+    lines = [f"lifted the {nouns[each['action']]} of {each['kind']} {each['target']}" for each in fields["lifted"]]
+    return "\n".join([*lines, *common.still_in_force(fields)])

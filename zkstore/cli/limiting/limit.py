@@ -4,12 +4,20 @@ from __future__ import annotations
 
 from typing import Final
 
+from zkstore.cli.common import terminal
 from zkstore.cli.limiting import common
 
 _NOTES: Final = """\
-Requests above the rate wait. None fails, and the client keeps its session. Each part of a multi counts as a request.
+Requests above the rate wait, and the server keeps their sessions. Each part of a multi counts as a request.
 Each server applies the rate to the sum of the target's clients on that server. It replaces the target's earlier rate.
+
+A client that holds a lock through zkstore's own library gives up its session, and so the lock, if its requests wait too
+long: from about an eighth of its session timeout on. An idle holder keeps its lock.
 """
+_WARNING: Final = (
+    "a busy lock holder that uses zkstore's client can lose its session and its lock, if this rate delays its requests"
+    " by an eighth of its session timeout"
+)
 
 
 def main(arguments: list[str]) -> int:
@@ -27,6 +35,7 @@ def main(arguments: list[str]) -> int:
     common.add_duration(parser, "forever")
     options = parser.parse(arguments)
     body = {"target": options.target, "rate": _rate(options.rate), "duration_s": options.duration_s}
+    terminal.print_warnings("limit", [_WARNING])
     return common.change(parser, options, "limit", body, _describe)
 
 
@@ -41,7 +50,12 @@ def _rate(text: str) -> float | str:
 def _describe(fields: common.Fields) -> str:
     limit = fields["limit"]
     until = common.until_text(limit)
-    text = f"limited {limit['kind']} {limit['target']} to {limit['rate']} requests a second on each server, {until}"
+    lines = [f"limited {limit['kind']} {limit['target']} to {limit['rate']} requests a second on each server, {until}"]
+    lines += [f"replaced, and will not come back: {common.limit_text(each)}" for each in fields.get("replaced", ())]
+    lines += common.still_in_force(fields)
+    if_typo = "if that is a typo, remove the limit with `zkstore lift --only limit`"
     if fields.get("is_missing"):
-        text += f"\nthere is no znode {limit['target']} now; if that is a typo, remove the limit with `zkstore lift`"
-    return text
+        lines.append(f"there is no znode {limit['target']} now; {if_typo}")
+    if fields.get("is_unmatched"):
+        lines.append(f"no client of the server that was asked matches {limit['target']} now; {if_typo}")
+    return "\n".join(lines)

@@ -11,7 +11,7 @@ from zkstore.model.client_limits import network_of
 _WIDEST_USUAL_BITS: Final = 8
 _NOTES: Final = """\
 The clients' sessions expire after their timeout. The links between servers and the HTTP port stay open, so
-`zkstore lift` works even from a refused address.
+`zkstore lift` works even from a refused address. An earlier refusal that lasts longer stays; to shorten it, lift it.
 """
 
 
@@ -46,4 +46,7 @@ def _is_meant(target: str) -> bool:
 
 
 def _describe(fields: common.Fields) -> str:
-    return f"refused {fields['limit']['target']} on all servers, {common.until_text(fields['limit'])}"
+    text = f"refused {fields['limit']['target']} on all servers, {common.until_text(fields['limit'])}"
+    if fields.get("is_unchanged"):
+        text += ": this earlier refusal lasts longer, so it stays. To shorten it, lift it first"
+    return "\n".join([text, *common.still_in_force(fields)])

@@ -15,7 +15,8 @@ from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
 from zkstore.cli.shell.znodes import subtree
 from zkstore.client.operations import Operations
-from zkstore.errors import ClientError, NodeExistsError, NoNodeError, NotEmptyError
+from zkstore.errors import ClientError, NoAuthError, NodeExistsError, NoNodeError, NotEmptyError
+from zkstore.model.acl import OPEN_ACL
 
 _ROOT: Final = "/zookeeper/quota"
 _LIMITS: Final = "zookeeper_limits"
@@ -92,13 +93,26 @@ async def _setquota(shell: Shell, line: CommandLine) -> CommandResult:
     await _create_parents(client, _znode(path))
     try:
         await client.create(limits_path, quota.encode())
-        await client.create(stats_path, b"count=0,bytes=0")
     except NodeExistsError:
         data, stat = await client.get(limits_path)
         quota = QuotaLimits.parse(data)._replace(**{_OPTIONS[option]: limit})
         await client.set(limits_path, quota.encode(), version=stat.version)
+    if await client.exists(stats_path) is None:  # An interrupted command may have left only the limits.
+        with suppress(NodeExistsError):
+            await client.create(stats_path, b"count=0,bytes=0")
     stats, _ = await client.get(stats_path)
-    return CommandResult(value=quota._asdict(), notice=_warnings(quota, _numbers(stats)))
+    warnings = _warnings(quota, _numbers(stats))
+    if not await _is_open(client, _ROOT) and await _is_open(client, limits_path):
+        warnings.append(f"[Warning]: anybody can change this quota; to protect it too, run `setAcl -R {_ROOT} ACL`")
+    return CommandResult(value=quota._asdict(), notice="\n".join(warnings))
+
+
+async def _is_open(client: Operations, path: str) -> bool:
+    try:
+        acl, _ = await client.get_acl(path)
+    except NoAuthError:
+        return False
+    return tuple(acl) == OPEN_ACL
 
 
 def _one_limit(line: CommandLine) -> tuple[str, int]:
@@ -127,12 +141,12 @@ async def _refuse_nesting(client: Operations, path: str) -> None:
 
 async def _create_parents(client: Operations, path: str) -> None:
     parts = path.split("/")
-    for length in range(3, len(parts) + 1):
+    for length in range(len(_ROOT.split("/")) + 1, len(parts) + 1):
         with suppress(NodeExistsError):
             await client.create("/".join(parts[:length]), None)
 
 
-def _warnings(quota: QuotaLimits, used: dict[str, int]) -> str:
+def _warnings(quota: QuotaLimits, used: dict[str, int]) -> list[str]:
     lines = []
     for what, limits in (
         ("count", (quota.soft_count, quota.hard_count)),
@@ -141,7 +155,7 @@ def _warnings(quota: QuotaLimits, used: dict[str, int]) -> str:
         now = used.get(what, 0)
         if any(0 <= limit < now for limit in limits):
             lines.append(f"[Warning]: the {what} quota you create is less than the existing {what}:{now}")
-    return "\n".join(lines)
+    return lines
 
 
 async def _delquota(shell: Shell, line: CommandLine) -> CommandResult:

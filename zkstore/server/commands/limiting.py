@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from zkstore.errors import InvalidAclError, NoAuthError, NoChildrenForEphemeralsError, NodeExistsError, NoNodeError
+from zkstore.model import acl as acls
 from zkstore.model import client_limits
-from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
+from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind, Target
 from zkstore.model.escaping import quoted
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.integers import parse_long
@@ -56,14 +57,14 @@ class _Call(Call):
         return fields
 
     async def limit(self, given: Fields) -> Fields:
-        """Set a target's rate. A subtree need not exist yet, but the reply tells, because that may be a typo."""
+        """Set a target's rate. The target need not exist yet, but the reply tells, because that may be a typo."""
         limit = client_limits.parse(Action.LIMIT, given, self.who)
         fields = await self._set(limit)
         is_missing = limit.target.kind is Kind.SUBTREE and limit.target.text.encode() not in self._replica.tree.records
-        return {**fields, "is_missing": is_missing}
+        return {**fields, "is_missing": is_missing, "is_unmatched": self._is_unmatched(limit.target)}
 
     async def refuse(self, given: Fields) -> Fields:
-        """Refuse an address."""
+        """Refuse an address. A refusal that lasts longer stays, because only `lift` may let clients in sooner."""
         return await self._set(client_limits.parse(Action.REFUSE, {"duration_s": REFUSAL_S, **given}, self.who))
 
     async def lift(self, given: Fields) -> Fields:
@@ -81,7 +82,7 @@ class _Call(Call):
             rows = list(map(self._row, lifted))
             await _delete_all(client, lifted)
             await _until(lambda: not any(map(self._is_in_force, lifted)))
-        return {"lifted": rows}
+        return {"lifted": rows, "others": self._others(target)}
 
     async def end_session(self, given: Fields) -> Fields:
         """End a session, and wait until its ephemerals are gone."""
@@ -116,12 +117,41 @@ class _Call(Call):
                 self._require_session(limit, client)
             stored = self._stored()
             replaced = [each for each in stored if (each.action, each.target) == (limit.action, limit.target)]
+            for earlier in replaced:
+                if limit.action is Action.REFUSE and self._outlasts(earlier, limit):
+                    return {**self._result(earlier, []), "is_unchanged": True}
             if len(stored) - len(replaced) >= _LIMITS_MAX:
                 raise ValueError(f"there are {_LIMITS_MAX:,} limits already; lift some, or name a whole network")
             limit = await self._store(client, limit)
             await _delete_all(client, replaced)
             await _until(lambda: self._is_in_force(limit) or limit not in self._stored())
-        return {"limit": self._row(limit)}
+        return {**self._result(limit, replaced), "is_unchanged": False}
+
+    def _outlasts(self, stored: ClientLimit, new: ClientLimit) -> bool:
+        return new.duration_s is not None and not stored.has_expired(self._replica.time_ms + 1000 * new.duration_s)
+
+    def _result(self, limit: ClientLimit, replaced: list[ClientLimit]) -> Fields:
+        return {
+            "limit": self._row(limit),
+            "replaced": [self._row(each) for each in replaced],
+            "others": self._others(limit.target, besides=limit),
+        }
+
+    def _others(self, target: Target, besides: ClientLimit | None = None) -> list[Fields]:
+        """List the rates and refusals that apply to the whole target, such as those of a wider network."""
+        in_force = [bucket.limit for bucket in self._replica.limiter.buckets.values()]
+        return [self._row(each) for each in in_force if each != besides and each.target.contains(target)]
+
+    def _is_unmatched(self, target: Target) -> bool:
+        """Return whether the target is an identity or an address that no client of this server has."""
+        clients = [each for each in self._replica.by_session.values() if not each.is_preauthenticated]
+        if target.kind is Kind.IDENTITY:
+            identities = {identity for client in clients for identity in client.identities}
+            return all(f"{each.scheme}:{acls.user_name(each)}" != target.text for each in identities)
+        if target.kind is Kind.ADDRESS:
+            networks = map(client_limits.network_of, {client.peer[0] for client in clients})
+            return not any(target.contains(Target(Kind.ADDRESS, str(each))) for each in networks if each)
+        return False
 
     def _require_session(self, limit: ClientLimit, client: Client) -> None:
         """Raise CommandError if the limit's session cannot exist. Only its own server knows a local session."""

@@ -349,7 +349,7 @@ class _Judge:
             yield Fault(None, FaultKind.MEMORY, cause, _MORE_MEMORY)
         for target in self._best.refused_addresses:
             if target.endswith("/0"):
-                cure = f"Run `zkstore lift {target}` on a server's machine"
+                cure = f"Run `zkstore lift {target} --only refuse` on a server's machine"
                 yield Fault(None, FaultKind.CONNECTIONS, f"an operator has refused all clients ({target})", cure)
         differences = (each for facts in self._facts.values() for each in facts.access_differences.items())
         fullest = dict(sorted(differences, key=lambda each: sum(map(len, each[1]))))

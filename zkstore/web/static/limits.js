@@ -9,6 +9,12 @@ import { rerender } from "./router.js";
 /** @typedef {{session: string | null, host?: string | null, identity?: string, path?: string | null}} Client */
 
 const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", "": "until it is lifted" };
+const RATE_HINT = "On each server. It replaces the target's earlier rate. Further requests wait. A busy lock holder that uses zkstore's client can lose its lock if they wait for seconds.";
+
+/** Name the other limits that apply to a target, as the end of a note. @param {any[]} others */
+function stillInForce(others) {
+  return others.map(({ action, target }) => `. ${target} is still ${action === "refuse" ? "refused" : "limited"}`).join("");
+}
 
 /** Return the buttons for a client, or null if the user may not use them. @param {Client} client */
 export function clientActions(client) {
@@ -37,10 +43,10 @@ function limit({ session, host, identity, path }) {
   const target = choice(Object.fromEntries(targets.map(([each, text]) => [each, `${text} ${each}`])), targets[0][0] ?? "", "target");
   const rate = h("input", { type: "number", min: 1, value: 100, required: true });
   const lasts = choice(DURATIONS, "3600", "duration");
-  const body = [field("Limit", target), field("Requests per second", rate, "On each server. Further requests wait; none fails."), field("For", lasts)];
+  const body = [field("Limit", target), field("Requests per second", rate, RATE_HINT), field("For", lasts)];
   confirm("Limit a rate", "Limit", body, async () => {
-    await apiPost("limit", { target: target.value, rate: Number(rate.value), duration_s: Number(lasts.value) || null });
-    return `${target.value} is limited to ${counted(Number(rate.value), "request")} a second`;
+    const { others } = await apiPost("limit", { target: target.value, rate: Number(rate.value), duration_s: Number(lasts.value) || null });
+    return `${target.value} is limited to ${counted(Number(rate.value), "request")} a second${stillInForce(others)}`;
   });
 }
 
@@ -49,8 +55,8 @@ function refuse(host) {
   const lasts = choice(DURATIONS, "3600", "duration");
   const body = [h("p", {}, "All servers close the connections of every client at this address, and refuse new ones. Their sessions then expire."), field("For", lasts)];
   confirm(`Refuse ${host}?`, "Refuse", body, async () => {
-    await apiPost("refuse", { target: host, duration_s: Number(lasts.value) || null });
-    return `${host} is refused`;
+    const { is_unchanged } = await apiPost("refuse", { target: host, duration_s: Number(lasts.value) || null });
+    return is_unchanged ? `${host} is refused for longer already, and that refusal stays` : `${host} is refused`;
   });
 }
 
@@ -71,8 +77,8 @@ export function limitsShown(limits) {
   const row = (/** @type {any} */ { target, action, kind, rate, until_ms, who, since_ms }) => {
     const does = action === "refuse" ? "refused" : `${number(rate)} requests/s`;
     const lift = () => confirm(`Lift the limit of ${target}?`, "Lift", [h("p", {}, `Now: ${does}.`)], async () => {
-      await apiPost("lift", { target, action });
-      return `The limit of ${target} is lifted`;
+      const { others } = await apiPost("lift", { target, action });
+      return `The limit of ${target} is lifted${stillInForce(others)}`;
     });
     return [[target, h("small", {}, `${kind}, by ${who}, `, passed(since_ms))], does, until_ms ? passed(until_ms) : "never", button({ text: "Lift", title: `Lift: ${target}, ${does}`, onclick: lift })];
   };
