@@ -18,6 +18,7 @@ from zkstore.cli.shell.shell import Settings
 from zkstore.cli.shell.syntax import split
 from zkstore.client import OPEN_ACL, Acl, Stat
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, NotEmptyError, ReconfigDisabledError, RequestError
+from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.protocol.opcodes import AddWatchMode
 
 STAT = Stat(1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1)
@@ -56,6 +57,10 @@ class FakeClient:
 
     async def children_and_stat(self, path: str, *, watch: Any) -> tuple[list[str], Stat]:
         return await self.children(path), STAT
+
+    async def get_acl(self, path: str) -> tuple[tuple[Acl, ...], Stat]:
+        _, stat = await self.get(path)
+        return OPEN_ACL, stat
 
     async def exists(self, path: str, *, watch: Any = None) -> Stat | None:
         return STAT if path in self.data else None

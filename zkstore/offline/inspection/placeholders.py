@@ -30,7 +30,7 @@ class ForgottenZnodes:
         if not self._has_ephemerals and records_.stat_of(record).ephemeral_owner:
             return
         data = records_.data_of(record)
-        if data and data == forgetting.placeholder(data) and not is_reserved(path):
+        if forgetting.is_placeholder(data) and not is_reserved(path):
             self._paths.add(path)
             self._is_certain |= data != _SHORTEST
 
