@@ -18,7 +18,6 @@ from zkstore.cli.shell.shell import Settings
 from zkstore.cli.shell.syntax import split
 from zkstore.client import OPEN_ACL, Acl, Stat
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, NotEmptyError, ReconfigDisabledError, RequestError
-from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.protocol.opcodes import AddWatchMode
 
 STAT = Stat(1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1)
