@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import pytest
 import trio
 
+from tests.client.restoring.records import znode
 from tests.web.in_process import OWNER, LiveWebUi, live_web_ui
 from zkstore.admin.commands.routes import _transfer_routes
 from zkstore.cli import restore, undo
@@ -20,7 +21,6 @@ from zkstore.errors import ClientError, ConnectionLossError, NoAuthError, ZkStor
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.record import acl_of
-from zkstore.model.stat import Stat
 from zkstore.net.http.messages import Request
 from zkstore.net.http.routes import Routes
 from zkstore.net.locality import Locality
@@ -246,10 +246,6 @@ async def test_the_undo_of_one_txn_goes_on_where_it_was_cut_off(tmp_path: Path) 
 
 
 # --- the executor by itself ---------------------------------------------------------------------------
-
-
-def znode(acl: tuple[Acl, ...] = acls.OPEN_ACL, data: bytes = b"", counter: int = 0) -> bytes:
-    return records_.make(data, Stat(1, 1, 0, 0, 0, 2 * counter, 0, 0, len(data), 0, 1), acl)
 
 
 def new(**znodes: bytes) -> planner.Plan:

@@ -107,7 +107,9 @@ class AclSteps:
             self._narrowed.add(path)
         if interim_acls.withholds_create(live_acl):  # An interrupted run has left this queue unfinished.
             acl = interim_acls.without_create(acl)
-        if not self._is_allowed(acl, self._needs[path] | (0 if acl == new_acl else acls.ADMIN)):
+        # After an interruption, the next run must be able to read the znode, and to set its last ACL.
+        needed = self._needs[path] | acls.READ | (0 if acl == new_acl else acls.ADMIN)
+        if not self._is_allowed(acl, needed):
             acl = (*acl, interim_acls.WRITER_ENTRY)
         if acl not in (old_acl, new_acl):
             self.interim.add(path)

@@ -7,6 +7,7 @@ finish what an interrupted run has left.
 from __future__ import annotations
 
 from collections import defaultdict
+from functools import lru_cache
 from typing import Final
 
 from zkstore.model.acl import ALL, CREATE, OPEN_ACL, Acl, Identity
@@ -45,16 +46,17 @@ def _is_withheld(entry: Acl) -> bool:
     return entry.perms & ~ALL == _WITHHELD_CREATE
 
 
+@lru_cache(maxsize=16)  # The steps of a plan then share their ACLs.
 def lasting(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
     """Return `acl` without temporary entries, and with the permissions that were withheld."""
-    if acl is OPEN_ACL:
-        return acl
     entries = tuple(
         entry._replace(perms=entry.perms & ALL | CREATE) if _is_withheld(entry) else entry
         for entry in acl
         if entry.perms not in (OPENING_PERMS, _TEMPORARY)
     )
-    return entries or (acl and (NOBODY_ENTRY,))  # An empty ACL would allow everything.
+    if entries == acl:
+        return OPEN_ACL if acl == OPEN_ACL else acl
+    return entries or (NOBODY_ENTRY,)  # An empty ACL would allow everything.
 
 
 def perms_by_identity(acl: tuple[Acl, ...]) -> defaultdict[Identity, int]:

@@ -6,6 +6,7 @@ Here, one ADVANCE step skips one sequence number: it creates a child and deletes
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import lru_cache
 from typing import Final
 
 from zkstore import errors
@@ -142,5 +143,6 @@ def request_bytes(step: SubtreeWrite) -> int:
     return size
 
 
+@lru_cache(maxsize=16)  # Most znodes have the ACL of their neighbours.
 def _acl_bytes(acl: tuple[Acl, ...]) -> int:
     return sum(12 + len(entry.scheme.encode()) + len(entry.id.encode()) for entry in acl)

@@ -1,0 +1,163 @@
+"""The executor, while another client acts after each of its transactions."""
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+from tests.client.restoring.records import APP, OPS, znode
+from tests.web.in_process import live_web_ui
+from zkstore.client import connect
+from zkstore.client.restoring import executor, planner, sending, subtrees
+from zkstore.client.restoring.planner import RecordChange
+from zkstore.control import live_plans
+from zkstore.errors import BadVersionError, ClientError, NoAuthError, NoNodeError
+from zkstore.model.acl import ADMIN, OPEN_ACL, READ, Acl
+from zkstore.model.record import acl_of, data_of
+
+pytestmark = pytest.mark.trio
+
+
+@pytest.fixture
+async def live(tmp_path):
+    async with live_web_ui(tmp_path / "data") as running:
+        yield running
+
+
+@pytest.fixture
+async def other(live):
+    async with connect(f"127.0.0.1:{live.port}") as client:
+        yield client
+
+
+@pytest.fixture
+def after_each_txn(monkeypatch):
+    actions, send = [], sending._send
+
+    async def send_and_act(client, steps):
+        await send(client, steps)
+        for action in actions:
+            await action()
+
+    monkeypatch.setattr(sending, "_send", send_and_act)
+    return actions
+
+
+def stored(live, path):
+    record = live.view.member.replica.tree.records[path.encode()]
+    return data_of(record), acl_of(record)
+
+
+def queue(counter, acl=OPEN_ACL):
+    jobs = {b"/q/job-%010d" % number: znode(acl, b"old") for number in range(counter - 6, counter)}
+    return {b"/q": znode(acl, counter=counter), **jobs}
+
+
+async def merge(client, wanted, **options):
+    plan = await live_plans.for_merge(client, wanted, lambda _: None)
+    return await executor.execute(client, plan, merges=True, **options)
+
+
+@pytest.mark.parametrize(("counter", "steps_max"), [(6, 2), (20, 2), (20, None), (6_000, None)])
+async def test_a_producer_gets_no_used_number(live, other, after_each_txn, counter, steps_max):
+    numbers = []
+
+    async def produce():
+        with suppress(NoAuthError):
+            numbers.append(int((await other.create("/q/job-", sequential=True))[-10:]))
+
+    after_each_txn.append(produce)
+    assert not (await merge(live.client, queue(counter), steps_max=steps_max)).omissions
+    await produce()
+    assert (numbers[0], stored(live, "/q")) == (counter, (b"", OPEN_ACL))
+
+
+async def test_the_producer_of_a_recreated_queue_is_never_refused(live, other, after_each_txn):
+    await other.create("/q")
+    after_each_txn.append(lambda: other.create("/q/job-", sequential=True))
+    assert not (await merge(live.client, queue(6), steps_max=2)).omissions
+
+
+async def test_an_anonymous_restore_opens_nothing_to_its_neighbours_and_can_be_finished(live, other, after_each_txn):
+    async def fail():
+        raise ClientError("the server is gone")
+
+    after_each_txn.append(fail)
+    with pytest.raises(ClientError) as failed:
+        await merge(live.client, queue(6, APP), steps_max=2)
+    assert failed.value.__notes__[0].startswith("until you finish, /q may have a temporary ACL")
+    with pytest.raises(NoAuthError):
+        await other.get("/q")
+    after_each_txn.clear()
+    outcome = await merge(other, queue(6, APP))
+    assert [each.path for each in outcome.omissions] == ["/q/job-0000000000"], "it cannot compare that job"
+    assert (stored(live, "/q"), stored(live, "/q/job-0000000005")) == ((b"", APP), (b"old", APP))
+
+
+@pytest.mark.parametrize(("old", "new"), [(OPEN_ACL, APP), (OPS, APP), (OPS, OPEN_ACL)])
+@pytest.mark.parametrize("is_cut_off", [False, True])
+async def test_neither_value_is_shown_to_the_readers_of_the_other(live, other, after_each_txn, old, new, is_cut_off):
+    async def peek():
+        with pytest.raises(NoAuthError):
+            await other.get("/db")
+        if is_cut_off:
+            raise ClientError("the server is gone")
+
+    await live.client.add_auth("digest", b"ops:pw")
+    await live.client.create("/db", b"current", acl=old)
+    plan = planner.plan([RecordChange(b"/db", await subtrees.record(live.client, "/db"), znode(new, b"restored"))])
+    after_each_txn.append(peek)
+    if is_cut_off:
+        with pytest.raises(ClientError):
+            await executor.execute(live.client, plan)
+        with pytest.raises(NoAuthError):
+            await other.get("/db")
+        plan = await live_plans.for_undo(live.client, plan)
+    await executor.execute(live.client, plan)
+    assert stored(live, "/db") == (b"restored", new)
+
+
+async def test_a_conflict_in_the_first_txn_leaves_the_acls_as_they_were(live, other):
+    await other.create("/db", b"1")
+    plan = planner.plan([RecordChange(b"/db", await subtrees.record(other, "/db"), znode(APP, b"0"))])
+    await other.set("/db", b"2")
+    with pytest.raises(BadVersionError):
+        await executor.execute(live.client, plan)
+    assert stored(live, "/db") == (b"2", OPEN_ACL)
+
+
+async def test_a_cancelled_run_removes_its_temporary_entry(live, after_each_txn):
+    async def cancel():
+        scope.cancel()
+
+    readers = (Acl(READ | ADMIN, "world", "anyone"),)
+    await live.client.create("/a", acl=readers)
+    after_each_txn.append(cancel)
+    with trio.CancelScope() as scope:
+        await merge(live.client, {b"/a": znode(readers), b"/a/b": znode(), b"/a/c": znode()}, steps_max=1)
+    assert (await live.client.children("/a"), stored(live, "/a")) == (["b"], (b"", readers))
+
+
+async def test_a_path_that_is_recreated_meanwhile_is_filled_and_a_new_value_stays(live, other, after_each_txn):
+    async def recreate():
+        after_each_txn.clear()
+        await other.transaction().create("/a/db").create("/a/size", b"new").commit()
+
+    after_each_txn.append(recreate)
+    wanted = {b"/a": znode(), b"/a/db": znode(APP, b"secret"), b"/a/db/url": znode(APP), b"/a/size": znode(data=b"old")}
+    outcome = await merge(live.client, wanted, steps_max=1)
+    assert [each.path for each in outcome.omissions] == ["/a/size"]
+    assert [stored(live, path) for path in ("/a/db", "/a/db/url")] == [(b"secret", APP), (b"", APP)]
+    assert stored(live, "/a/size") == (b"new", OPEN_ACL)
+
+
+async def test_a_consumer_does_not_stop_the_deletes(live, other, after_each_txn):
+    async def consume():
+        with suppress(NoNodeError, IndexError):
+            await other.delete(f"/q/{(await other.children('/q'))[0]}")
+
+    await merge(live.client, queue(6))
+    changes = [RecordChange(path.encode(), each, None) async for path, each in subtrees.read(live.client, "/q")]
+    after_each_txn.append(consume)
+    outcome = await executor.execute(live.client, planner.plan(changes), steps_max=2)
+    assert (len(outcome.already_gone), outcome.omissions, await other.exists("/q")) == (2, [], None)
