@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Final
 
+import anyio.lowlevel
+
 from zkstore import errors
 from zkstore.client.client import Client
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
@@ -48,6 +50,7 @@ class Sender:
             part = steps[: self._count_fitting(steps)]
             if adjust is not None:
                 part = await adjust(part)
+            await anyio.lowlevel.checkpoint()  # Once a request is queued, a cancellation may no longer stop it.
             try:
                 await _send(self._client, part)
                 return part
