@@ -20,6 +20,8 @@ SCRATCH: Final = b"/zookeeper/forget-"
 SCRATCH_BYTES: Final = 32
 
 _PLACEHOLDER: Final = b"(forgotten)"
+AMBIGUOUS_PLACEHOLDER: Final = _PLACEHOLDER[:1]
+"""The placeholder for one byte. It may well be a real value, such as the number 40."""
 _OWN: Final = b"/zookeeper"
 _BEFORE: Final = 0
 

@@ -29,6 +29,12 @@ def test_a_forgotten_value_is_never_stored(secret):
     assert [each.path for each in plan.omissions] == ["/leaf", "/live", "/parent"]
 
 
+def test_a_byte_that_only_looks_forgotten_is_created_with_a_caution_but_replaces_no_value():
+    plan = planner.plan([RecordChange(b"/a", None, znode(data=bytes([40])))])
+    assert (steps(plan), len(preview.of(plan).cautions)) == (["create /a"], 1)
+    assert not planner.plan([RecordChange(b"/a", znode(data=b"new"), znode(data=bytes([40])))]).steps
+
+
 def test_a_hidden_digest_is_refused():
     planner.check_digests(planner.plan([RecordChange(b"/a", None, znode(APP))]))
     with pytest.raises(StorageError, match="/a would get the ACL entry digest:app:x"):

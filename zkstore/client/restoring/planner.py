@@ -14,7 +14,7 @@ from zkstore.client.restoring import interim_acls
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl, redact
-from zkstore.model.forgetting import is_placeholder
+from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER, is_placeholder
 from zkstore.model.paths import ancestors, parent_of, sequence_number_of, text_of
 from zkstore.model.record import acl_of, data_of, stat_of
 
@@ -163,9 +163,10 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
 
 
 def _without_forgotten_values(draft: Plan) -> Plan:
-    forgotten = {change.path for change in draft.changes if _would_store_placeholder(change)}
-    if not forgotten:
-        return draft
+    suspects = list(filter(_would_store_placeholder, draft.changes))
+    if all(map(_may_be_real_and_replaces_nothing, suspects)):
+        return draft  # The preview names them.
+    forgotten = {change.path for change in suspects}
     restored = (path for path, _, then in draft.changes if then is not None and path not in forgotten)
     needed_parents = {ancestor for path in restored for ancestor in ancestors(path)}
     changes, omissions = [], list(draft.omissions)
@@ -191,6 +192,10 @@ def _would_store_placeholder(change: RecordChange) -> bool:
     if change.then is None or not is_placeholder(data := data_of(change.then)):
         return False
     return change.now is None or data_of(change.now) != data
+
+
+def _may_be_real_and_replaces_nothing(change: RecordChange) -> bool:
+    return change.now is None and change.then is not None and data_of(change.then) == AMBIGUOUS_PLACEHOLDER
 
 
 def merge(changes: Iterable[RecordChange]) -> Plan:

@@ -11,6 +11,7 @@ from zkstore.client.restoring import executor, interim_acls
 from zkstore.client.restoring.planner import Plan, is_ephemeral, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
+from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
 from zkstore.model.paths import parent_of, text_of
 
 _NAMED_MAX: Final = 5
@@ -30,7 +31,7 @@ class Preview(NamedTuple):
         access: who gains or loses access to existing znodes.
         new_access: who has access to the new znodes.
         ephemerals: what happens to live ephemerals, such as locks.
-        cautions: what running programs meet during the writes.
+        cautions: what running programs meet during the writes, and which values are in doubt.
     """
 
     access: list[str]
@@ -125,13 +126,16 @@ def _ephemerals(plan: Plan) -> list[str]:
 
 
 def _cautions(plan: Plan, bytes_max: int) -> list[str]:
-    queues = [path.encode() for path in executor.closed_queues(plan, bytes_max)]
-    if not queues:
-        return []
-    return [
-        f"until all writes are made, creates below {listed(queues)} may fail with NoAuth, so that no sequence number is"
-        " given twice. That cannot hold back a writer that is super or has your login; stop such writers first"
-    ]
+    cautions = []
+    if queues := [path.encode() for path in executor.closed_queues(plan, bytes_max)]:
+        cautions.append(
+            f"until all writes are made, creates below {listed(queues)} may fail with NoAuth, so that no sequence"
+            " number is given twice. That cannot hold back a writer that is super or has your login; stop such writers"
+            " first"
+        )
+    if doubtful := [step.path.encode() for step in plan.steps if step.data == AMBIGUOUS_PLACEHOLDER]:
+        cautions.append(f'the value "(" is written, although it could stand for a forgotten byte: {listed(doubtful)}')
+    return cautions
 
 
 def listed(paths: Sequence[bytes]) -> str:

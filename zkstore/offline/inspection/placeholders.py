@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
 from zkstore.model import acl as acls
 from zkstore.model import forgetting
 from zkstore.model import record as records_
+from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
 from zkstore.model.integers import INT32
 from zkstore.model.paths import is_reserved, text_of
 from zkstore.offline.inspection.report import Kind, Report
-
-_SHORTEST: Final = forgetting.placeholder(b"?")
 
 
 class ForgottenZnodes:
@@ -25,14 +23,14 @@ class ForgottenZnodes:
 
     def note(self, path: bytes, record: bytes) -> None:
         """Remember the znode if its data is a placeholder."""
-        if not record.startswith(_SHORTEST, INT32.size):  # This saves a copy of nearly all data.
+        if not record.startswith(AMBIGUOUS_PLACEHOLDER, INT32.size):  # This saves a copy of nearly all data.
             return
         if not self._has_ephemerals and records_.stat_of(record).ephemeral_owner:
             return
         data = records_.data_of(record)
         if forgetting.is_placeholder(data) and not is_reserved(path):
             self._paths.add(path)
-            self._is_certain |= data != _SHORTEST
+            self._is_certain |= data != AMBIGUOUS_PLACEHOLDER
 
     def noting(self, znodes: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the znodes, and note each."""
