@@ -29,7 +29,7 @@ TOP = "/my app's $HOME"
 FOLLOWED = """
 cli/undo.py | to make these writes | cli/test_advice.py | makes_the_previewed_writes
 cli/undo.py | To finish, run | cli/test_advice.py | interrupted_undo_or_restore
-cli/undo.py | To preview all of it | cli/test_advice.py | undo_warns_of_an_empty_parent
+cli/common/put_back.py | all of it | cli/test_advice.py | undo_warns_of_an_empty_parent
 cli/inspect/deleted.py | zkstore restore | cli/test_advice.py | deleted_subtree_comes_back_whole
 control/live_plans.py | replace it with --overwrite | cli/test_advice.py | refused_restore_names_ways
 storage/recovery.py | --repair-to NEWDIR | cli/test_advice.py | commands_of_a_refused_start
@@ -224,15 +224,57 @@ def test_a_deleted_subtree_comes_back_whole(server: ServerProcess, client: Block
     listed = run("inspect", server.data_dir, "deleted")
     assert re.match(rf"0x\w+  .*  {re.escape(TOP)}  4 znodes  session 0x\w+ from 127.0.0.1:\d+\n", listed)
     client.create(TOP, b"another program's")
-    assert "on the server already" in run(*advice(listed), code=1)
-    assert tree(client) == {"": b"another program's"}
-    client.delete(TOP)
+    assert f"{TOP}: it has another value now" in run(*advice(listed), code=1)
+    assert tree(client) == before | {"": b"another program's"}
+    run(*advice(listed), "--as", "/copy")
+    assert (client.get("/copy")[0], client.get("/copy/db/url")[0]) == (b"good", b"good")
+    client.delete(TOP, recursive=True)
     run(*advice(listed))
     assert tree(client) == before
 
 
+def test_a_deletion_is_put_back_beside_its_program_without_the_finished_jobs(
+    server: ServerProcess, client: BlockingClient, run: Run
+) -> None:
+    done, waiting = (client.create(f"{TOP}/db/job-", b"pay", sequential=True) for _ in range(2))
+    client.delete(done)
+    before, since = tree(client), hex(client.get(TOP)[1].czxid)
+    with connect_blocking(f"127.0.0.1:{server.port}") as operator:
+        for _ in range(2):
+            operator.delete(TOP, recursive=True)
+            client.create(TOP)
+            client.create(f"{TOP}/db")
+    client.create(f"{TOP}/order", b"paid")
+    asked = ["inspect", server.data_dir, "deleted", "--from", since]
+    listed = run(*asked)
+    assert "5 znodes, 2 recreated since" in listed
+    assert "--all also lists 1 routine delete" in listed
+    assert f"{done}  1 znode, routine" in run(*asked, "--all")
+    run(*advice(listed))
+    assert tree(client) == before | {"/order": b"paid"}
+    assert client.create(f"{TOP}/db/job-", sequential=True) > waiting
+
+
+@pytest.mark.parametrize("is_newest_first", [True, False])
+def test_both_attempts_at_a_recursive_delete_are_put_back_in_either_order(
+    server: ServerProcess, client: BlockingClient, run: Run, is_newest_first: bool
+) -> None:
+    before, address = tree(client), f"127.0.0.1:{server.port}"
+    for path in (f"{TOP}/db/url", TOP):
+        with connect_blocking(address) as operator:
+            operator.delete(path, recursive=True)
+    newest = advice(run("inspect", server.data_dir, "deleted"))
+    found = re.search(r"another deletion took 1 znode .* use (--deleted \S+)", run(*newest, "--dry-run"))
+    assert found
+    oldest = ["restore", server.data_dir, *found[1].split(), "--subtree", TOP, "--to", address]
+    for command in (newest, oldest) if is_newest_first else (oldest, newest):
+        run(*command)
+    assert tree(client) == before
+
+
 def test_pages_of_deletions_make_the_whole_list(server: ServerProcess, client: BlockingClient, run: Run) -> None:
-    client.delete(f"{TOP}/config")
+    with connect_blocking(f"127.0.0.1:{server.port}") as other:
+        other.delete(f"{TOP}/config")
     client.delete(f"{TOP}/db", recursive=True)
     asked = ["inspect", server.data_dir, "deleted", TOP, "--json"]
     first, cursor = run(*asked, "--limit", 1).splitlines()
@@ -260,7 +302,7 @@ def test_undo_warns_of_an_empty_parent(client: BlockingClient, run: Run, flags: 
 def test_restore_warns_of_an_empty_parent(server: ServerProcess, client: BlockingClient, run: Run) -> None:
     before, zxid = tree(client), delete_one_by_one(client)
     asked = ["restore", server.data_dir, "--subtree", TOP, "--to", f"127.0.0.1:{server.port}"]
-    found = re.search(r"lost 3 of its 4 znodes.* use (--at \w+)", run(*asked, "--at", hex(zxid - 1)))
+    found = re.search(r"lost 3 of its 4 znodes.* use (--deleted \S+)", run(*asked, "--at", hex(zxid - 1)))
     assert found
     assert "warning" not in run(*asked, *found[1].split())
     assert tree(client) == before
@@ -282,7 +324,8 @@ def test_a_refused_restore_names_ways_that_keep_what_others_wrote(
 ) -> None:
     before = tree(client)
     delete_one_by_one(client)
-    command = advice(run("inspect", server.data_dir, "deleted"))
+    as_of = json.loads(run("inspect", server.data_dir, "deleted", "--json").splitlines()[0])["as_of"]
+    command = ["restore", server.data_dir, "--at", as_of, "--subtree", TOP, "--to", f"127.0.0.1:{server.port}"]
     client.create(TOP, b"another program's")
     assert "with --as PATH, or replace it with --overwrite (try --dry-run first)" in run(*command, code=1)
     run(*command, "--overwrite", "--dry-run")
@@ -303,13 +346,9 @@ def test_a_counter_is_advanced_as_advised_and_later_writes_stay(
     found = re.search(r"takes (\d+) creates and deletes. Allow them with (\S+)", run(*command, "--advance-max", 5))
     assert found
     client.create(f"{TOP}/order", b"paid")
-    run(*command, found[2], found[1], code=1)
-    assert tree(client)["/order"] == b"paid"
-    client.delete(f"{TOP}/order")
-    client.create("/order", b"paid")
     run(*command, found[2], found[1])
+    assert tree(client)["/order"] == b"paid"
     assert client.create(f"{TOP}/db/job-", sequential=True).endswith("13")
-    assert client.exists("/order")
 
 
 def test_an_undo_below_a_deleted_parent_leads_to_the_whole_subtree(

@@ -262,3 +262,16 @@ def test_super_gets_the_same_plans_from_a_server_as_from_its_directory(tmp_path:
         assert re.search("there is no txn 0x999 .*only the user super", capsys.readouterr().err, re.DOTALL)
         assert undo.main([*live, *asked, "--apply"]) == 0
         assert [path for path in paths if client.get(path)[0] == b"new"] == ["/ap", "/app-old", "/app0"]
+
+
+def test_a_merging_undo_names_a_znode_that_its_user_may_not_read_and_does_the_rest(
+    server: ServerProcess, client: KazooClient, since: str, capsys: Captured
+) -> None:
+    client.set("/app/a", b"spoilt")
+    until = hex(client.set("/app/b/c", b"spoilt").mzxid)
+    client.set_acls("/app/a", [make_acl("world", "anyone", admin=True)])
+    selection = ["--subtree", "/app", "--since", since, "--until", until]
+    code = undo.main([str(server.data_dir), *selection, *to(server), "--auth", "digest:bob:pw", "--merge", "--apply"])
+    client.set_acls("/app/a", [make_acl("world", "anyone", all=True)])
+    assert (code, client.get("/app/a")[0], client.get("/app/b/c")[0]) == (1, b"spoilt", b"deep")
+    assert "/app/a: you may not read it" in capsys.readouterr().err

@@ -1,101 +1,192 @@
-"""Deleted znodes are grouped so that one tree of the past has all of a subtree."""
+"""A deletion is what one session deleted in a subtree, and each znode comes from just before its own delete."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
+from random import Random
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from zkstore.history import deletions
-from zkstore.model.txns import CREATE, DELETE, SET_DATA, CreateTxn, DeleteTxn, SetDataTxn, Txn
-from zkstore.offline.inspection.source_info import SourceInfo
-from zkstore.storage.segment_chain import SegmentEnd
+from tests.history.logs import Log
+from zkstore.errors import StorageError
+from zkstore.history import deleted_records, deletions
+from zkstore.history.deletions import Deletion, Selection
+from zkstore.model.paths import ancestors, parent_of
+from zkstore.model.record import children_ever, data_of, extras_of, stat_of
+from zkstore.model.txns import DeleteTxn
+
+JOB_1, JOB_2, JOB_3 = (f"/q/job-{number:010}" for number in (1, 2, 3))
+QUEUE = f"+/q +{JOB_1} +{JOB_2} +{JOB_3}"
+TASKS = " ".join(f"@2 +/q/t{n} +/q/t{n}/state @1 -/q/t{n}/state -/q/t{n}" for n in range(20))
+PATHS = ["/a", "/a/b", "/a/b/c", "/a/d", "/a/n0000000001", "/a/n0000000001/x", "/a/b/n0000000002", "/a-z"]
+SEEDS = st.integers(0, 1 << 32)
 
 
-class Log:
-    """Words are txns: +create, ~ephemeral, -delete, =set. Others set the time (90s), session (@2) or epoch (e2)."""
+def listed(log: Log, below: bytes = b"/") -> list[Deletion]:
+    return deletions.between(log, below, 0, log.zxid, log.zxid)
 
-    def __init__(self, words: str) -> None:
-        self.by_zxid: dict[int, Txn] = {}
-        self.read = zxid = 0
-        time_ms = session = 1
-        for word in words.split():
-            head, path = (session, 0, time_ms), word[1:].encode()
-            if word[0] in "+~":
-                self.by_zxid[zxid := zxid + 1] = CreateTxn(CREATE, *head, path, b"", None, session * (word[0] == "~"))
-            elif word[0] == "-":
-                self.by_zxid[zxid := zxid + 1] = DeleteTxn(DELETE, *head, path)
-            elif word[0] == "=":
-                self.by_zxid[zxid := zxid + 1] = SetDataTxn(SET_DATA, *head, path, b"", 1)
-            elif word[0] == "@":
-                session = int(word[1:])
-            elif word[0] == "e":
-                zxid = int(word[1:]) << 32
-            else:
-                time_ms += 1000 * int(word[:-1])
-        self.info = SourceInfo(Path(), "log", end=SegmentEnd(zxid, 0))
 
-    def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
-        for zxid, txn in self.by_zxid.items():
-            if after_zxid < zxid <= up_to_zxid:
-                self.read += 1
-                yield zxid, txn
+def text(found: list[Deletion]) -> str:
+    return ", ".join(f"{each.path.decode()} {len(each.paths)}{' routine' * each.is_routine}" for each in found)
 
-    def deleted(self, *existing: bytes) -> Iterator[tuple[str, int, int]]:
-        for each in deletions.newest_first(self, b"/", self.info.end.zxid, existing.__contains__):
-            yield each.path.decode(), len(each.znodes), each.whole_zxid
+
+def records_of(log: Log, selection: Selection) -> deleted_records.DeletedRecords:
+    return deleted_records.read(log, selection, log.view(selection.first_zxid - 1))
 
 
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
-        ("+/a +/a/b +/a/b/c -/a/b/c @2 -/a/b @3 -/a", [("/a", 3, 3)]),
-        ("+/a +/a/1 +/a/2 -/a/1 50s -/a/2 50s -/a", [("/a", 3, 3)]),
-        ("+/a +/a/1 +/a/2 @2 -/a/1 50s @1 -/a/2 50s -/a", [("/a", 2, 4), ("/a/1", 1, 3)]),
-        ("+/a +/a/1 -/a/1 61s -/a", [("/a", 1, 3), ("/a/1", 1, 2)]),
-        ("+/a +/a/1 -/a/1 +/a/2 -/a/2 -/a", [("/a", 2, 4), ("/a/1", 1, 2)]),
-        ("+/a +/a/1 -/a/1 =/a -/a", [("/a", 1, 4), ("/a/1", 1, 2)]),
-        ("+/a +/a/1 -/a/1 @2 =/a @1 -/a", [("/a", 2, 2)]),
-        ("+/a +/a/1 @3 -/a/1 @2 =/a @1 -/a", [("/a", 1, 4), ("/a/1", 1, 2)]),
-        ("+/a ~/a/lock +/a/1 -/a/lock -/a/1 -/a", [("/a", 2, 4)]),
-        ("+/a +/a/1 -/a/1 ~/a/lock -/a/lock -/a", [("/a", 2, 2)]),
-        ("~/lock -/lock", []),
-        ("+/a -/a +/a -/a", [("/a", 1, 3)]),
-        ("+/a +/a/1 -/a/1 e7 -/a", [("/a", 2, 2)]),
+        ("+/a +/a/b +/a/b/c -/a/b/c @2 -/a/b @3 -/a", "/a 1, /a/b 1, /a/b/c 1"),
+        ("+/a +/a/1 +/a/2 -/a/1 50s -/a/2 50s -/a", "/a 3"),
+        ("+/a +/a/1 -/a/1 61s -/a", "/a 1, /a/1 1"),
+        ("+/a +/b -/a -/b", "/b 1, /a 1"),
+        ("+/a +/a/1 -/a/1 @2 +/a/2 =/a @1 -/a -/a/2 -/a", "/a 3"),
+        ("+/a +/a/b +/a/b/1 +/a/c +/a/c/1 -/a/b/1 -/a/c/1", "/a 2"),
+        ("+/a +/a/1 -/a/1 -/a @2 _/a _/a/1", "/a 2"),
+        ("+/a +/a/1 -/a/1 -/a @2 _/a @1 -/a", "/a 2"),
+        ("+/a +/a/1 -/a/1 -/a +/a -/a", "/a 1, /a 2"),
+        ("+/a +/a/1 -/a/1 e7 -/a", "/a 2"),
+        ("+/a ~/lock 63s -/lock -/a", "/a 1"),
+        ("+/a ~/a/lock | -/a/lock -/a", "/a 1"),
+        ("+/zookeeper/limits -/zookeeper/limits", ""),
     ],
 )
-def test_a_subtree_is_listed_with_its_size_and_its_last_whole_tree(words: str, expected: list[object]) -> None:
-    assert list(Log(words).deleted()) == expected
+def test_a_deletion_is_what_one_session_deleted_without_a_pause(words: str, expected: str) -> None:
+    assert text(listed(Log(words))) == expected
 
 
-def test_the_children_of_a_recreated_parent_are_listed_alone() -> None:
-    assert list(Log("+/a +/a/1 -/a/1 -/a +/a").deleted(b"/a")) == [("/a/1", 1, 2)]
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        (f"{QUEUE} -{JOB_1} -{JOB_2} @2 -{JOB_3} -/q", "/q 2, /q 2 routine"),
+        (f"{QUEUE} -{JOB_1} -{JOB_2} -/q", "/q 2"),
+        (f"{QUEUE} ~/q/lock | -{JOB_1} -{JOB_2} -/q/lock -/q", "/q 2"),
+        (f"{QUEUE} +/q/config -{JOB_1} -/q/config -{JOB_2}", f"{JOB_2} 1 routine, /q/config 1, {JOB_1} 1 routine"),
+        (f"+/q +/q/config {TASKS} -/q/config", "/q/config 1, /q 40 routine"),
+        (f"+/q {TASKS} @2 +/q/t98 +/q/t99 @1 -/q/t98 -/q/t99 -/q", "/q 3, /q 40 routine"),
+        ("&/c +/c/1 -/c/1 @0 -/c", "/c 1 routine, /c/1 1"),
+    ],
+)
+def test_finished_jobs_are_routine_but_not_those_that_a_recursive_delete_took(words: str, expected: str) -> None:
+    assert text(listed(Log(words))) == expected
 
 
-def test_a_long_deletion_across_epochs_is_one_subtree(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deletions, "_HELD_TXNS_MAX", 8)
+@pytest.mark.parametrize(("count", "is_routine"), [(20, False), (60, True)])
+def test_a_fixed_name_is_routine_only_after_very_many_deletes(count: int, is_routine: bool) -> None:
+    assert {each.is_routine for each in listed(Log("+/a" + " +/a/flag -/a/flag 61s" * count))} == {is_routine}
+
+
+def test_a_deletion_is_complete_however_far_it_reaches_beyond_the_range() -> None:
     creates, deletes = ([f"{sign}/q/{number}" for number in range(100)] for sign in "+-")
-    log = Log(" ".join(["+/q", *creates, *deletes[:50], "e1", " 9s ".join(deletes[50:]), "-/q"]))
-    assert list(log.deleted()) == [("/q", 101, 101)]
-    assert log.read < 2.5 * len(log.by_zxid)
-
-
-def test_the_newest_deletion_does_not_need_the_whole_log(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deletions, "_HELD_TXNS_MAX", 8)
-    log = Log("+/a" + " 61s =/a" * 100 + " -/a")
-    assert next(log.deleted()) == ("/a", 1, 101)
-    assert log.read == 8
+    log = Log(" ".join(["+/q", *creates, " 50s ".join(deletes[:50]), "e1", " 50s ".join(deletes[50:]), "-/q"]))
+    assert text(deletions.between(log, b"/", 150, 151, log.zxid)) == "/q 101"
 
 
 def test_a_deletion_is_under_way_from_its_first_txn_until_its_last() -> None:
     log = Log("+/a +/a/1 +/a/2 -/a/1 -/a/2 -/a +/b")
-    assert [zxid for zxid in range(8) if deletions.under_way(log, b"/a", zxid)] == [4, 5]
-    assert deletions.under_way(Log("+/q +/q/1 -/q/1 +/q/2"), b"/q", 3) is None
+    assert [zxid for zxid in range(8) if deletions.missing_at(log, b"/a", zxid)] == [4, 5]
+    assert not deletions.missing_at(Log(f"{QUEUE} -{JOB_1} -{JOB_2}"), b"/q", 5)
 
 
-def test_a_busy_lock_does_not_prolong_the_search_for_a_deletion_under_way() -> None:
-    log = Log("+/a" + " ~/a/lock 10s -/a/lock" * 100)
-    assert deletions.under_way(log, b"/a", 1) is None
-    assert log.read < 20
-    assert deletions.under_way(Log("+/a +/a/1 +/a/2 -/a/1 ~/a/lock 50s -/a/2 -/a/lock 50s -/a"), b"/a", 4)
+def test_an_earlier_attempt_by_another_session_is_named() -> None:
+    log = Log("+/a +/a/1 +/a/2 @2 -/a/1 -/a 200s @3 -/a/2 -/a")
+    assert text(deletions.missing_at(log, b"/a", 5)) == "/a/1 1"
+
+
+def test_locks_and_jobs_do_not_prolong_the_search_for_a_deletion_under_way() -> None:
+    log = Log("+/q" + f" ~/q/lock +{JOB_1} 50s -{JOB_1} -/q/lock" * 1000)
+    assert not deletions.missing_at(log, b"/q", 2000)
+    assert log.read < 300
+
+
+def test_a_second_value_of_a_path_is_named() -> None:
+    found = records_of(Log("+/a -/a @2 +/a @1 -/a"), Selection(b"/a", 2, 4))
+    assert (data_of(found.znodes[b"/a"]), found.other_values) == (b"1", {b"/a": 4})
+
+
+@pytest.mark.parametrize(
+    ("selection", "problem"),
+    [(Selection(b"/a", 1, 2), "no deletion"), (Selection(b"/b", 2, 2), "no deletion"), (Selection(b"/a", 2, 9), "all")],
+)
+def test_a_selection_that_the_log_does_not_have_is_refused(selection: Selection, problem: str) -> None:
+    with pytest.raises(StorageError, match=problem):
+        records_of(Log("+/a -/a"), selection)
+
+
+def drawn_log(seed: int) -> Log:
+    random, log = Random(seed), Log()
+    for step in range(150):
+        if random.random() < 0.15:
+            log.add(random.choice(["@1", "@2", "@3", "20s", "61s", "700s", "|" if step < 50 else ""]))
+        path = random.choice(PATHS)
+        parent = log.tree.records.get(parent_of(path.encode()))
+        if path.encode() in log.tree.records:
+            log.add(random.choice("----=%") + path)
+        elif parent and not stat_of(parent).ephemeral_owner:
+            log.add(random.choice("++_~&") + path)
+    return log
+
+
+@given(SEEDS)
+def test_each_delete_of_a_lasting_znode_is_in_exactly_one_deletion(seed: int) -> None:
+    log = drawn_log(seed)
+    expected = [
+        zxid
+        for zxid, txn in log.by_zxid.items()
+        if isinstance(txn, DeleteTxn) and not stat_of(log.view(zxid - 1).records[txn.path]).ephemeral_owner
+    ]
+    found = listed(log)
+    assert sorted(delete.zxid for each in found for delete in each.deletes) == expected
+    assert all(len({delete.session_id for delete in each.deletes}) == 1 for each in found)
+
+
+@given(SEEDS, st.sampled_from([b"/", b"/a/b"]))
+def test_a_selection_gives_the_listed_znodes_from_just_before_their_deletes(seed: int, below: bytes) -> None:
+    log = drawn_log(seed)
+    trees = [log.view(zxid).records for zxid in range(log.zxid + 1)]
+    for deletion in listed(log, below):
+        found = records_of(log, deletion.selection)
+        assert found.znodes.keys() == deletion.paths
+        assert {*found.parents, b"/"} == {each for path in deletion.paths for each in ancestors(path)} - deletion.paths
+        for path, record in found.znodes.items():
+            versions = [trees[each.zxid - 1][path] for each in deletion.deletes if each.path == path]
+            expected = next(filter(data_of, versions), versions[0])
+            assert (data_of(record), extras_of(record)) == (data_of(expected), extras_of(expected))
+        for path, record in (found.znodes | found.parents).items():
+            since = [tree[path] for tree in trees[deletion.first.zxid - 1 :] if path in tree]
+            assert children_ever(record) == max(map(children_ever, since))
+
+
+@given(SEEDS)
+def test_a_recursive_delete_beside_a_producer_and_a_worker_is_one_deletion(seed: int) -> None:
+    random, log = Random(seed), Log("@2 +/app +/app/jobs +/app/config +/app/config/db")
+    name = random.choice(["job-{:010}", "task{}"])
+    deleted: set[bytes] = set()
+
+    def bystanders() -> None:
+        if b"/app/jobs" in log.tree.records and random.random() < 0.6:
+            log.add(f"@2 +/app/jobs/{name.format(log.zxid)}")
+        if (jobs := log.tree.children.get(b"/app/jobs")) and random.random() < 0.3:
+            log.add(f"@3 -{min(jobs).decode()}")
+
+    def delete(path: bytes) -> bool:
+        if not all(map(delete, list(log.tree.children.get(path, ())))):
+            return False
+        bystanders()
+        if path in log.tree.records:
+            log.add(f"@1 -{path.decode()}")
+            if path in log.tree.records:
+                return False
+            deleted.add(path)
+        return True
+
+    for _ in range(100):
+        bystanders()
+    for _ in range(random.randint(1, 20)):
+        if delete(b"/app"):
+            break
+    (accident,) = (each for each in listed(log) if each.last.session_id == 1)
+    assert not accident.is_routine
+    assert records_of(log, accident.selection).znodes.keys() == deleted

@@ -128,7 +128,7 @@ async def test_what_was_deleted_comes_back_with_children_acls_and_order(tmp_path
         steps = [step["path"] for step in plan["steps"]]
         assert steps == ["/app", "/app/x", "/app/x/b", "/app/x/a", "/app/x/c", "/app/x/closed"]
         assert (await live.browser().ask("znode", path="/app/x/closed"))["kind"] == "NoAuth"
-        assert (await browser.ask("gone", path="/"))["gone"] == []
+        assert [each["recreated"] for each in (await browser.ask("gone", path="/"))["gone"]] == [6]
 
 
 async def test_what_an_earlier_znode_of_that_name_had_is_not_brought_back_with_it(tmp_path: Path) -> None:
@@ -143,29 +143,61 @@ async def test_what_an_earlier_znode_of_that_name_had_is_not_brought_back_with_i
 
         found = (await browser.ask("gone", path="/"))["gone"]
 
-        assert [(each["path"], each["count"]) for each in found] == [("/app", 2), ("/app/old", 1)]
+        assert [(each["path"], each["count"]) for each in found] == [("/app", 2), ("/app", 2)]
+        plan = await browser.ask("plan", what="gone", path="/app", at=found[0]["as_of"])
+        assert [step["path"] for step in plan["steps"]] == ["/app", "/app/new"]
 
 
-async def test_what_went_before_something_new_came_is_brought_back_by_itself(tmp_path: Path) -> None:
+async def test_a_deletion_is_merged_into_recreated_paths_without_the_finished_jobs(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
-        await live.client.create("/app")
-        for name in ("/app/done", "/app/open"):
-            await live.client.create(name)
-            await live.client.delete(name)
-        await live.client.delete("/app")
-        await live.client.transaction().create("/never").delete("/never").commit()
+        await live.client.create("/app", b"setting")
+        done, waiting = [await live.client.create("/app/job-", b"pay", sequential=True) for _ in range(2)]
+        await live.client.delete(done)
         browser = live.browser()
         await browser.order("login", **OWNER)
+        await browser.order("delete", path="/app", version=-1, count=2)
+        await live.client.transaction().create("/never").delete("/never").commit()
+        await live.client.create("/app")
+        await live.client.create("/app/new", b"stays")
 
-        found = (await browser.ask("gone", path="/"))["gone"]
+        found = await browser.ask("gone", path="/")
 
-        assert [(each["path"], each["count"]) for each in found] == [("/app", 2), ("/app/done", 1)]
-        plan = await browser.ask("plan", what="gone", path="/app", at=found[0]["as_of"])
-        assert [step["path"] for step in plan["steps"]] == ["/app", "/app/open"]
+        assert [each["path"] for each in found["routine"]] == [done]
+        (deleted,) = found["gone"]
+        which = {"what": "gone", "path": deleted["path"], "at": deleted["as_of"], "until": deleted["zxid"]}
+        await browser.order("take-back", **which, mark=(await browser.ask("plan", **which))["mark"])
+        assert await tree(live.client, "/app") == {"/app": b"setting", waiting: b"pay", "/app/new": b"stays"}
+
+
+async def test_batches_list_each_deletion_once_and_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkstore.web.deleted_znodes._SCANNED_MAX", 2)
+    async with live_web_ui(tmp_path / "data") as live:
+        paths = ["/a", "/a/x", "/a/y", "/b", "/b/x", "/b/y"]
+        for path in paths:
+            await live.client.create(path)
+        for path in reversed(paths):
+            await live.client.delete(path)
+        browser = live.browser()
+        await browser.order("login", **OWNER)
+        batches = [await browser.ask("gone", path="/")]
+        while not batches[-1]["is_all"]:
+            batches.append(await browser.ask("gone", path="/", before=batches[-1]["before"]))
+        assert [(each["path"], each["count"]) for batch in batches for each in batch["gone"]] == [("/a", 3), ("/b", 3)]
+
+
+async def test_undoing_a_value_does_not_revert_a_later_acl(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.create("/db", b"1")
+        which = {"what": "txn", "at": hex((await live.client.set("/db", b"2")).mzxid)}
+        await live.client.set_acl("/db", ALICE)
+        browser = live.browser()
+        assert "/db" not in (await browser.ask("plan", **which))["error"]
+        await browser.order("login", **OWNER)
+        assert (await browser.ask("plan", **which))["error"].startswith("/db was changed: ACL 1, not 0")
 
 
 @pytest.mark.parametrize("what", ["txn", "since"])
-async def test_missing_ancestors_are_restored_too(what: str, tmp_path: Path) -> None:
+async def test_only_a_deletion_comes_back_with_its_missing_ancestors(what: str, tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         for path in ("/app", "/app/x", "/app/x/y"):
             await live.client.create(path)
@@ -175,6 +207,8 @@ async def test_missing_ancestors_are_restored_too(what: str, tmp_path: Path) -> 
         browser = live.browser()
         await browser.order("login", **OWNER)
         which = {"what": what, "path": "/app/x/y", "at": hex(before + (what == "txn"))}
+        assert "because /app/x is gone, too" in (await browser.ask("plan", **which))["error"]
+        which |= {"what": "gone", "at": hex(before)}
         plan = await browser.ask("plan", **which)
         assert (await browser.order("take-back", **which, mark=plan["mark"]))["count"] == 3
         assert await live.client.exists("/app/x/y") is not None
@@ -214,8 +248,9 @@ async def test_one_txn_is_taken_back_unless_somebody_was_there_meanwhile(tmp_pat
         plan = await browser.ask("plan", **which)
         assert [(step["do"], step["path"]) for step in plan["steps"]] == [("set", "/a")]
         await live.client.set("/a", b"3")
-        assert "Open the undo again" in (await browser.order("take-back", **which, mark=plan["mark"]))["error"]
+        assert "/a was changed" in (await browser.order("take-back", **which, mark=plan["mark"]))["error"]
         assert (await live.client.get("/a"))[0] == b"3"
+        which = {"what": "since", "path": "/a", "at": hex(stat.czxid)}
         plan = await browser.ask("plan", **which)
         await browser.order("take-back", **which, mark=plan["mark"])
         assert (await live.client.get("/a"))[0] == b"1"

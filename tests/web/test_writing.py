@@ -14,7 +14,7 @@ from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.restoring import subtrees
 from zkstore.client.session.state import SessionState
 from zkstore.history.access import HistoryAccess
-from zkstore.history.undo import LiveUndo
+from zkstore.history.live_undo import LiveUndo
 from zkstore.model.acl import SUPER
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError

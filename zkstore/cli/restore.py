@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import argparse
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from zkstore.cli.common import planned_writes, server_options, terminal
+from zkstore.cli.common import planned_writes, put_back, server_options, terminal
 from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.copying import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
@@ -17,12 +17,13 @@ from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, 
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
 from zkstore.cli.common.verdict import Result, conclude
+from zkstore.client import Client
 from zkstore.client.restoring import executor, preview, subtrees
 from zkstore.client.restoring.executor import Outcome
 from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.control import live_plans
 from zkstore.errors import StorageError
-from zkstore.history import deletions
+from zkstore.history import deleted_records, deletions
 from zkstore.model import paths
 from zkstore.offline.backup import restore
 from zkstore.offline.inspection.last_write import LastWrite, last_write
@@ -49,6 +50,9 @@ anything that `zkstore inspect` opens, such as the data directory of an Apache s
   --merge      creates what is missing, and fills znodes that were recreated empty. Other znodes stay, and are named.
   --overwrite  also replaces values and ACLs, and deletes znodes created since. Stop the subtree's writers first.
 
+--deleted merges what one session deleted, each znode from just before its own delete. `zkstore inspect SOURCE deleted`
+prints the command for each deletion.
+
 The command first says who gains or loses access. An ACL that would refuse the writes gets a temporary entry for you.
 A large subtree is written in several transactions; an interrupted command says how to finish.
 
@@ -64,6 +68,21 @@ examples:
 _PROGRESS_INTERVAL: Final = 1_000
 
 
+class _Subtree(NamedTuple):
+    """What was read from the source for a live server.
+
+    Attributes:
+        finish: how to go on after an interruption.
+        plan: compares it with the server.
+    """
+
+    description: str
+    zxid: int
+    ephemerals: int
+    finish: str
+    plan: Callable[[Client], Awaitable[Plan]]
+
+
 def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
@@ -75,6 +94,8 @@ def main(arguments: list[str]) -> int:
         parser.error(
             "--merge, --dry-run, --overwrite and --as are for a live server (--to); a new directory gets everything"
         )
+    if options.deleted is not None and (options.server is None or options.at is not None or options.overwrite):
+        parser.error("--deleted merges into a live server (--to), and takes neither --at nor --overwrite")
     if options.merge and options.overwrite:
         parser.error("--merge keeps what is there, and --overwrite replaces it; choose one")
     if options.server is not None:
@@ -83,6 +104,8 @@ def main(arguments: list[str]) -> int:
 
 
 def _restore(options: argparse.Namespace, report: Report) -> Result:
+    if options.deleted is not None:  # The source need not be current, or intact, beyond the last delete.
+        options.at = f"{options.deleted.last_zxid:#x}"
     into = _into_directory if options.server is None else _into_server
     with open_for_copy("restore", options, report, takes_any=options.server is not None) as (source, zxid):
         return into(options, source, zxid, progress_to_stderr("zkstore restore", NEW_DIRECTORY_STEPS))
@@ -102,10 +125,36 @@ def _into_directory(
 def _into_server(
     options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]
 ) -> Result:
-    below: str = options.subtree
-    for path in filter(None, (below, options.target)):
+    for path in filter(None, (options.subtree, options.target)):
         if flaw := paths.invalid_reason(path.encode("utf-8", "surrogateescape")):
             raise StorageError(f"{path!r} is not a znode path: {flaw}")
+    if options.deleted is None:
+        subtree = _read_subtree(options, source, zxid, progress)
+    else:
+        subtree = _read_deletion(options, source, progress)
+    plan, outcome = planned_writes.run(partial(_restore_subtree, options, subtree, progress), lambda: subtree.finish)
+    source.report.warn(*outcome.warnings)
+    planned_writes.print_omissions("restore", outcome)
+    code = 1 if outcome.omissions and not options.dry_run else 0
+    time_ms = source.time_ms_at(subtree.zxid)  # For one subtree, it is not worth reading all znodes.
+    if options.json:
+        value = {"zxid": f"{subtree.zxid:#x}", "steps": list(map(step_value, plan.steps)), "last_write_ms": time_ms}
+        return Result(value=value | planned_writes.effects_value(preview.of(plan), outcome), code=code)
+    if time_ms is not None:
+        terminal.print_error(f"zkstore restore: in this tree, {LastWrite(time_ms)}")
+    if options.dry_run:
+        for step in plan.steps:
+            terminal.print_text(step_text(step))
+    terminal.print_text(_summary(options, subtree.description, plan, outcome))
+    note_ephemerals(subtree.ephemerals)
+    planned_writes.print_shortfall(outcome)
+    return Result("", code=code)
+
+
+def _read_subtree(
+    options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]
+) -> _Subtree:
+    below: str = options.subtree
     view = source.whole_view(zxid)
     znodes = _counted(view.znodes(below.encode()), progress)
     wanted, ephemerals = subtrees.relocated(znodes, below.encode(), (options.target or below).encode())
@@ -115,27 +164,50 @@ def _into_server(
     if not wanted:
         advice = "Try another --at; `zkstore inspect SOURCE deleted` lists what was deleted, and when"
         raise StorageError(f"there is no {below} at {view.zxid:#x}", where=options.source, advice=advice)
-    if deletion := deletions.under_way(source, below.encode(), view.zxid):
-        source.report.warn(f"{deletion.warning_for(view.zxid)}. For all of it, use --at {deletion.whole_zxid:#x}")
+    _warn_of_missing(options, source, view.zxid)
+
+    async def plan(client: Client) -> Plan:
+        if options.merge:
+            return await live_plans.for_merge(client, wanted, progress)
+        target = options.target or below
+        return await live_plans.for_restore(client, target, wanted, progress, overwrites=options.overwrite)
+
     # "1h ago" and "now" move on, and programs may add znodes to the part that is back.
     finish = f"Run it again with --at {view.zxid:#x}{'' if options.overwrite else ' --merge'} to finish"
-    plan, outcome = planned_writes.run(partial(_restore_subtree, options, wanted, progress), lambda: finish)
-    source.report.warn(*outcome.warnings)
-    planned_writes.print_omissions("restore", outcome)
-    code = 1 if outcome.omissions and not options.dry_run else 0
-    time_ms = source.time_ms_at(view.zxid)  # For one subtree, it is not worth reading all znodes.
-    if options.json:
-        value = {"zxid": f"{view.zxid:#x}", "steps": list(map(step_value, plan.steps)), "last_write_ms": time_ms}
-        return Result(value=value | planned_writes.effects_value(preview.of(plan), outcome), code=code)
-    if time_ms is not None:
-        terminal.print_error(f"zkstore restore: in this tree, {LastWrite(time_ms)}")
-    if options.dry_run:
-        for step in plan.steps:
-            terminal.print_text(step_text(step))
-    terminal.print_text(_summary(options, f"{below} as of zxid {view.zxid:#x}", plan, outcome))
-    note_ephemerals(ephemerals)
-    planned_writes.print_shortfall(outcome)
-    return Result("", code=code)
+    return _Subtree(f"{below} as of zxid {view.zxid:#x}", view.zxid, ephemerals, finish, plan)
+
+
+def _read_deletion(options: argparse.Namespace, source: Source, progress: Callable[[str], None]) -> _Subtree:
+    top: bytes = options.subtree.encode()
+    first_zxid, last_zxid = options.deleted
+    progress("reading the log")
+    _warn_of_missing(options, source, first_zxid - 1)
+    view = source.whole_view(first_zxid - 1)
+    deleted = deleted_records.read(source, deletions.Selection(top, first_zxid, last_zxid), view)
+    view.check()
+    source.report.require()
+    if options.target is not None:
+        target = options.target.encode()
+        inner_parents = ((path, record) for path, record in deleted.parents.items() if paths.is_at_or_below(path, top))
+        znodes, _ = subtrees.relocated(deleted.znodes.items(), top, target)
+        parents, _ = subtrees.relocated(inner_parents, top, target)
+        deleted = deleted._replace(znodes=znodes, parents=parents)
+    plan = partial(live_plans.for_deletion, deleted=deleted, progress=progress)
+    description = f"what was deleted in {options.subtree} at {first_zxid:#x}..{last_zxid:#x}"
+    return _Subtree(description, view.zxid, deleted.ephemerals, "Run it again to finish", plan)
+
+
+def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> None:
+    """Warn if the subtree had just lost znodes at `zxid`. The advice keeps --subtree, on which --as depends."""
+    replaced = "--at" if options.deleted is None else "this --deleted"
+    if options.overwrite:
+        replaced += " and --overwrite"
+
+    def advice(deletion: deletions.Deletion) -> str:
+        return f"To bring that back, use --deleted {put_back.range_text(deletion.selection)} in place of {replaced}"
+
+    missing = deletions.missing_at(source, options.subtree.encode(), zxid)
+    source.report.warn(*deletions.warnings_of(missing, zxid, advice, put_back.LISTING))
 
 
 def _summary(options: argparse.Namespace, what: str, plan: Plan, outcome: Outcome) -> str:
@@ -155,14 +227,10 @@ def _counted(znodes: Iterator[tuple[bytes, bytes]], progress: Callable[[str], No
 
 
 async def _restore_subtree(
-    options: argparse.Namespace, wanted: dict[bytes, bytes], progress: Callable[[str], None]
+    options: argparse.Namespace, subtree: _Subtree, progress: Callable[[str], None]
 ) -> tuple[Plan, Outcome]:
-    target = options.target or options.subtree
     async with client_of(options.server, options) as client:
-        if options.merge:
-            plan = await live_plans.for_merge(client, wanted, progress)
-        else:
-            plan = await live_plans.for_restore(client, target, wanted, progress, overwrites=options.overwrite)
+        plan = await subtree.plan(client)
         planned_writes.print_preview("restore", preview.of(plan))
         if options.dry_run:
             return plan, Outcome(len(plan.steps), plan.omissions)
@@ -182,6 +250,7 @@ def _parser() -> Parser:
     parser.add_argument(
         "--as", dest="target", metavar="PATH", help="the path that the subtree gets (default: its old path)"
     )
+    put_back.add_deleted(parser)
     parser.add_flag("--merge", text="add what is missing, and keep what is there already")
     parser.add_flag("--overwrite", text="change and delete what is there already")
     parser.add_flag("--dry-run", text="show what would be written, and write nothing")

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli.common import credentials, planned_writes, server_options, terminal
+from zkstore.cli.common import credentials, planned_writes, put_back, server_options, terminal
 from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
@@ -23,8 +23,8 @@ from zkstore.client.restoring.executor import Outcome
 from zkstore.control import live_plans, local_servers, remote_history
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.history import undo
+from zkstore.history.deletions import Selection
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import text_of
 from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.source import open_source
@@ -54,7 +54,7 @@ examples:
   zkstore undo --profile ensemble/client-super --subtree /app --since "1h ago" --apply
 """
 
-_SELECTORS: Final = ("--txn", "--subtree", "--since", "--until")
+_SELECTORS: Final = ("--txn", "--subtree", "--since", "--until", "--deleted")
 
 
 def main(arguments: list[str]) -> int:
@@ -64,6 +64,8 @@ def main(arguments: list[str]) -> int:
         parser.error("say what to undo: a znode's PATH, --txn ZXID, or --subtree PATH with --since ZXID|TIME")
     if options.until is not None and options.since is None:
         parser.error("--until needs --since")
+    if options.deleted is not None and (options.subtree is None or options.since is not None):
+        parser.error("--deleted needs --subtree PATH, and neither --txn nor --since")
     options.words, options.pinned = _without_selection(arguments, options), []
     if options.source is None and options.log_directory is not None:
         parser.error("--log-directory is for a data directory as SOURCE")
@@ -101,14 +103,19 @@ def _without_selection(arguments: list[str], options: argparse.Namespace) -> lis
     return kept
 
 
-def _selection(top: str, since_zxid: int, until_zxid: int) -> list[str]:
-    return ["--subtree", top, "--since", zxids.text(since_zxid), "--until", zxids.text(until_zxid)]
+def _deletion(options: argparse.Namespace) -> Selection:
+    return Selection(path_of(options.subtree), options.deleted.first_zxid, options.deleted.last_zxid)
 
 
 def _pin(options: argparse.Namespace, reverted: undo.Undo) -> None:
     """Note the arguments that select the same txns at any later time, whatever is written meanwhile."""
-    by_zxids = _selection(options.subtree, reverted.back_to_zxid, reverted.until_zxid)
-    options.pinned = ["--txn", options.txn] if options.txn else by_zxids
+    if options.deleted:
+        options.pinned = put_back.selection_words(_deletion(options))
+    elif options.txn:
+        options.pinned = ["--txn", options.txn]
+    else:
+        since, until = zxids.text(reverted.back_to_zxid), zxids.text(reverted.until_zxid)
+        options.pinned = ["--subtree", options.subtree, "--since", since, "--until", until]
 
 
 def _command(options: argparse.Namespace, *words: str) -> str:
@@ -144,10 +151,12 @@ def _use_local_server(parser: Parser, options: argparse.Namespace) -> None:
 
 def _plan_from_files(options: argparse.Namespace) -> undo.Undo:
     with open_source(options.source, log_directory=options.log_directory) as source:
-        if options.txn is options.since is None:
+        if options.txn is options.since is options.deleted is None:
             options.txn = zxids.text(undo.last_change(source, path_of(options.subtree)))
         if options.txn is not None:
             reverted = undo.of_txn(source, time_parsing.require_zxid(options.txn))
+        elif options.deleted is not None:
+            reverted = undo.of_deletion(source, _deletion(options))
         else:
             reverted = undo.since(
                 source, path_of(options.subtree), source.resolve_since(options.since), _until(options)
@@ -170,20 +179,25 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
     if reverted is None and (chroot := connect_string.parse(options.server).chroot):
         raise ConfigError(f"history has the server's own paths; name the servers without {chroot}")
     async with client_of(options.server, options) as client:
-        if options.txn is options.since is None:
+        if options.txn is options.since is options.deleted is None:
             options.txn = zxids.text(await remote_history.last_change(client, path_of(options.subtree)))
         if reverted is None and options.txn is not None:
             reverted = await remote_history.of_txn(client, time_parsing.require_zxid(options.txn))
+        elif reverted is None and options.deleted is not None:
+            reverted = await remote_history.of_deletion(client, _deletion(options))
         elif reverted is None:
             reverted = await remote_history.since(client, path_of(options.subtree), options.since, _until(options))
         _pin(options, reverted)
-        plan = await live_plans.for_undo(client, reverted.plan, merges=options.merge)
+        progress = progress_to_stderr("zkstore undo")
+        if reverted.deleted is not None:
+            plan = await live_plans.for_deletion(client, reverted.deleted, progress)
+        else:
+            plan = await live_plans.for_undo(client, reverted.plan, merges=options.merge)
         reverted = reverted._replace(plan=plan)
         outcome = _show_preview(reverted)
         if options.apply:
-            progress = progress_to_stderr("zkstore undo")
             outcome = await executor.execute(
-                client, plan, progress, advance_max=options.advance_max, merges=options.merge
+                client, plan, progress, advance_max=options.advance_max, merges=options.merge or reverted.merges
             )
         return reverted, outcome
 
@@ -191,6 +205,8 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
 def _show_preview(reverted: undo.Undo) -> Outcome:
     """Say whom the undo affects, and return the outcome that is expected."""
     planned_writes.print_preview("undo", preview.of(reverted.plan))
+    for warning in reverted.quota_warnings:
+        terminal.print_error(f"zkstore undo: warning: {warning}")
     return Outcome(len(reverted.plan.steps), reverted.plan.omissions)
 
 
@@ -198,15 +214,15 @@ def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -
     planned_writes.print_omissions("undo", outcome)
     warnings = list(outcome.warnings)
     back_to, plan, steps = zxids.text(reverted.back_to_zxid), reverted.plan, reverted.plan.steps
-    if deletion := reverted.cut_short:
-        whole = _command(options, *_selection(text_of(deletion.path), deletion.whole_zxid, deletion.zxid))
-        warnings.append(f"{deletion.warning_for(reverted.back_to_zxid)}. To preview all of it: {whole}")
+    warnings += put_back.warnings_of(
+        reverted.missing, reverted.back_to_zxid, "preview", lambda selection: _command(options, *selection)
+    )
     for warning in warnings:
         terminal.print_error(f"zkstore undo: warning: {warning}")
     command = None if options.apply or not steps else _command(options, *options.pinned, "--apply")
     if options.json:
         value = {"back_to": back_to, "steps": list(map(step_value, steps)), "ephemerals_left_out": plan.ephemerals}
-        applied = {"is_applied": options.apply, "command": command, "warnings": warnings}
+        applied = {"is_applied": options.apply, "command": command, "warnings": reverted.quota_warnings + warnings}
         effects = planned_writes.effects_value(preview.of(plan), outcome)
         terminal.print_json({**value, **applied, **effects}, indent=2, is_ascii=True)
         return
@@ -242,6 +258,7 @@ def _parser() -> Parser:
     )
     parser.add_argument("--since", metavar="ZXID|TIME", help="the zxid or time to revert the subtree to")
     parser.add_argument("--until", metavar="ZXID", help="with --since: leave the changes after this zxid alone")
+    put_back.add_deleted(parser)
     parser.add_flag("--apply", text="make the writes, as they are planned now; the default is a preview")
     parser.add_flag("--merge", text="leave out the znodes that others have changed since, and undo the rest")
     add_advance_max(parser)

@@ -11,6 +11,7 @@ from zkstore.client.client import Client
 from zkstore.client.restoring import logins, pipelining, planner, refreshing, subtrees
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
+from zkstore.history.deleted_records import DeletedRecords
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.model.paths import parent_of
@@ -30,6 +31,23 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
         planner.check_childless(plan.changes)
         await _require_parents(client, plan.changes)
     return plan
+
+
+async def for_deletion(client: Client, deleted: DeletedRecords, progress: Callable[[str], None]) -> Plan:
+    """Plan to put a deletion back. Raises StorageError and RequestError."""
+    await logins.resume_login(client, deleted.parents.values())
+    await client.sync()
+
+    async def read(path: str) -> dict[bytes, bytes | None]:
+        try:
+            return {path.encode(): await subtrees.record(client, path)}
+        except NoAuthError:  # So it exists.
+            return {}
+
+    live_parents: dict[bytes, bytes | None] = {}
+    async for _, found in pipelining.pipelined([path.decode() for path in deleted.parents], read):
+        live_parents |= found
+    return deleted.noted_in(await for_merge(client, deleted.wanted(live_parents), progress))
 
 
 async def for_merge(client: Client, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:

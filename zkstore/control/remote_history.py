@@ -5,7 +5,7 @@ It fetches only the ranges of the two trees that the undo concerns. The blocking
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 
 import trio
@@ -15,6 +15,7 @@ from zkstore.client.history import HISTORY_DISABLED, HistoryFacts
 from zkstore.control.remote_backup import RemoteSource, first_slice
 from zkstore.errors import HistoryError, StorageError
 from zkstore.history import undo
+from zkstore.history.deletions import Selection
 from zkstore.model.txns import Txn
 from zkstore.offline.inspection import time_parsing
 from zkstore.protocol import segment as segments_
@@ -34,6 +35,9 @@ class _Tree:
     def get(self, path: bytes) -> bytes | None:
         self._fetch(path)
         return self._rows.get(path)
+
+    def get_many(self, paths: Collection[bytes]) -> dict[bytes, bytes | None]:
+        return {path: self.get(path) for path in paths}
 
     def slices(self, below: bytes) -> Iterator[Rows]:
         if (record := self.get(below)) is not None:
@@ -59,7 +63,7 @@ class _Tree:
 
 
 class _History(RemoteSource):
-    """An `undo.History`."""
+    """A `history.past.History`."""
 
     archive_hint = ""
 
@@ -74,7 +78,8 @@ class _History(RemoteSource):
         if self.info.start.zxid <= after_zxid < self.info.end.zxid:
             for segment in self.segments(after_zxid, up_to_zxid):
                 if containing is None or containing in segment.data:
-                    yield from enumerate(segments_.txns(segment), segment.first_zxid)
+                    txns = enumerate(segments_.txns(segment), segment.first_zxid)
+                    yield from ((zxid, txn) for zxid, txn in txns if after_zxid < zxid <= up_to_zxid)
 
 
 async def last_change(client: Client, top: bytes) -> int:
@@ -96,6 +101,11 @@ async def since(client: Client, top: bytes, when: str, until_zxid: int | None) -
         text = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
         zxid = 0 if is_before_all else await client.history.resolve(text)
     return await trio.to_thread.run_sync(undo.since, history, top, zxid, until_zxid, abandon_on_cancel=True)
+
+
+async def of_deletion(client: Client, selection: Selection) -> undo.Undo:
+    """Plan to put a deletion back. Raises ZkStoreError."""
+    return await trio.to_thread.run_sync(undo.of_deletion, await _open(client), selection, abandon_on_cancel=True)
 
 
 async def _open(client: Client) -> _History:

@@ -2,8 +2,12 @@
 
     access          which past values a caller may see
     copy_check      whether a caller may copy a whole past tree
-    deletions       deleted znodes, grouped by subtree
+    deletes         the deletes in the log, and which of them are routine
+    deletions       deletes, grouped by session and subtree
+    deleted_records what each znode of a deletion held
     undo            the writes that would undo a change
+    live_undo       the same for the web UI, which has the current tree
+    past            the interface of a log with its trees
     walk            scans of the log, forwards or backwards
     recent_origins  where sessions wrote from, kept between backward scans
     mirror_replay   the changes that a reconnecting mirror has missed

@@ -1,171 +1,256 @@
-"""Finds deleted znodes in the log, and groups them by subtree.
+"""Groups deletes into deletions, which a user can put back.
 
-A subtree is deleted bottom-up, with up to one txn per znode. A znode deleted within a minute of its parent is grouped
-with the parent, and so are all that one session deleted without a minute's pause. A znode deleted before something else
-was created in that subtree is not, because the two never existed together. A new value separates them too, so that the
-subtree comes back with it, unless somebody else wrote that value in the middle of one session's deletes.
+A deletion is what one session deleted in one top-level subtree, until it paused for a minute or wrote one of those
+znodes anew. Routine deletes (see `deletes`) form deletions of their own. Putting one back takes each znode from just
+before its own delete (see `deleted_records`), and merges it into the live tree.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
-from typing import Final, NamedTuple, Protocol
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
+from itertools import groupby
+from operator import attrgetter
+from typing import Final, NamedTuple
 
-from zkstore.model.paths import ancestors, is_at_or_below, parent_of, text_of
-from zkstore.model.record import is_stored_only
-from zkstore.model.txns import CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, parts_of
-from zkstore.offline.inspection.source_info import SourceInfo
+from zkstore.errors import StorageError
+from zkstore.history import deletes as deletes_
+from zkstore.history.deletes import PAUSE_MS, Delete
+from zkstore.history.past import History, PastTree, ignoring_damage
+from zkstore.model.paths import ROOT, is_at_or_below, parent_of, text_of
+from zkstore.offline.inspection.source_info import ZxidRange
 
-_WINDOW_MS: Final = 60_000
-_HELD_TXNS_MAX: Final = 4096
-
-
-class TxnLog(Protocol):
-    """A part of `offline.inspection.source.Source`, which a server can provide over the network too."""
-
-    info: SourceInfo
-
-    def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
-        """Yield at least these txns, as far as they are known. Segments without `containing` are skipped."""
+_NEARBY_MS: Final = 10 * 60_000  # How long somebody may take to repeat a recursive delete.
+_WARNINGS_MAX: Final = 5
+_ZXID: Final = attrgetter("zxid")
 
 
-class Writes(NamedTuple):
-    """A txn without its values. Each part has its type, its path, and whether it creates an ephemeral."""
+class Selection(NamedTuple):
+    """The deletes at or below `path` by the session of the txn `first_zxid`, up to `last_zxid`.
 
-    zxid: int
-    time_ms: int
-    session_id: int
-    parts: list[tuple[type[Txn], bytes, bool]]
-
-
-def writes_of(zxid: int, txn: Txn, below: bytes) -> Writes:
-    """Return what a txn did at or below a path. The end of a session does not count."""
-    parts: list[tuple[type[Txn], bytes, bool]] = [
-        (type(part), part.path, isinstance(part, CreateTxn) and part.owner != 0 and not is_stored_only(part.owner))
-        for part in parts_of(txn)
-        if isinstance(part, CreateTxn | DeleteTxn | SetDataTxn | SetAclTxn) and is_at_or_below(part.path, below)
-    ]
-    return Writes(zxid, txn.time_ms, txn.session_id, parts)
-
-
-@dataclass(slots=True)
-class Deletion:
-    """A subtree whose top was deleted at `zxid`. `znodes` has the zxid of each deletion, without known ephemerals."""
-
-    path: bytes
-    zxid: int
-    time_ms: int
-    session_id: int
-    began_ms: int = 0
-    znodes: dict[bytes, int] = field(default_factory=dict)
-    is_closed: bool = False
-    is_closed_to_others: bool = False
-
-    @property
-    def whole_zxid(self) -> int:
-        """The last zxid at which the subtree was whole."""
-        return min(self.znodes.values()) - 1
-
-    def warning_for(self, zxid: int) -> str:
-        """Say that the tree at `zxid` lacks a part of the subtree."""
-        count = sum(each <= zxid for each in self.znodes.values())
-        lost = f"{count:,} of its {len(self.znodes):,} znodes"
-        return f"at {zxid:#x}, {text_of(self.path)} was being deleted, and had already lost {lost}"
-
-
-class Deletions:
-    """Collects deleted znodes, except those that `exist`, from txns that come newest first.
-
-    Attributes:
-        found: the subtrees, newest first. Those without znodes have turned out to be ephemeral, or never visible.
-        paths: for each deleted znode, its subtree and the time of its last deletion.
+    It means the same deletes whatever is written later, so printed commands use it.
     """
 
-    def __init__(self, exist: Callable[[bytes], object]) -> None:
-        self._exist = exist
-        self.found: deque[Deletion] = deque()
-        self.paths: dict[bytes, tuple[Deletion, int]] = {}
-        self._created: set[bytes] = set()
-
-    def add(self, txn: Writes) -> None:
-        """Take the next older txn."""
-        for kind, path, is_ephemeral in reversed(txn.parts):
-            if kind is DeleteTxn:
-                if path not in self.paths and not self._exist(path):
-                    self._on_delete(txn, path)
-                continue
-            if kind is CreateTxn and path in self.paths and path not in self._created:
-                self._created.add(path)
-                if is_ephemeral or self.paths[path][0].znodes[path] == txn.zxid:
-                    del self.paths[path][0].znodes[path]
-                    continue
-            for above in () if is_ephemeral else (path, *ancestors(path)):
-                if above in self.paths and (group := self.paths[above][0]).path == above:
-                    group.is_closed_to_others = True
-                    group.is_closed |= kind is CreateTxn or txn.session_id == group.session_id
-
-    def _on_delete(self, txn: Writes, path: bytes) -> None:
-        group, since_ms = self.paths.get(parent_of(path), (None, 0))
-        if group is not None and group.session_id == txn.session_id:
-            since_ms = group.began_ms
-        elif group is not None and group.is_closed_to_others:
-            group = None
-        if group is None or group.is_closed or abs(since_ms - txn.time_ms) > _WINDOW_MS:
-            self.found.append(group := Deletion(path, txn.zxid, txn.time_ms, txn.session_id))
-        group.began_ms, group.znodes[path] = txn.time_ms, txn.zxid
-        self.paths[path] = group, txn.time_ms
+    path: bytes
+    first_zxid: int
+    last_zxid: int
 
 
-def newest_first(log: TxnLog, below: bytes, zxid: int, exist: Callable[[bytes], object]) -> Iterator[Deletion]:
-    """Yield the subtrees that were deleted up to `zxid`. This reads back only as far as it must to complete each."""
-    deletions = Deletions(exist)
-    found = deletions.found
-    for txn in _backwards(log, below, zxid):
-        deletions.add(txn)
-        while found and (not found[0].znodes or found[0].began_ms - txn.time_ms > _WINDOW_MS):
-            found[0].is_closed = True  # Clocks can go back.
-            if (deletion := found.popleft()).znodes:
-                yield deletion
-    yield from (each for each in found if each.znodes)
+class Deletion:
+    """Deletes of one session that belong together, oldest first."""
+
+    def __init__(self, deletes: list[Delete], *, is_routine: bool) -> None:
+        self.deletes = deletes
+        self.is_routine = is_routine
+        self.first, self.last = deletes[0], deletes[-1]
+        self.path = common_ancestor(each.path for each in deletes)
+
+    @cached_property
+    def paths(self) -> set[bytes]:
+        """The deleted znodes. `path` is not among them if only znodes below it were deleted."""
+        return {each.path for each in self.deletes}
+
+    @property
+    def tops(self) -> list[bytes]:
+        """The deleted znodes whose parents stayed, sorted."""
+        return sorted(path for path in self.paths if parent_of(path) not in self.paths)
+
+    @property
+    def selection(self) -> Selection:
+        """What selects these deletes."""
+        return Selection(self.path, self.first.zxid, self.last.zxid)
+
+    def below(self, top: bytes) -> Deletion | None:
+        """Return the part that lies in a subtree, if there is one."""
+        if is_at_or_below(self.path, top):
+            return self
+        part = [each for each in self.deletes if is_at_or_below(each.path, top)]
+        return Deletion(part, is_routine=self.is_routine) if part else None
+
+    def count_in(self, tree: PastTree) -> int:
+        """Return how many of the deleted paths exist in a tree."""
+        return sum(record is not None for record in tree.get_many(sorted(self.paths)).values())
+
+    def warning_for(self, zxid: int) -> str:
+        """Say what the tree at `zxid` lacks because of this deletion."""
+        path, total = text_of(self.path), len(self.paths)
+        if self.last.zxid <= zxid:
+            znodes = "1 znode" if total == 1 else f"{total:,} znodes"
+            return f"shortly before, at {self.last.zxid:#x}, another deletion took {znodes} at or below {path}"
+        count = len({each.path for each in self.deletes if each.zxid <= zxid})
+        return f"at {zxid:#x}, {path} was being deleted, and had already lost {count:,} of its {total:,} znodes"
 
 
-def under_way(log: TxnLog, top: bytes, zxid: int) -> Deletion | None:
-    """Return the deletion of `top` if it had begun at `zxid`, so that the tree there lacks a part of the subtree."""
-    known = len(damage := log.info.report.damage)
-    deletion = _under_way(log, top, zxid)
-    del damage[known:]  # The caller's tree does not rest on the txns that were searched.
-    return deletion
+def common_ancestor(paths: Iterable[bytes]) -> bytes:
+    """Return the top of the smallest subtree that has all these paths. There must be at least one."""
+    remaining = iter(paths)
+    top = next(remaining)
+    for path in remaining:
+        while not is_at_or_below(path, top):
+            top = parent_of(top)
+    return top
 
 
-def _under_way(log: TxnLog, top: bytes, zxid: int) -> Deletion | None:
-    last_ms, ephemerals = 0, set[bytes]()
-    for txn in (writes_of(at, each, top) for at, each in log.txns(zxid, log.info.end.zxid) if at > zxid):
-        if txn.time_ms - (last_ms := last_ms or txn.time_ms) > _WINDOW_MS:
-            break
-        for kind, path, is_ephemeral in txn.parts:
-            if kind is CreateTxn and not is_ephemeral:
-                return None
-            if kind is DeleteTxn and path == top:
-                deletion = next(newest_first(log, top, txn.zxid, lambda _: False), None)
-                return deletion if deletion and deletion.path == top and deletion.whole_zxid < zxid else None
-            if kind is CreateTxn:
-                ephemerals.add(path)
-            elif kind is DeleteTxn and path in ephemerals:  # A busy lock must not prolong the search for ever.
-                ephemerals.remove(path)
-            elif kind is DeleteTxn:
-                last_ms = txn.time_ms
-    return None
+def between(history: History, below: bytes, after_zxid: int, up_to_zxid: int, end_zxid: int) -> list[Deletion]:
+    """Return the deletions in a subtree that reach into a range of zxids, newest first.
+
+    The log is read beyond the range, though not beyond `end_zxid`, until they are complete. Routine deletions
+    may go on for ever, so they are cut to the range.
+    """
+    found: list[Deletion] = []
+    for reach in history.info.reach:
+        bounds = ZxidRange(reach.first_zxid, min(reach.last_zxid, end_zxid))
+        asked = ZxidRange(max(after_zxid, bounds.first_zxid), min(up_to_zxid, bounds.last_zxid))
+        if asked.first_zxid < asked.last_zxid:
+            found += _complete(history, below, asked, bounds)
+    return sorted(found, key=lambda each: (-each.last.zxid, each.path))
 
 
-def _backwards(log: TxnLog, below: bytes, zxid: int) -> Iterator[Writes]:
-    """Yield the txns up to `zxid`, newest first. The log is read forwards, so this goes back in steps."""
-    span = _HELD_TXNS_MAX
-    while zxid > log.info.start.zxid:
-        after_zxid = max(log.info.start.zxid, zxid - span)
-        txns = log.txns(after_zxid, zxid)
-        held = deque((writes_of(at, txn, below) for at, txn in txns if after_zxid < at <= zxid), _HELD_TXNS_MAX)
-        yield from reversed(held)
-        # Steps grow over the gap between two epochs, so the last of them can be far too long.
-        zxid, span = (held[0].zxid - 1, _HELD_TXNS_MAX) if len(held) == _HELD_TXNS_MAX else (after_zxid, 2 * span)
+def page_of(found: list[Deletion], count_max: int | None) -> list[Deletion]:
+    """Return the newest deletions. Those that end in one txn stay together, because its zxid is the cursor."""
+    if count_max is None or len(found) <= count_max:
+        return found
+    oldest_zxid = found[count_max - 1].last.zxid
+    return [each for each in found if each.last.zxid >= oldest_zxid]
+
+
+def missing_at(history: History, top: bytes, zxid: int) -> list[Deletion]:
+    """Return the deletions because of which the tree at `zxid` has only a part of a subtree that is being deleted.
+
+    Those are the deletions under way, and the ones shortly before them: a recursive delete may have been repeated.
+    """
+    with ignoring_damage(history), suppress(StorageError):  # An older tree may be unreadable.
+        end_zxid = history.info.end.zxid
+        following = next(history.txns(zxid, end_zxid), None)
+        if following is None:
+            return []
+        next_zxid, txn = following
+        after_zxid = _zxid_at(history, txn.time_ms - _NEARBY_MS, ZxidRange(history.info.start.zxid, zxid))
+        nearby = between(history, top, after_zxid, next_zxid, end_zxid)
+        current = [each for each in nearby if each.last.zxid > zxid and not each.is_routine]
+        missing = [each for each in current if each.first.zxid <= zxid]
+        if current:
+            missing += _before(current, [each for each in nearby if each.last.zxid <= zxid])
+        return missing
+    return []
+
+
+def warnings_of(missing: Sequence[Deletion], zxid: int, advice: Callable[[Deletion], str], listing: str) -> list[str]:
+    """Describe the result of `missing_at`. `listing` names the place where the user can see all deletions."""
+    unusual = [each for each in missing if not each.is_routine]
+    warnings = [f"{each.warning_for(zxid)}. {advice(each)}" for each in unusual[:_WARNINGS_MAX]]
+    if len(unusual) > _WARNINGS_MAX:
+        warnings.append(f"there were {len(unusual):,} such deletions in all; see {listing}")
+    if count := sum(len(each.deletes) for each in missing if each.is_routine):
+        warnings.append(
+            f"earlier deletes that look routine, such as finished jobs, are not reverted ({count:,}); see {listing}"
+        )
+    return warnings
+
+
+def _before(current: list[Deletion], earlier: list[Deletion]) -> list[Deletion]:
+    """Return the earlier deletions in the same subtree, except those before the session itself wrote it anew."""
+    top = common_ancestor(each.path for each in current)
+    written_zxid = min(each.last.czxid if each.last.is_own and each.last.path == top else 0 for each in current)
+    return [part for each in earlier if each.last.zxid > written_zxid and (part := each.below(top))]
+
+
+def _complete(history: History, below: bytes, asked: ZxidRange, bounds: ZxidRange) -> list[Deletion]:
+    """Read ever more of the log around `asked`, until a pause separates its deletions from what was not read."""
+    margin_ms = _NEARBY_MS
+    first_ms = _time_ms_after(history, asked.first_zxid)
+    last_ms = _time_ms_after(history, asked.last_zxid - 1)
+    while True:
+        begin_ms, end_ms = first_ms - margin_ms, last_ms + margin_ms
+        after_zxid = _zxid_at(history, begin_ms, ZxidRange(bounds.first_zxid, asked.first_zxid))
+        up_to_zxid = _zxid_at(history, end_ms, ZxidRange(asked.last_zxid, bounds.last_zxid))
+        grouped = _grouped(deletes_.read(history, top_level_of(below), after_zxid, up_to_zxid))
+        parts = filter(None, (each.below(below) for each in grouped))
+        found = [each for each in parts if each.last.zxid > asked.first_zxid and each.first.zxid <= asked.last_zxid]
+        if not any(
+            (after_zxid > bounds.first_zxid and each.first.time_ms - begin_ms <= PAUSE_MS)
+            or (up_to_zxid < bounds.last_zxid and end_ms - each.last.time_ms <= PAUSE_MS)
+            for each in found
+            if not each.is_routine
+        ):
+            return list(_with_routine_cut(found, asked))
+        margin_ms *= 4
+
+
+def _with_routine_cut(found: list[Deletion], asked: ZxidRange) -> Iterator[Deletion]:
+    for deletion in found:
+        if not deletion.is_routine:
+            yield deletion
+        elif part := [each for each in deletion.deletes if asked.first_zxid < each.zxid <= asked.last_zxid]:
+            yield Deletion(part, is_routine=True)
+
+
+def _zxid_at(history: History, time_ms: int, within: ZxidRange) -> int:
+    """Return the zxid in a range after which the txns are later than a time."""
+    zxids = range(within.first_zxid, within.last_zxid)
+    if not zxids or _time_ms_after(history, within.first_zxid) > time_ms:
+        return within.first_zxid
+    if _time_ms_after(history, within.last_zxid - 1) <= time_ms:
+        return within.last_zxid
+    return within.first_zxid + bisect_right(zxids, time_ms, key=lambda zxid: _time_ms_after(history, zxid))
+
+
+def _time_ms_after(history: History, zxid: int) -> int:
+    with ignoring_damage(history):
+        return next((txn.time_ms for _, txn in history.txns(zxid, history.info.end.zxid)), 0)
+
+
+def top_level_of(path: bytes) -> bytes:
+    """Return the child of the root that a path begins with, or the root for itself."""
+    return ROOT + path[1:].partition(ROOT)[0]
+
+
+def _grouped(deletes: list[Delete]) -> Iterator[Deletion]:
+    recurring = deletes_.recurring_names(deletes)
+    by_session_and_subtree = defaultdict[tuple[int, bytes], list[Delete]](list)
+    for each in deletes:
+        by_session_and_subtree[each.session_id, top_level_of(each.path)].append(each)
+    for related in by_session_and_subtree.values():
+        for run in _split_at_pauses(related):
+            deletes_.mark_routine(run, recurring)
+            yield from _deletions_in(run)
+
+
+def _deletions_in(run: list[Delete]) -> Iterator[Deletion]:
+    for unpaused in _split_at_pauses([each for each in run if not each.is_routine]):
+        for part in _split_at_rewrites(unpaused):
+            # What looks routine in the middle of a deletion, and within its subtree, is a part of it.
+            top = common_ancestor(each.path for each in part)
+            meanwhile = run[bisect_left(run, part[0].zxid, key=_ZXID) : bisect_right(run, part[-1].zxid, key=_ZXID)]
+            selected = [each for each in meanwhile if is_at_or_below(each.path, top)]
+            for each in selected:
+                each.is_routine = False
+            yield Deletion(selected, is_routine=False)
+    for is_routine, adjacent in groupby(run, attrgetter("is_routine")):
+        if is_routine:
+            yield Deletion(list(adjacent), is_routine=True)
+
+
+def _split_at_pauses(deletes: list[Delete]) -> list[list[Delete]]:
+    runs: list[list[Delete]] = []
+    for each in deletes:
+        if not runs or abs(each.time_ms - runs[-1][-1].time_ms) > PAUSE_MS:  # Clocks can go back.
+            runs.append([])
+        runs[-1].append(each)
+    return runs
+
+
+def _split_at_rewrites(deletes: list[Delete]) -> Iterator[list[Delete]]:
+    """Split where the session itself gave a deleted path a new value, which it then deleted too."""
+    seen: set[bytes] = set()
+    rewrite_zxids: list[int] = []
+    for each in deletes:
+        if each.is_own and each.path in seen:
+            rewrite_zxids.append(each.czxid)
+        seen.add(each.path)
+    rewrite_zxids.sort()
+    for _, part in groupby(deletes, lambda each: bisect_left(rewrite_zxids, each.zxid)):
+        yield list(part)

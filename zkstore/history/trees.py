@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 from zkstore.common.slicing import batches, sorted_in_steps
 from zkstore.history.files import Guard, HistoryFiles
 from zkstore.history.partial_tree import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
+from zkstore.history.past import PastTree
 from zkstore.history.recent_origins import RecentOrigins
 from zkstore.history.tree_at import TreeAt, zxid_of
 from zkstore.model import record as records_
 from zkstore.model.large_table import parts_of
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
+from zkstore.model.txns import Txn
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.view import View
 from zkstore.storage.lmdb_file.page_file import Rows
@@ -55,6 +57,10 @@ class TreeInMemory:
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None."""
         return self._tree.records.get(path)
+
+    def get_many(self, paths: Collection[bytes]) -> dict[bytes, bytes | None]:
+        """Return the result of `get` for each path."""
+        return {path: self._tree.records.get(path) for path in paths}
 
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children. A long list is cached until the children change."""
@@ -213,6 +219,12 @@ class TreeHistory:
     def _full_tree(self, zxid: int) -> TreeAt:
         return TreeInFiles(self._files.view(zxid), self._past_names, is_now=False)
 
+    def view(self, zxid: int | None = None) -> PastTree:
+        """Return the tree at `zxid`, or the newest. Raises StorageError."""
+        if zxid is None and self._today is not None:
+            return TreeInMemory(self._today(), self._names_now)
+        return self._files.view(self.end_zxid if zxid is None else zxid)
+
     def current_record(self, path: bytes) -> bytes | None:
         """Return a znode's current record, which decides who may see its history."""
         return self.current().get(path)
@@ -274,3 +286,22 @@ class TreeHistory:
         self._tracers.clear()
         self._resolved.clear()
         self.origins.clear()
+
+
+class CachedHistory:
+    """A `past.History` whose trees are cached, and built under the server's memory guard."""
+
+    def __init__(self, trees: TreeHistory) -> None:
+        self._trees = trees
+        self.end_zxid = trees.end_zxid
+        self._source = trees.source()
+        self.info = self._source.info
+        self.archive_hint = self._source.archive_hint
+
+    def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
+        """See `Source.txns`. This leaves out what a member has logged, but not yet applied."""
+        return self._source.txns(after_zxid, min(up_to_zxid, self.end_zxid), containing=containing)
+
+    def view(self, zxid: int | None = None) -> PastTree:
+        """See `TreeHistory.view`."""
+        return self._trees.view(zxid)

@@ -164,6 +164,17 @@ class BackwardScan:
                     if count == self._txns_max:
                         return
 
+    def skip(self) -> None:
+        """Go back as far as iterating would, without decoding the txns."""
+        left = self._txns_max
+        for segment in self._source.segments_back(self._end):
+            self._passed.append(segment)
+            next_zxid = min(segment.last_zxid, self._end) + 1
+            self.last = max(segment.first_zxid, next_zxid - left)
+            left -= next_zxid - self.last
+            if not left:
+                return
+
     @property
     def is_exhausted(self) -> bool:
         """Whether the log has no txn before `last`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 import trio
@@ -27,8 +28,9 @@ from zkstore.errors import (
     ZkStoreError,
 )
 from zkstore.history.access import HistoryAccess
+from zkstore.history.live_undo import LiveUndo
 from zkstore.history.trees import TreeHistory
-from zkstore.history.undo import LiveUndo, Undo
+from zkstore.history.undo import Undo
 from zkstore.limits import ACL_ENTRIES_MAX, FRAME_BYTES_MAX
 from zkstore.model.acl import SUPER, Identity
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
@@ -226,7 +228,8 @@ class WebApp:
         """Plan the undo that the request's parameters describe."""
         reader, moment = self.reader(request), parameters.text(given, "at")
         undo = LiveUndo(self.trees, reader.access, parameters.valid_path(parameters.text(given, "path", "/")))
-        plans = {"txn": undo.of_txn, "since": undo.since, "gone": undo.of_deletion}
+        of_deletion = partial(undo.of_deletion, until=parameters.text(given, "until", ""))
+        plans: dict[str, Callable[[str], Undo]] = {"txn": undo.of_txn, "since": undo.since, "gone": of_deletion}
         plan = plans[parameters.choice(given, "what", plans)]
         return await self.read(lambda: plan(moment), is_past=True)
 

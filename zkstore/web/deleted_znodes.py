@@ -1,11 +1,12 @@
-"""Lists deleted znodes, newest first and grouped by subtree. Only super may see them."""
+"""Lists deletions, newest first. Only super may see them."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 from zkstore.errors import NoAuthError
-from zkstore.history.deletions import Deletions, writes_of
+from zkstore.history import deletions
+from zkstore.history.trees import CachedHistory
 from zkstore.history.walk import BackwardScan
 from zkstore.model import zxid as zxids
 from zkstore.web import values
@@ -14,33 +15,47 @@ from zkstore.web.reading import UserView
 
 _SCANNED_MAX: Final = 200_000
 _FOUND_MAX: Final = 5_000
+_ROUTINE_MAX: Final = 200
+_TOPS_MAX: Final = 3
 
 
 def gone(reader: UserView, below: bytes, before: str) -> dict[str, Any]:
-    """Return a batch of the znodes at or below a path that were deleted before the zxid `before` and do not exist now.
+    """Return a batch of the deletions at or below a path that ended before the zxid `before`.
 
-    Ephemeral znodes that ended with their sessions are omitted. Raises NoAuthError unless the reader is super.
+    The newest routine ones are listed apart. Raises NoAuthError unless the reader is super.
     """
     if not reader.access.is_super:
         raise NoAuthError(below)
     walk = BackwardScan(reader.trees, before, _SCANNED_MAX)
-    until = walk.last - 1
-    deletions = Deletions(reader.trees.current().get)
-    for zxid, txn in walk:
-        deletions.add(writes_of(zxid, txn, below))
-        if len(deletions.found) >= _FOUND_MAX or len(deletions.paths) >= _SCANNED_MAX:
-            break
-    found = [each for each in deletions.found if each.znodes]
-    origins = walk.origins({each.session_id for each in found})
-    rows = [
-        {
-            "path": values.text(each.path),
-            "zxid": zxids.text(each.zxid),
-            "time_ms": each.time_ms,
-            "as_of": zxids.text(each.whole_zxid),
-            "count": len(each.znodes),
-            **who(reader, each.zxid, each.session_id, origins),
+    until_zxid = walk.last - 1
+    walk.skip()
+    history = CachedHistory(reader.trees)
+    found = deletions.between(history, below, walk.last - 1, until_zxid, history.end_zxid)
+    unusual = [each for each in found if not each.is_routine and each.last.zxid <= until_zxid]
+    page = deletions.page_of(unusual, _FOUND_MAX)
+    is_cut = len(page) < len(unusual)
+    oldest_zxid = page[-1].last.zxid if is_cut else walk.last
+    routine = [each for each in found if each.is_routine and each.last.zxid >= oldest_zxid]
+    origins = walk.origins({each.last.session_id for each in page + routine[:_ROUTINE_MAX]})
+    now = history.view()
+
+    def row(deletion: deletions.Deletion) -> dict[str, Any]:
+        return {
+            "path": values.text(deletion.path),
+            "zxid": zxids.text(deletion.last.zxid),
+            "time_ms": deletion.last.time_ms,
+            "as_of": zxids.text(deletion.first.zxid - 1),
+            "count": len(deletion.paths),
+            "tops": [values.text(path) for path in deletion.tops[:_TOPS_MAX]],
+            "recreated": deletion.count_in(now),
+            **who(reader, deletion.last.zxid, deletion.last.session_id, origins),
         }
-        for each in found
-    ]
-    return {"gone": rows, "before": zxids.text(walk.last), "until": zxids.text(until), "is_all": walk.is_exhausted}
+
+    return {
+        "gone": [row(each) for each in page],
+        "routine": [row(each) for each in routine[:_ROUTINE_MAX]],
+        "routine_count": len(routine),
+        "before": zxids.text(oldest_zxid),
+        "until": zxids.text(until_zxid),
+        "is_all": walk.is_exhausted and not is_cut,
+    }

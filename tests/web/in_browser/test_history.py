@@ -84,7 +84,7 @@ def test_what_was_deleted_is_brought_back(browser: Browser, server: WebUiServer,
     deleted = page.get_by_role("article").filter(has_text="/app with 1 znode below")
     deleted.get_by_role("button").first.click()
     confirm(page, "Make 2 writes")
-    expect(deleted).to_have_count(0)
+    expect(deleted.first).to_contain_text("2 znodes recreated since")
     assert json.loads(client.get("/app/database")[0]) == DATABASE
 
 
@@ -99,6 +99,23 @@ def test_a_super_user_sees_the_history_of_a_znode_that_is_gone(
     expect(page.locator(".version.deleted")).to_have_count(2)
     page.get_by_role("button", name="created").last.click()
     expect(page.locator(".compared")).to_contain_text("first life")
+
+
+def test_a_deletion_is_brought_back_and_finished_jobs_are_folded_away(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    client.create("/shop/config/db", b"production", makepath=True)
+    job = client.create("/shop/jobs/job-", sequence=True, makepath=True)
+    client.delete(job)
+    client.delete("/shop/config", recursive=True)
+    client.ensure_path("/shop/config/db")
+    page = open_page(browser, f"{server.address}#/gone/shop")
+    expect(page.get_by_role("article")).to_contain_text("/shop/config with 1 znode below; 2 znodes recreated since")
+    page.get_by_text("1 routine deletion").click()
+    expect(page.get_by_role("link", name=job)).to_be_visible()
+    page.get_by_role("button", name="Bring back").first.click()
+    confirm(page, "Make 1 write")
+    assert (client.get("/shop/config/db")[0], client.exists(job)) == (b"production", None)
 
 
 def test_the_slider_leads_back_and_to_now_again(browser: Browser, server: WebUiServer, client: KazooClient) -> None:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import argparse
 import difflib
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any, Final
 
+from zkstore.cli.common import put_back
 from zkstore.cli.common.acl_format import acl_text, acl_value
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview, time_text
@@ -57,7 +59,10 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
     after = _cursor(options.after)
     limit, count, position, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
     origins = source.origins(up_to_zxid=znode_versions.history_start(source, up_to_zxid))
+    deleted_zxid = 0
     for version in znode_versions.versions(source, path, up_to_zxid, has_children=options.children, origins=origins):
+        if version.what is ChangeKind.DELETED and not version.owner:
+            deleted_zxid = version.zxid
         position = (version.zxid, position[1] + 1 if version.zxid == position[0] else 0)
         if after is not None and position <= after:
             continue
@@ -72,9 +77,10 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
             _print(version, origin, screen)
     if position[0] < 0:
         raise _never_existed_error(source, path, up_to_zxid)
-    if version.what is ChangeKind.DELETED and (deletion := deletions.under_way(source, path, version.zxid - 1)):
-        command = restore_command(source, options, deletion, server_of(source))
-        source.report.warn(f"{deletion.warning_for(version.zxid - 1)}. To bring back all of it: {command}")
+    if deleted_zxid:
+        missing = deletions.missing_at(source, path, deleted_zxid - 1)
+        command = partial(restore_command, source, options, server_of(source))
+        source.report.warn(*put_back.warnings_of(missing, deleted_zxid - 1, "bring back", command))
     for note in source.info.forgotten if not screen.is_json else ():
         if ForgetTarget(note.path.encode(), note.with_subtree).covers(path):
             screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))

@@ -36,7 +36,7 @@ def selected(
     source: Source, options: argparse.Namespace, screen: Screen
 ) -> tuple[Iterator[tuple[int, Txn]], OriginNotes]:
     """Return the txns that the options select, and their origins, which are updated as the txns are read."""
-    after_zxid = 0 if options.since is None else _before(source, options.since)
+    after_zxid = 0 if options.since is None else zxid_before(source, options.since)
     if options.after is not None:
         after_zxid = max(after_zxid, time_parsing.require_zxid(options.after))
     until = options.until if options.until is not None else options.at
@@ -76,7 +76,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     return 0
 
 
-def _before(source: Source, text: str) -> int:
+def zxid_before(source: Source, text: str) -> int:
     """Return the zxid that precedes the first txn selected by `--from`."""
     zxid = source.zxid_of(text)
     if zxid is not None:

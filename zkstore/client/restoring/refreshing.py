@@ -46,11 +46,13 @@ async def verify_unchanged(
             if change.now is None or stat is None:
                 return change
             return change._replace(now=record.with_stat(change.now, stat))
-        changed = ChangedSinceError(f"{path} {why}; somebody has changed it since, and nothing was done", advice=advice)
+        changed = _changed_error(path, why, advice)
         try:
             current = await subtrees.record(client, path)
         except errors.NoAuthError:
-            raise changed from None
+            if conflicts is None:
+                raise changed from None
+            raise
         if is_left_by_earlier_run(current, change):
             return change._replace(now=current)
         if conflicts is None:
@@ -60,9 +62,31 @@ async def verify_unchanged(
             conflicts.append(Omission(path, conflict))
         return result
 
+    async def compare_if_readable(path: str) -> RecordChange:
+        try:
+            return await compare(path)
+        except errors.NoAuthError:  # An interrupted run may have given it an ACL that shuts this user out.
+            if conflicts is None:
+                raise
+            conflicts.append(Omission(path, "you may not read it, so it is neither compared nor written"))
+            return by_path[path]._replace(now=None, then=None)
+
     by_path = {change.path.decode(): change for change in changes}
     await client.sync()
-    return [change async for _, change in pipelining.pipelined(list(by_path), compare)]
+    return [change async for _, change in pipelining.pipelined(list(by_path), compare_if_readable)]
+
+
+def verified(change: RecordChange, current: bytes | None, advice: str) -> RecordChange:
+    """Like `verify_unchanged`, for a caller that has the znode's current record."""
+    stat, expected = (None if each is None else record.stat_of(each) for each in (current, change.now))
+    why = _difference(stat, expected)
+    if why is not None and not is_left_by_earlier_run(current, change):
+        raise _changed_error(change.path.decode(), why, advice)
+    return change._replace(now=current)
+
+
+def _changed_error(path: str, why: str, advice: str) -> ChangedSinceError:
+    return ChangedSinceError(f"{path} {why}; somebody has changed it since, and nothing was done", advice=advice)
 
 
 def _giving_way(change: RecordChange) -> tuple[RecordChange, str]:

@@ -38,16 +38,37 @@ export class DeletedView {
   async more(list, path, before) {
     const found = await apiGet("gone", { path, before });
     if (list.isConnected) this.news.known = before ? null : { list, path, zxid: found.until };
+    const wasOpen = list.querySelector("details[open]") !== null;
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     list.append(...found.gone.map(shown));
+    if (found.routine_count) list.append(folded(found, wasOpen));
     if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, "The history has no deleted znodes here."));
     if (!found.is_all) list.append(button({ text: "Look further back", kind: "further", onclick: doing(() => this.more(list, path, found.before)) }));
   }
 }
 
+/** The routine deletions, which would otherwise bury the others. @param {any} found @param {boolean} open */
+function folded(found, open) {
+  const left = found.routine_count - found.routine.length;
+  return h(
+    "details",
+    { open },
+    h("summary", {}, `${counted(found.routine_count, "routine deletion")}, such as finished jobs`),
+    found.routine.map(shown),
+    left ? h("p", { class: "quiet" }, `and ${counted(left, "older one")}, which "zkstore inspect SOURCE deleted --all" lists`) : null,
+  );
+}
+
+/** What follows a deletion's path. @param {any} deleted */
+function extent({ path, count, tops, recreated }) {
+  const since = recreated ? `; ${counted(recreated, "znode")} recreated since` : "";
+  if (!tops.includes(path)) return ` lost ${counted(count, "znode")}, such as ${tops.join(", ")}${since}`;
+  return count > 1 ? ` with ${counted(count - 1, "znode")} below${since}` : since;
+}
+
 /** @param {any} deleted */
 function shown(deleted) {
-  const which = { what: "gone", path: deleted.path, at: deleted.as_of };
+  const which = { what: "gone", path: deleted.path, at: deleted.as_of, until: deleted.zxid };
   return h(
     "article",
     { class: "event" },
@@ -56,7 +77,7 @@ function shown(deleted) {
       "div",
       {},
       h("a", { href: link({ view: "tree", path: deleted.path, at: deleted.as_of }), title: "See it as it was" }, deleted.path),
-      deleted.count > 1 ? h("span", { class: "quiet" }, ` with ${counted(deleted.count - 1, "znode")} below`) : null,
+      h("span", { class: "quiet" }, extent(deleted)),
       who(deleted),
     ),
     button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind: "main", onclick: doing(() => undo(`Bring back ${deleted.path}`, which)) }),

@@ -1,0 +1,55 @@
+"""The option --deleted of `restore` and `undo`, and the advice that leads to it."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from zkstore.history import deletions
+from zkstore.history.deletions import Deletion, Selection
+from zkstore.model import zxid as zxids
+from zkstore.model.paths import text_of
+from zkstore.offline.inspection import time_parsing
+from zkstore.offline.inspection.source_info import ZxidRange
+
+LISTING: Final = "`zkstore inspect SOURCE deleted --all`"
+
+
+def add_deleted(parser: argparse.ArgumentParser) -> None:
+    """Add --deleted, whose value is a `ZxidRange`."""
+    parser.add_argument(
+        "--deleted",
+        type=_zxid_range,
+        metavar="FIRST..LAST",
+        help="put back what the session of the txn FIRST deleted in the subtree, up to the txn LAST;"
+        " `zkstore inspect SOURCE deleted` prints these zxids",
+    )
+
+
+def _zxid_range(text: str) -> ZxidRange:
+    first, dots, last = text.partition("..")
+    first_zxid, last_zxid = time_parsing.zxid_of(first), time_parsing.zxid_of(last if dots else first)
+    if first_zxid is None or last_zxid is None or not 0 < first_zxid <= last_zxid:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a range of zxids, such as 0x2a..0x5f")
+    return ZxidRange(first_zxid, last_zxid)
+
+
+def range_text(selection: Selection) -> str:
+    """Return the value of --deleted."""
+    return f"{zxids.text(selection.first_zxid)}..{zxids.text(selection.last_zxid)}"
+
+
+def selection_words(selection: Selection) -> list[str]:
+    """Return the arguments of `restore` and `undo` that select a deletion."""
+    return ["--deleted", range_text(selection), "--subtree", text_of(selection.path)]
+
+
+def warnings_of(missing: Sequence[Deletion], zxid: int, verb: str, command: Callable[[list[str]], str]) -> list[str]:
+    """Describe the result of `deletions.missing_at`. `command` completes the arguments that select a deletion."""
+
+    def advice(deletion: Deletion) -> str:
+        what = "all of it" if deletion.last.zxid > zxid else "that too"
+        return f"To {verb} {what}: {command(selection_words(deletion.selection))}"
+
+    return deletions.warnings_of(missing, zxid, advice, LISTING)

@@ -1,0 +1,148 @@
+"""Reads from the log the deletes that can be reverted, and tells which of them are routine.
+
+A job is a znode with a sequential name, or with a kind of name that keeps coming and going below its parent. Deleting
+one is routine, unless it is a step of a recursive delete: the session goes on to delete the parent, or gets NotEmpty.
+What the server deletes by itself, empty containers and TTL znodes, is routine too.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from zkstore.errors import NotEmptyError
+from zkstore.history.past import History
+from zkstore.model.paths import ROOT, is_at_or_below, is_reserved, name_of, parent_of, sequence_number_of
+from zkstore.model.record import is_stored_only, stat_of
+from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, ErrorTxn, parts_of
+
+PAUSE_MS: Final = 60_000
+"""Two deletes that are further apart do not belong together."""
+
+_ROUNDS_MIN: Final = 10  # How often a name with a changing number or id must come and go to be that of a job.
+_ROUNDS_OF_ONE_NAME_MIN: Final = 50  # Deploys replace a setting now and then, which makes it no job.
+_ID: Final = re.compile(rb"[0-9a-fA-F-]{8,}|[0-9]+")
+
+
+@dataclass(slots=True)
+class Delete:
+    """The delete of one znode that was not ephemeral.
+
+    Attributes:
+        czxid: when the znode was created, or 0 if that was before the txns that were read.
+        is_own: the same session had created it, with data.
+        precedes_not_empty: the session got NotEmpty before its next delete.
+    """
+
+    path: bytes
+    zxid: int
+    time_ms: int
+    session_id: int
+    czxid: int = 0
+    is_own: bool = False
+    precedes_not_empty: bool = False
+    is_routine: bool = False
+
+
+class _Creation(NamedTuple):
+    zxid: int
+    author: int | None  # None if it had no data
+    is_ephemeral: bool
+
+
+def read(history: History, below: bytes, after_zxid: int, up_to_zxid: int) -> list[Delete]:
+    """Return the deletes at or below a path, oldest first. The log must have no gap between the two zxids."""
+    found: list[Delete] = []
+    created: dict[bytes, _Creation] = {}
+    last_by_session: dict[int, Delete] = {}
+    for zxid, txn in history.txns(after_zxid, up_to_zxid):
+        for part in parts_of(txn):
+            if isinstance(part, CreateTxn) and is_at_or_below(part.path, below):
+                is_ephemeral = part.owner != 0 and not is_stored_only(part.owner)
+                created[part.path] = _Creation(zxid, txn.session_id if part.data else None, is_ephemeral)
+            elif isinstance(part, DeleteTxn):
+                creation = created.pop(part.path, None)
+                if is_reserved(part.path) or (creation and (creation.is_ephemeral or creation.zxid == zxid)):
+                    continue
+                delete = last_by_session[txn.session_id] = Delete(part.path, zxid, txn.time_ms, txn.session_id)
+                if creation:
+                    delete.czxid, delete.is_own = creation.zxid, creation.author == txn.session_id
+                if is_at_or_below(part.path, below):
+                    found.append(delete)
+            elif isinstance(part, ErrorTxn) and part.code == NotEmptyError.code:
+                last = last_by_session.get(txn.session_id)
+                if last and txn.time_ms - last.time_ms <= PAUSE_MS:
+                    last.precedes_not_empty = True
+            elif isinstance(part, CloseSessionTxn):
+                last_by_session.pop(txn.session_id, None)
+                for path in part.paths:
+                    created.pop(path, None)
+    return _without_older_ephemerals(history, found)
+
+
+def _without_older_ephemerals(history: History, deletes: list[Delete]) -> list[Delete]:
+    """Ask the tree about the znodes whose creates were not read. All of them exist until the first one is deleted."""
+    older = [each for each in deletes if not each.czxid]
+    if not older:
+        return deletes
+    records = history.view(older[0].zxid - 1).get_many(sorted(each.path for each in older))
+    ephemerals = {path for path, record in records.items() if record and stat_of(record).ephemeral_owner}
+    kept: list[Delete] = []
+    last_by_session: dict[int, Delete] = {}
+    for each in deletes:
+        if each.czxid or each.path not in ephemerals:
+            kept.append(each)
+            last_by_session[each.session_id] = each
+        elif each.precedes_not_empty and (last := last_by_session.get(each.session_id)):
+            last.precedes_not_empty |= each.time_ms - last.time_ms <= PAUSE_MS
+    return kept
+
+
+def recurring_names(deletes: Iterable[Delete]) -> set[bytes]:
+    """Return the kinds of name that were deleted in many rounds. A new session or a newer znode begins a round."""
+    recurring: set[bytes] = set()
+    rounds = Counter[bytes]()
+    began_zxids: dict[bytes, int] = {}
+    sessions = defaultdict[bytes, set[int]](set)
+    for each in deletes:
+        kind = _kind_of(each.path)
+        if kind not in recurring and (each.session_id not in sessions[kind] or each.czxid > began_zxids[kind]):
+            rounds[kind] += 1
+            began_zxids[kind] = each.zxid
+            sessions[kind].add(each.session_id)
+            if rounds[kind] >= (_ROUNDS_OF_ONE_NAME_MIN if kind == each.path else _ROUNDS_MIN):
+                recurring.add(kind)
+    return {kind for kind in recurring if parent_of(kind) != ROOT}  # A top-level subtree is too much to hide.
+
+
+def _kind_of(path: bytes) -> bytes:
+    """Return the path with a star for each number or id in its last name."""
+    name = name_of(path)
+    return path.removesuffix(name) + _ID.sub(b"*", name)
+
+
+def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
+    """Set `is_routine` for the deletes that one session made without a pause."""
+    later: dict[bytes, Delete] = {}
+    newest_czxids: dict[bytes, int] = {}  # by parent, of the children that were deleted later
+    has_failed = False
+    for each in reversed(deletes):
+        if each.precedes_not_empty:
+            has_failed = True
+            newest_czxids.clear()
+        parent = parent_of(each.path)
+        recurs = bool(recurring) and _kind_of(each.path) in recurring
+        newest_czxid = newest_czxids.get(parent, 0)
+        # A recursive delete lists the children first, so it began after the newest of them was created.
+        if not each.session_id or (recurs and each.zxid < newest_czxid):
+            each.is_routine = True
+        elif parent in later:
+            each.is_routine = later[parent].is_routine
+        else:
+            each.is_routine = not has_failed and (recurs or sequence_number_of(each.path) is not None)
+        later[each.path] = each
+        newest_czxids[parent] = max(newest_czxid, each.czxid)
+        newest_czxids.pop(each.path, None)  # Those were the children of a later znode with this path.

@@ -1,0 +1,126 @@
+"""Plans the web UI's undos. They follow the command's rules, but use the server's own tree and the caller's rights."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from zkstore.client.restoring import planner, refreshing
+from zkstore.client.restoring.planner import Plan, RecordChange
+from zkstore.common.slicing import sorted_in_steps
+from zkstore.errors import NoAuthError, StorageError
+from zkstore.history import deleted_records, deletions, undo, walk
+from zkstore.history.access import HistoryAccess
+from zkstore.history.deletions import Selection
+from zkstore.history.tree_at import TreeAt
+from zkstore.history.trees import CachedHistory, TreeHistory
+from zkstore.history.undo import Undo
+from zkstore.model import zxid as zxids
+from zkstore.model.paths import is_reserved, parent_of, text_of
+from zkstore.model.record import acl_of, czxid_of
+
+_CHANGED_ADVICE: Final = "Edit the znode instead, or undo everything since then under Changes"
+
+
+class LiveUndo(NamedTuple):
+    """Plans undos for a caller that has named the znode `top`.
+
+    Each method may raise StorageError. It raises NoNodeError or NoAuthError unless the caller may see every change.
+    """
+
+    trees: TreeHistory
+    requester: HistoryAccess
+    top: bytes
+
+    def of_txn(self, when: str) -> Undo:
+        """Plan to undo one txn. Raises ChangedSinceError if one of its znodes was changed later."""
+        history, zxid = CachedHistory(self.trees), self.trees.resolve(when)
+        paths = undo.paths_of_txn(history, zxid)
+        now, past = self.trees.current(), self.trees.at(zxids.text(zxid - 1))
+        # A refusal names a znode too, so the caller's rights come first.
+        self._check_visible(now, past, undo.changes_of(now, past, paths))
+        planned = planner.plan(undo.changes_of(history.view(zxid), past, paths))
+        changes = (refreshing.verified(each, now.get(each.path), _CHANGED_ADVICE) for each in planned.written)
+        plan = planner.plan(_in_order_of_creation(changes))
+        return self._checked(plan._replace(ephemerals=planned.ephemerals, omissions=planned.omissions), past.zxid)
+
+    def since(self, when: str) -> Undo:
+        """Plan to undo all changes at and below `top`. This reads the log, which is faster than comparing big trees."""
+        trees = self.trees
+        now, past = trees.current(), trees.at(when)
+        if not self.requester.is_super:
+            self.requester.read_record(now, self.top, trees.current_record)
+        undo.check_exists(self.top, now, past, past.zxid)
+        if past.zxid < trees.source().info.start.zxid:
+            raise StorageError("the log does not reach back to that point in time; choose a later one")
+        paths = walk.touched_paths(trees.source(), self.top, past.zxid, trees.end_zxid)
+        changes = undo.changes_of(now, past, paths)
+        self._check_visible(now, past, changes)
+        # The parents stay unchanged, but the executor may open their ACLs to write below them.
+        parents = {parent_of(each.path) for each in changes if each.path != self.top} - paths
+        changes += (RecordChange(path, record, record) for path in parents if (record := now.get(path)) is not None)
+        return self._checked(planner.plan(_in_order_of_creation(changes)), past.zxid)
+
+    def of_deletion(self, when: str, until: str = "") -> Undo:
+        """Plan to put back the deletion that began right after `when`, or else the subtree as it was then."""
+        past = self.trees.at(when)
+        self.requester.read_record(past, self.top, self.trees.current_record)
+        history, zxid = CachedHistory(self.trees), self.trees.resolve(when)
+        selection = self._selection(history, zxid, until) if self.requester.is_super else None
+        if selection is None:
+            wanted = {path: record for rows in self.trees.at(when).slices(self.top) for path, record in rows}
+            plan = self._merged(wanted, when)
+        else:
+            deleted = deleted_records.read(history, selection, history.view(zxid))
+            plan = deleted.noted_in(self._merged(deleted.wanted(history.view().get_many(deleted.parents)), when))
+        return self._checked(plan, past.zxid)._replace(merges=True)
+
+    def _selection(self, history: CachedHistory, zxid: int, until: str) -> Selection | None:
+        if until:
+            return Selection(self.top, zxid + 1, self.trees.resolve(until))
+        found = deletions.between(history, self.top, zxid, zxid + 1, history.end_zxid)
+        return next((each.selection for each in found if each.first.zxid == zxid + 1 and each.path == self.top), None)
+
+    def _merged(self, wanted: dict[bytes, bytes], when: str) -> Plan:
+        now = self.trees.current()
+        changes = [RecordChange(path, now.get(path), then) for path, then in wanted.items() if not is_reserved(path)]
+        self._check_visible(now, self.trees.at(when), changes)
+        return planner.merge(_in_order_of_creation(changes))
+
+    def _checked(self, plan: Plan, zxid: int) -> Undo:
+        """Refuse a plan that does not fit the current tree, and look for the deletions that it reverts only in part."""
+        planner.check_childless(plan.changes)
+        now = self.trees.current()
+        for path in undo.recreated_tops(plan):
+            if now.get(parent_of(path)) is None:
+                raise StorageError(
+                    f"{text_of(path)} cannot be recreated, because {text_of(parent_of(path))} is gone, too",
+                    advice="Bring that back first; you find it under Deleted",
+                )
+        missing = undo.missing_from(CachedHistory(self.trees), plan, zxid) if self.requester.is_super else ()
+        return Undo(plan, zxid, missing=missing)
+
+    def _check_visible(self, now: TreeAt, past: TreeAt, changes: list[RecordChange]) -> None:
+        """Raise NoAuthError unless the caller may see what the plan reveals: names, values and the ACLs it sets."""
+        access = self.requester
+        if access.is_super:
+            return
+        open_parents: dict[bool, dict[bytes, bool]] = {False: {}, True: {}}
+        for path, today, old in changes:
+            tree = now if old is None else past
+            sets_acl = old is not None and today is not None and acl_of(old) != acl_of(today)
+            if (
+                not access.may_see_change(old, today, today)
+                or not access.may_discover(tree, path, self.trees.current_record, open_parents[tree.is_now], self.top)
+                or (old is not None and sets_acl and not access.may_copy(past.zxid, old, today))
+            ):
+                raise NoAuthError(self.top)
+
+
+def _in_order_of_creation(changes: Iterable[RecordChange]) -> list[RecordChange]:
+    """Put children after their parents, and keep them in their original order."""
+
+    def key(change: RecordChange) -> tuple[int, int, bytes]:
+        return change.path.count(b"/"), 0 if change.then is None else czxid_of(change.then), change.path
+
+    return sorted_in_steps(changes, key=key)

@@ -1,0 +1,55 @@
+"""The interface of a log with its trees. Files provide it, and so does a server, over the network or from within."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from typing import Protocol
+
+from zkstore.model.txns import Txn
+from zkstore.offline.inspection.source_info import SourceInfo
+from zkstore.storage.lmdb_file.page_file import Rows
+
+
+class PastTree(Protocol):
+    """A part of `offline.inspection.view.View`."""
+
+    @property
+    def zxid(self) -> int:
+        """The zxid of its last txn."""
+
+    def get(self, path: bytes, /) -> bytes | None:
+        """Return a znode's record."""
+
+    def get_many(self, paths: Collection[bytes], /) -> dict[bytes, bytes | None]:
+        """Return the result of `get` for each path. Sorted paths are fastest."""
+
+    def slices(self, below: bytes, /) -> Iterator[Rows]:
+        """Yield a subtree in path order."""
+
+
+class History(Protocol):
+    """A part of `offline.inspection.source.Source`."""
+
+    info: SourceInfo
+
+    @property
+    def archive_hint(self) -> str:
+        """Where older history is, or ""."""
+
+    def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
+        """Yield these txns, as far as they are known. Segments without `containing` may be skipped."""
+
+    def view(self, zxid: int | None = None) -> PastTree:
+        """Return the tree at `zxid`, or the newest."""
+
+
+@contextmanager
+def ignoring_damage(history: History) -> Iterator[None]:
+    """Keep the damage that a search runs into out of the report, because the caller's znodes do not rest on it."""
+    damage = history.info.report.damage
+    known = len(damage)
+    try:
+        yield
+    finally:
+        del damage[known:]
