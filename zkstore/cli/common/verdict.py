@@ -7,6 +7,7 @@ included none.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from zkstore.cli.common import credentials, terminal
@@ -51,7 +52,7 @@ class Result(NamedTuple):
 def conclude(command: str, work: Callable[[Report], Result], *, failure_code: int = 1, stopped: str = "") -> int:
     """Run a command, print how it went, and return its exit code. `stopped` is what it says after Ctrl-C."""
     report = Report()
-    token = GUARD.set(_check_memory)
+    token = GUARD.set(partial(_check_memory, cache(_memory_limit_bytes)))
     try:
         result = work(report)
     except MemoryError:
@@ -81,11 +82,17 @@ def conclude(command: str, work: Callable[[Report], Result], *, failure_code: in
     return failure_code if report.failures else result.code
 
 
-def _check_memory() -> None:
-    """Raise MemoryError near a container's limit, at which the kernel would end the process without a word."""
+def _memory_limit_bytes() -> int | None:
     from zkstore.server.runtime import memory  # Most commands never get here.
 
-    if (limit_bytes := memory.default_limit_bytes()) is not None and memory.resident_bytes() > limit_bytes:
+    return memory.default_limit_bytes()
+
+
+def _check_memory(read_limit_bytes: Callable[[], int | None]) -> None:
+    """Raise MemoryError near a container's limit, at which the kernel would end the process without a word."""
+    from zkstore.server.runtime import memory
+
+    if (limit_bytes := read_limit_bytes()) is not None and memory.resident_bytes() > limit_bytes:
         raise MemoryError
 
 
