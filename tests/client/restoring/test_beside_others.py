@@ -11,7 +11,7 @@ from zkstore.client import connect
 from zkstore.client.restoring import executor, planner, sending, subtrees
 from zkstore.client.restoring.planner import RecordChange
 from zkstore.control import live_plans
-from zkstore.errors import BadVersionError, ClientError, NoAuthError, NoNodeError
+from zkstore.errors import BadVersionError, ClientError, ConnectionLossError, NoAuthError, NoNodeError
 from zkstore.model.acl import ADMIN, OPEN_ACL, READ, Acl
 from zkstore.model.record import acl_of, data_of
 
@@ -161,3 +161,33 @@ async def test_a_consumer_does_not_stop_the_deletes(live, other, after_each_txn)
     after_each_txn.append(consume)
     outcome = await executor.execute(live.client, planner.plan(changes), steps_max=2)
     assert (len(outcome.already_gone), outcome.omissions, await other.exists("/q")) == (2, [], None)
+
+
+async def test_no_acl_is_set_if_one_may_not_be(live):
+    await live.client.transaction().create("/a").create("/b", acl=[Acl(READ, "world", "anyone")]).commit()
+    wanted = {"/a": znode(APP, b"secret"), "/b": znode(APP)}
+    changes = [RecordChange(path.encode(), await subtrees.record(live.client, path), wanted[path]) for path in wanted]
+    with pytest.raises(NoAuthError, match="/b") as refused:
+        await executor.execute(live.client, planner.plan(changes))
+    assert (refused.value.__notes__, (await live.client.exists("/a")).aversion) == (["nothing was written"], 0)
+
+
+async def test_a_writer_with_a_newer_password_does_not_shut_itself_out_halfway(live):
+    await live.client.add_auth("digest", b"app:newer")
+    await live.client.create("/db")
+    await merge(live.client, {b"/db": znode(APP, b"secret")})
+    assert stored(live, "/db") == (b"secret", APP)
+
+
+async def test_one_lost_request_does_not_split_a_transaction(live, monkeypatch):
+    sizes, send = [], sending._send
+
+    async def lose_the_first(client, steps):
+        sizes.append(len(steps))
+        if len(sizes) == 1:
+            raise ConnectionLossError("lost")
+        await send(client, steps)
+
+    monkeypatch.setattr(sending, "_send", lose_the_first)
+    await merge(live.client, queue(6))
+    assert sizes == [7, 7]

@@ -55,12 +55,18 @@ class AclSteps:
         self.interim: set[str] = set()
         """The znodes that may have neither their old nor their new ACL."""
 
+    @property
+    def are_untouched(self) -> bool:
+        """Whether every existing znode surely has the ACL that it had before `open`."""
+        return not self._original
+
     async def open(self) -> None:
         """Give the existing znodes the ACLs under which they are written."""
         guarded = await anyio.to_thread.run_sync(self._find_guarded)
-        if not guarded and not self._goals:
+        if not guarded and not self._goals and not self._final:
             return
         self._rights = await logins.rights_of(self._client)
+        await self._require_admin()
         existing = []
         for change in guarded:
             path = change.path.decode()
@@ -73,6 +79,17 @@ class AclSteps:
             await self._ensure_login()
         async for _ in pipelining.pipelined(existing, self._open_existing):
             pass
+
+    async def _require_admin(self) -> None:
+        """Raise NoAuthError if the client may not set one of the ACLs. Later, that would leave half of them set."""
+        if self._rights.is_super or not self._final:
+            return
+        changed = (each for each in self._plan.changes if each.path.decode() in self._final)
+        path_by_acl = {acl_of(now): path.decode() for path, now, _ in changed if now is not None}
+        for acl, path in path_by_acl.items():
+            if not self._is_allowed(acl, acls.ADMIN):  # Settings such as skipACL may allow it anyway.
+                with suppress(errors.BadVersionError, errors.NoNodeError):
+                    await self._client.set_acl(path, self._final[path].acl, version=logins.UNUSED_VERSION)
 
     def _find_guarded(self) -> list[RecordChange]:
         """Note what the writes need on each znode. Return those of these znodes that are not, or do not stay, open."""
@@ -107,9 +124,9 @@ class AclSteps:
             self._narrowed.add(path)
         if interim_acls.withholds_create(live_acl):  # An interrupted run has left this queue unfinished.
             acl = interim_acls.without_create(acl)
-        # After an interruption, the next run must be able to read the znode, and to set its last ACL.
-        needed = self._needs[path] | acls.READ | (0 if acl == new_acl else acls.ADMIN)
-        if not self._is_allowed(acl, needed):
+        # The writer must stay able to finish or roll back. A narrower ACL may name its user with another password.
+        may_shut_out = path in self._narrowed and not self._rights.is_super
+        if may_shut_out or not self._is_allowed(acl, self._needs[path] | acls.READ | acls.ADMIN):
             acl = (*acl, interim_acls.WRITER_ENTRY)
         if acl not in (old_acl, new_acl):
             self.interim.add(path)
@@ -175,9 +192,11 @@ class AclSteps:
         paths = [path for path in self._original if not (has_written and path in self._narrowed)]
 
         async def put_back(path: str) -> None:
+            original = self._original[path]
             with suppress(errors.RequestError):  # The run has closed it already.
-                await self._set(path, self._original[path])
-            if self._original[path].acl != interim_acls.lasting(self._original[path].acl):
+                if await self._set(path, original):
+                    del self._original[path]
+            if original.acl != interim_acls.lasting(original.acl):
                 self.interim.add(path)
 
         with suppress(errors.ClientError):

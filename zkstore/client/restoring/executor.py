@@ -292,9 +292,9 @@ class _Run:
     def explain(self, error: BaseException) -> None:
         """Replace the notes of `error` by how far the run got. The last one says how to go on."""
         interim = sorted(self.acls.interim)
-        if not (self.may_have_written or interim):
-            if not isinstance(error, errors.RequestError):
-                error.__notes__ = [f"nothing was written. {RUN_AGAIN}"]
+        is_refused = isinstance(error, errors.RequestError)
+        if self.acls.are_untouched and not self.may_have_written and not interim:
+            error.__notes__ = ["nothing was written" if is_refused else f"nothing was written. {RUN_AGAIN}"]
             return
         error.__notes__ = []
         if interim:
@@ -304,4 +304,5 @@ class _Run:
                 " other clients"
             )
         made = f"at least {self._written:,} of {len(self._plan.steps):,}"
-        error.add_note(f"some of the writes may be made already ({made}). {RUN_AGAIN}")
+        way_on = f"First remove that cause. {RUN_AGAIN}" if is_refused else RUN_AGAIN
+        error.add_note(f"some of the writes may be made already ({made}). {way_on}")

@@ -12,6 +12,9 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.record import acl_of
 
+UNUSED_VERSION: Final = 2**31 - 1
+"""A write with this version only asks for permission, because a server checks the ACL before the version."""
+
 _USER: Final = "zkstore-restore"
 
 

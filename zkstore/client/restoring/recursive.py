@@ -31,7 +31,6 @@ from zkstore.protocol.records import PathWatchRequest, SetAclRequest
 from zkstore.protocol.responses import Children2Response, StatResponse
 
 _UNDELETABLE: Final = (ROOT, b"/zookeeper", CONFIG, QUOTA_ROOT)
-_UNUSED_VERSION: Final = 2**31 - 1
 _MAY_NOT_LIST: Final = "you may not list its children, so the new ACL does not reach them"
 _MAY_NOT_SET: Final = "you may not change its ACL"
 
@@ -138,9 +137,9 @@ async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
             acl, _ = await client.get_acl(parent)
             if rights.allow(acl, acls.DELETE):
                 return False
-        # Settings such as skipACL may allow it anyway. So ask the server, which checks the ACL before the version.
+        # Settings such as skipACL may allow it anyway, so ask the server.
         try:
-            await client.delete(child_by_parent[parent], version=_UNUSED_VERSION)
+            await client.delete(child_by_parent[parent], version=logins.UNUSED_VERSION)
         except errors.RequestError as error:
             return isinstance(error, errors.NoAuthError)
         return False

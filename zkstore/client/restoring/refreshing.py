@@ -48,7 +48,7 @@ async def verify_unchanged(
             return change._replace(now=record.with_stat(change.now, stat))
         changed = _changed_error(path, why, advice)
         try:
-            current = await subtrees.record(client, path)
+            current = subtrees.with_known_digests(await subtrees.record(client, path), change.then)
         except errors.NoAuthError:
             if conflicts is None:
                 raise changed from None

@@ -42,8 +42,8 @@ class Sender:
     ) -> list[SubtreeWrite]:
         """Commit as many leading steps as fit into one request, and return them as `adjust` has changed them.
 
-        A server does not report its request limit, but just closes the connection. So a lost request is resent in
-        halves.
+        A server does not report its request limit, but just closes the connection. So once a second request is
+        lost, it is resent in halves.
         """
         losses = 0
         while True:
@@ -55,6 +55,7 @@ class Sender:
                 await _send(self._client, part)
                 return part
             except errors.ConnectionLossError as error:
+                is_first_loss = not self.has_lost_a_reply
                 self.has_lost_a_reply = True
                 if await self._was_applied(part):
                     return part
@@ -65,7 +66,8 @@ class Sender:
                         f"the server closes the connection at the write of {part[0].path}, which has about {size:,}"
                         " bytes. Raise jute.maxbuffer at the server if it is below that"
                     ) from error
-                self._bytes_max = min(self._bytes_max, size // 2)
+                if not is_first_loss:
+                    self._bytes_max = min(self._bytes_max, size // 2)
 
     def _count_fitting(self, steps: Sequence[SubtreeWrite]) -> int:
         size = 0

@@ -33,10 +33,14 @@ async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[by
     result = [RecordChange(path, now.get(path), wanted.get(path)) for path in sorted(now.keys() | wanted.keys())]
     if not now or (await logins.rights_of(client)).is_super:
         return result
-    for at, (path, there, then) in enumerate(result):
-        if there is not None and then is not None and acls.may_be_redacted(acl_of(there), acl_of(then)):
-            result[at] = RecordChange(path, with_content(there, records_.data_of(there), acl_of(then)), then)
-    return result
+    return [change._replace(now=with_known_digests(change.now, change.then)) for change in result]
+
+
+def with_known_digests(read: bytes | None, known: bytes | None) -> bytes | None:
+    """Return a record that a client has read, with the ACL of `known` if that is what the server may have redacted."""
+    if read is None or known is None or not acls.may_be_redacted(acl_of(read), acl_of(known)):
+        return read
+    return with_content(read, records_.data_of(read), acl_of(known))
 
 
 def read(
