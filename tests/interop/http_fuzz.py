@@ -106,7 +106,7 @@ def request_for(random: Random, method: str, path: str) -> FuzzedRequest:
     body = b""
     if method in ("POST", "PUT") and random.random() < 0.15:
         body = random.choice(_BODIES)
-    elif path == "/api/import":
+    elif path.endswith("/import"):
         body = _lines(random)
     elif method in ("POST", "PUT"):
         body = json.dumps(fields).encode()

@@ -13,7 +13,7 @@ import trio
 
 from zkstore.admin.http_routes import REPORTERS
 from zkstore.admin.side_services import word_handlers
-from zkstore.client import Client, connect
+from zkstore.client import Acl, Client, connect
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Routes
 from zkstore.net.locality import Locality
@@ -50,6 +50,10 @@ class ApiCaller:
         if isinstance(body.get("data"), bytes):
             body["data"] = base64.b64encode(body["data"]).decode()
         return await self._value("POST", order, {}, json.dumps(body).encode())
+
+    async def upload(self, name: str, file: bytes, /, **query: Any) -> Any:
+        """Likewise for a POST request whose body is a file."""
+        return await self._value("POST", name, {key: str(value) for key, value in query.items()}, file)
 
     async def send(self, method: str, path: str, query: dict[str, str], body: bytes) -> Response:
         """Send any request."""
@@ -94,6 +98,16 @@ class LiveWebUi:
     def browser(self, address: str = "127.0.0.1") -> ApiCaller:
         """Return a new caller, without a cookie."""
         return ApiCaller(self.web_ui, address)
+
+    async def browser_of(self, user: str) -> ApiCaller:
+        """Return a new caller with a digest login, whose password is `pw`."""
+        browser = self.browser()
+        await browser.order("login", scheme="digest", user=user, password="pw")
+        return browser
+
+    def stored_acl(self, path: str) -> tuple[Acl, ...]:
+        """Return a znode's ACL, whoever may read it."""
+        return self.view.member.replica.tree.acl(path.encode())
 
 
 @asynccontextmanager

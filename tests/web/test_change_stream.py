@@ -16,9 +16,10 @@ from zkstore.model.acl import ALL, Acl
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.net.http.events import ServerSentEvent
-from zkstore.web import values, writing
+from zkstore.web import values
 from zkstore.web.change_stream import ChangeStream
 from zkstore.web.reading import UserView
+from zkstore.web.writing import sessions
 
 pytestmark = pytest.mark.trio
 
@@ -110,8 +111,8 @@ async def test_a_closed_znode_stays_secret_when_the_page_turns_away_from_it(tmp_
 async def test_an_ephemeral_made_by_a_page_lives_as_long_as_that_is_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(writing, "_LINGER_S", 0.5)
-    monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.05)
+    monkeypatch.setattr(sessions, "_LINGER_S", 0.5)
+    monkeypatch.setattr(sessions, "_IDLE_CHECK_S", 0.05)
     async with live_web_ui(tmp_path / "data") as live, trio.open_nursery() as nursery:
         browser = live.browser()
         await listen(browser, nursery)

@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import base64
+from functools import partial
+from typing import Any
 
 import pytest
 
-from zkstore.client.restoring import planner
+from zkstore.client.restoring import executor, planner
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
-from zkstore.history.undo import Undo
-from zkstore.web import undo_review
+from zkstore.limits import FRAME_BYTES_MAX
+from zkstore.web.writing import previews
+from zkstore.web.writing.actions import Action
+
+
+def preview_of(steps: list[SubtreeWrite]) -> dict[str, Any]:
+    plan = planner.Plan([], steps)
+    return previews.value(Action(plan, partial(executor.execute, plan=plan), list), FRAME_BYTES_MAX)
 
 
 def test_an_undo_takes_as_many_requests_as_its_bytes_need_and_not_its_letters() -> None:
     steps = [SubtreeWrite(StepVerb.DELETE, f"/{'ж' * 500}{number}") for number in range(1_100)]
-    assert not undo_review.value(Undo(planner.Plan([], steps), 1))["is_at_once"]
+    assert not preview_of(steps)["is_at_once"]
 
 
 @pytest.mark.parametrize(
@@ -31,6 +39,6 @@ def test_an_undo_takes_as_many_requests_as_its_bytes_need_and_not_its_letters() 
 def test_an_undo_shows_the_part_of_long_data_that_it_changes(
     was: bytes | None, to: bytes, shown: tuple[str, str]
 ) -> None:
-    [step] = undo_review.value(Undo(planner.Plan([], [SubtreeWrite(StepVerb.SET, "/a", to, was=was)]), 1))["steps"]
+    [step] = preview_of([SubtreeWrite(StepVerb.SET, "/a", to, was=was)])["steps"]
     assert tuple(base64.b64decode(step[name]["data"]).decode() for name in ("was", "to")) == shown
     assert not step["to"]["is_whole"]

@@ -18,7 +18,8 @@ from zkstore.history.live_undo import LiveUndo
 from zkstore.model.acl import SUPER
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError
-from zkstore.web import undo_review, writing
+from zkstore.web import undo_review
+from zkstore.web.writing import sessions
 
 pytestmark = [pytest.mark.trio, pytest.mark.thorough]
 
@@ -123,7 +124,8 @@ async def test_no_part_of_a_long_undo_overwrites_what_somebody_has_changed_since
         plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/").since, before)
         await client.set(paths[-1], b"somebody else's")
 
-        assert await undo_review.carry_out(client, plan) == ["/n299: it was changed meanwhile, and stays as it is"]
+        outcome = await undo_review.carry_out(client, plan)
+        assert outcome.messages == ["/n299: it was changed meanwhile, and stays as it is"]
 
         assert (await client.get(paths[-1]))[0] == b"somebody else's"
 
@@ -215,12 +217,12 @@ async def test_thousands_of_children_are_counted_at_once(tmp_path: Path, monkeyp
 
         monkeypatch.setattr(Client, "children", counted)
         assert await live.browser().order("count", path="/many") == {"count": 2_002}
-        assert asked == ["/many", "/many/7"]
+        assert asked == []
 
 
 async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writing, "_LINGER_S", 0.2)
-    monkeypatch.setattr(writing, "_IDLE_CHECK_S", 0.02)
+    monkeypatch.setattr(sessions, "_LINGER_S", 0.2)
+    monkeypatch.setattr(sessions, "_IDLE_CHECK_S", 0.02)
     async with live_web_ui(tmp_path / "data") as live:
         page = live.web_ui.app
         assert live.web_ui.sessions is not None

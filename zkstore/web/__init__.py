@@ -9,6 +9,7 @@
                 session_table    the sessions, with their rates
                 change_stream    live change notifications
     write_api   writing          writes through an in-process client, with the user's rights
+    subtree_api entered_acls     hashes the passwords in an ACL
     (POST)
     storage_api                  plain HTTP access to znodes, for programs
 

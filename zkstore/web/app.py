@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -32,8 +32,9 @@ from zkstore.history.live_undo import LiveUndo
 from zkstore.history.trees import TreeHistory
 from zkstore.history.undo import Undo
 from zkstore.limits import ACL_ENTRIES_MAX, FRAME_BYTES_MAX
-from zkstore.model.acl import SUPER, Identity
+from zkstore.model.acl import ADMIN, SUPER, Acl, Identity
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
+from zkstore.model.record import acl_of
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response
 from zkstore.net.locality import HOW_TO_PROVE
@@ -41,11 +42,13 @@ from zkstore.replica.replica import Replica
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
-from zkstore.web import parameters
+from zkstore.web import entered_acls, parameters
 from zkstore.web.change_stream import ChangeStream
 from zkstore.web.reading import UserView
 from zkstore.web.users import WebUser, WebUsers
-from zkstore.web.writing import ConflictError, UserSessions
+from zkstore.web.writing.previews import StalePreviewError
+from zkstore.web.writing.sessions import UserSessions
+from zkstore.web.writing.single import ConflictError
 
 T = TypeVar("T")
 
@@ -63,6 +66,7 @@ _STATUS: Final[tuple[tuple[type[ZkStoreError], int], ...]] = (
     (NotEmptyError, 409),
     (ChangedSinceError, 409),
     (ConflictError, 409),
+    (StalePreviewError, 409),
     (RequestTooLargeError, 413),
     (ClientError, 503),
 )
@@ -124,6 +128,11 @@ class WebApp:
         """The size limit for a body with znode data. Anything that the client port accepts must fit as base64."""
         return max(_BODY_BYTES_MAX, self.frame_bytes_max * 3 // 2)
 
+    @property
+    def inherits_acl(self) -> bool:
+        """Whether a znode that is created with the open ACL gets its parent's instead."""
+        return self.live is not None and self.live.view.config().inherit_acl
+
     # --- authorisation ----------------------------------------------------------------------------
 
     def rights(self, request: Request) -> HttpRights:
@@ -179,15 +188,36 @@ class WebApp:
         Callers without a cookie share a session per address and identities, so that a script does not open one for each
         write.
         """
-        if self.live is None or not (rights := self.rights(request)).may_write:
-            raise NoAuthError
-        await rights.check_host_name()
+        sessions, rights = await self._sessions_for(request), self.rights(request)
         user, new = self.users.of(request), None
         if user is None and sets_cookie and not rights.authenticated:
             user = new = self.users.create()
         elif user is None or (rights.authenticated and not user.identities):
             user = self.users.shared(request.acl_address, rights.authenticated)
-        return await self.live.sessions.client(user, (request.acl_address, request.port or 1)), new
+        return await sessions.client(user, (request.acl_address, request.port or 1)), new
+
+    @asynccontextmanager
+    async def temporary_client(self, request: Request) -> AsyncIterator[Client]:
+        """Yield a client without a login, whose session ends with the block. Raises like `client`."""
+        sessions, user = await self._sessions_for(request), WebUser("", seen_s=trio.current_time())
+        try:
+            yield await sessions.client(user, (request.acl_address, request.port or 1))
+        finally:
+            sessions.close(user)
+
+    async def _sessions_for(self, request: Request) -> UserSessions:
+        if self.live is None or not (rights := self.rights(request)).may_write:
+            raise NoAuthError
+        await rights.check_host_name()
+        return self.live.sessions
+
+    def entered_acl(self, request: Request, given: Mapping[str, Any], path: str, *, shown_at: bytes) -> tuple[Acl, ...]:
+        """Return the ACL that the caller has entered for `path`, starting from that of the znode `shown_at`."""
+        assert self.live is not None, "files cannot be written"
+        record = self.trees.current_record(shown_at)
+        stored = () if record is None else acl_of(record)
+        shown = stored if self.reader(request).access.has_permission(ADMIN, stored) else ()
+        return entered_acls.parse(given, path, shown, self.live.replica.settings.digest_algorithm)
 
     def keep_session_open(self, client: Client) -> AbstractContextManager[None]:
         """Keep a client's session open during a long operation."""

@@ -19,13 +19,13 @@ from zkstore.server.commands.operator_commands import BODY_BYTES_MAX, Command, C
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.service import Service
 from zkstore.server.view import ServerView
-from zkstore.web import assets, files_api
+from zkstore.web import assets, files_api, subtree_api
 from zkstore.web.app import LiveServer, WebApp, json_handler
 from zkstore.web.read_api import ReadApi
 from zkstore.web.storage_api import StorageApi
 from zkstore.web.users import WebUsers
 from zkstore.web.write_api import WriteApi
-from zkstore.web.writing import UserSessions
+from zkstore.web.writing.sessions import UserSessions
 
 
 class WebUi(NamedTuple):
@@ -56,7 +56,12 @@ def for_server(server: Service) -> WebUi:
     app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
     read_api = ReadApi(app)
     first = assets.routes(read_api.preloaded_responses)
-    changing = [*WriteApi(app).routes(), *StorageApi(app).routes(), *_limit_routes(app, server.view)]
+    changing = [
+        *WriteApi(app).routes(),
+        *subtree_api.routes(app),
+        *StorageApi(app).routes(),
+        *_limit_routes(app, server.view),
+    ]
     return WebUi(app, [*first, *read_api.routes(), *changing], sessions)
 
 

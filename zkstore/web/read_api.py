@@ -29,10 +29,10 @@ from zkstore.web import (
     session_table,
     undo_review,
     values,
-    writing,
 )
 from zkstore.web.app import AS_OWNER, WebApp, json_handler
 from zkstore.web.change_stream import ChangeStream
+from zkstore.web.writing import importing
 
 _ROWS: Final = 200
 _TXNS: Final = 50
@@ -108,7 +108,8 @@ class ReadApi:
             "is_super": app.live is None or acls.has_super(identities),
             "who": [values.identity_text(each) for each in identities],
             "light": next((light for light in request.cookies("light") if light in ("light", "dark")), ""),
-            "import_bytes_max": writing.IMPORTED_BYTES_MAX,
+            "import_bytes_max": importing.IMPORTED_BYTES_MAX,
+            "inherits_acl": app.inherits_acl,
         }
 
     # --- reading ----------------------------------------------------------------------------------
@@ -218,7 +219,11 @@ class ReadApi:
         )
 
     async def _plan(self, request: Request) -> Any:
-        return undo_review.value(await self._app.plan_undo(request, request.query), self._app.frame_bytes_max)
+        app, access = self._app, self._app.reader(request).access
+        undo = await app.plan_undo(request, request.query)
+        return await app.read(
+            lambda: undo_review.value(undo, app.trees.current(), access, app.frame_bytes_max), is_past=False
+        )
 
     # --- the server -------------------------------------------------------------------------------
 

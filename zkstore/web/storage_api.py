@@ -15,8 +15,9 @@ from zkstore.model import record
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.web import parameters, reading, values, writing
+from zkstore.web import parameters, reading, values
 from zkstore.web.app import WebApp, json_handler
+from zkstore.web.writing import single
 
 _PATH: Final = "/api/v1/storage*"
 _ANY: Final = -1
@@ -54,20 +55,20 @@ class StorageApi:
     async def _create(self, request: Request) -> Response:
         path, data = parameters.valid_path(request.rest).decode(), await request.read()
         client, _ = await self._app.client(request, sets_cookie=False)
-        await writing.create(client, path, data, bytes_max=self._app.frame_bytes_max)
+        await single.create(client, path, data, bytes_max=self._app.frame_bytes_max)
         return Response(content=b"OK\n", status=201)
 
     async def _set(self, request: Request) -> Response:
         path, data = parameters.valid_path(request.rest).decode(), await request.read()
         client, _ = await self._app.client(request, sets_cookie=False)
         version = parameters.version_of(request.query, _ANY)
-        await writing.set_data(client, path, data, version, bytes_max=self._app.frame_bytes_max)
+        await single.set_data(client, path, data, version, bytes_max=self._app.frame_bytes_max)
         return Response(content=b"OK\n")
 
     async def _delete(self, request: Request) -> Response:
         path = parameters.valid_path(request.rest).decode()
         client, _ = await self._app.client(request, sets_cookie=False)
-        writing.check_path_size(path, self._app.frame_bytes_max)
+        single.check_path_size(path, self._app.frame_bytes_max)
         await client.delete(path, version=parameters.version_of(request.query, _ANY))
         return Response(status=204)
 

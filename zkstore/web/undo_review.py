@@ -1,76 +1,56 @@
-"""Undo in the web UI: the user reviews the writes, and then exactly those are applied. `history.undo` plans them."""
+"""Undo and Bring back in the web UI: the user reviews the writes, and then exactly those are applied."""
 
 from __future__ import annotations
 
-import hashlib
-from bisect import bisect_left
+from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final
 
 from zkstore import limits
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor, refreshing
-from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
+from zkstore.client.restoring import executor, logins, refreshing
+from zkstore.client.restoring.planner import Plan, StepVerb
+from zkstore.history.access import HistoryAccess
+from zkstore.history.tree_at import TreeAt
 from zkstore.history.undo import Undo
-from zkstore.model import record
 from zkstore.model import zxid as zxids
-from zkstore.web import values
+from zkstore.model.record import stat_of
+from zkstore.server.runtime import report_thread
+from zkstore.web.writing import actions, previews
+from zkstore.web.writing.actions import Action
 
-_SHOWN_MAX: Final = 200
-_PREVIEW_BYTES: Final = 2000
-_LEAD_BYTES: Final = 200  # the most unchanged context to show before a change
-_ADVICE: Final = "Open the undo again to review it"
-
-
-def mark(undo: Undo) -> str:
-    """Return a fingerprint of the writes and the znodes' versions, which identifies the plan that the user reviewed."""
-    versions = [(path, now and record.stat_of(now)[:7]) for path, now, _ in undo.plan.written]
-    return hashlib.sha256(repr((versions, undo.plan.steps)).encode()).hexdigest()[:32]
+ADVICE: Final = "Open the undo again to review it"
 
 
-def value(undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> dict[str, Any]:
-    """Return the plan as JSON, including its first steps."""
-    steps = undo.plan.steps
-    counts = {verb.value: sum(step.verb is verb for step in steps) for verb in StepVerb}
-    return {
-        "back_to": zxids.text(undo.back_to_zxid),
-        "mark": mark(undo),
-        "count": len(steps),
-        "counts": {verb: count for verb, count in counts.items() if count or verb != StepVerb.ADVANCE.value},
-        "steps": [_step_value(step) for step in steps[:_SHOWN_MAX]],
-        "is_at_once": executor.is_atomic(undo.plan, bytes_max),
-        "ephemerals": undo.plan.ephemerals,
-    }
+def action(undo: Undo, tree: TreeAt, access: HistoryAccess, bytes_max: int) -> Action:
+    """Return the action for an undo. `tree` is the current tree."""
+    plan = actions.with_live_ephemerals(undo.plan, tree, access)
+    return Action(plan, partial(carry_out, undo=undo, bytes_max=bytes_max), lambda: [_writes_of(plan)], undo.warnings)
 
 
-def _step_value(step: SubtreeWrite) -> dict[str, Any]:
-    """Return one write as JSON. For large data, show only the changed part, which starts after `skipped` bytes."""
-    skipped = 0
-    if step.verb is StepVerb.SET and max(len(step.data or b""), len(step.was or b"")) > _PREVIEW_BYTES:
-        skipped = _begin_of_change(step.was or b"", step.data or b"")
-    return {
-        "do": step.verb.value,
-        "path": step.path,
-        "to": values.data_value(step.data, _PREVIEW_BYTES, skipped),
-        "was": values.data_value(step.was, _PREVIEW_BYTES, skipped),
-        "skipped": skipped,
-        "acl": values.acl_value(step.acl) if step.verb is StepVerb.SET_ACL else None,
-    }
+def value(undo: Undo, tree: TreeAt, access: HistoryAccess, bytes_max: int) -> dict[str, Any]:
+    """Return the preview as JSON."""
+    shown = previews.value(action(undo, tree, access, bytes_max), bytes_max)
+    return {"back_to": zxids.text(undo.back_to_zxid), **shown}
 
 
-def _begin_of_change(before: bytes, after: bytes) -> int:
-    """Return an offset shortly before the first difference, at the start of a line or of a UTF-8 character."""
-    lengths = range(min(len(before), len(after)) + 1)
-    common = bisect_left(lengths, True, key=lambda length: before[:length] != after[:length]) - 1
-    line = before.rfind(b"\n", max(0, common - _LEAD_BYTES), common) + 1
-    begin = line or max(0, common - _LEAD_BYTES)
-    while begin and common - begin < _LEAD_BYTES + 3 and before[begin : begin + 1] and before[begin] & 0xC0 == 0x80:
-        begin -= 1
-    return begin
+def _writes_of(plan: Plan) -> Iterator[object]:
+    """Yield the writes, and the versions that they replace. Counters are left out, since producers move them."""
+    steps = [step for step in plan.steps if step.verb is not StepVerb.ADVANCE]
+    yield from steps
+    for _, now, _ in plan._replace(steps=steps).written:
+        if now is not None:
+            stat = stat_of(now)
+            yield stat.czxid, stat.version, stat.aversion
 
 
-async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> list[str]:
-    """Apply the plan. Raises ChangedSinceError, without writing, if a znode that was shown has changed."""
-    executor.check_request_sizes(undo.plan, bytes_max)
-    # The writes themselves check all versions.
-    await refreshing.verify_unchanged(client, undo.plan.written[:_SHOWN_MAX], _ADVICE)
-    return (await executor.execute(client, undo.plan, bytes_max=bytes_max)).messages
+async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> executor.Outcome:
+    """Apply the plan. Unless it merges, raise ChangedSinceError, without writing, if a shown znode has changed."""
+    plan = undo.plan
+    await report_thread.run(executor.check_request_sizes, plan, bytes_max)
+    await logins.resume_login(client, (change.then for change in plan.changes if change.then is not None))
+    if not undo.merges:
+        # The writes themselves check all versions.
+        shown = await report_thread.run(lambda: plan.written[: previews.STEPS_SHOWN_MAX])
+        await refreshing.verify_unchanged(client, shown, ADVICE)
+    return await executor.execute(client, plan, bytes_max=bytes_max, merges=undo.merges)

@@ -6,10 +6,8 @@ server's owner (`net.locality`) can read the data files anyway, and so is super 
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
@@ -18,7 +16,7 @@ import trio
 
 from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
-from zkstore.model.acl import SUPER, Acl, Identity
+from zkstore.model.acl import SUPER, Identity
 from zkstore.net.http.messages import Request
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.replica.clients import authentication
@@ -128,26 +126,3 @@ class WebUsers:
             raise AuthFailedError
         credential = f"{log_in.user}:{log_in.password}".encode()
         return authentication.verify_credential(settings, "digest", credential, acls.ip_identity(request.acl_address))
-
-    def with_hashes(self, acl: Iterable[Acl]) -> tuple[Acl, ...]:
-        """Replace user:password with user:hash in an ACL.
-
-        The former would match no user, and would expose the password.
-        """
-        assert self._settings is not None
-        algorithm = self._settings.digest_algorithm
-        return tuple(
-            entry._replace(id=acls.digest_id(entry.id.encode(), algorithm))
-            if entry.scheme == "digest" and _has_password(entry.id, algorithm)
-            else entry
-            for entry in acl
-        )
-
-
-def _has_password(user: str, algorithm: str) -> bool:
-    """Return whether the text after the user name is a password, which is anything that cannot be a hash."""
-    _, colon, secret = user.partition(":")
-    try:
-        return bool(colon) and len(base64.b64decode(secret, validate=True)) != hashlib.new(algorithm).digest_size
-    except ValueError:
-        return True

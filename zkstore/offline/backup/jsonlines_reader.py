@@ -81,14 +81,14 @@ def read(file: Path, progress: Callable[[str], None], line_bytes_max: int = LINE
         raise DamageError(f"the text mixes encodings ({error})", where=file, advice="Save it as UTF-8") from error
 
 
-def znodes(text: str, where: str) -> dict[bytes, bytes]:
+def znodes(text: str, where: str, on_missing_acl: Callable[[bytes], None] = lambda _: None) -> dict[bytes, bytes]:
     """Parse znodes that need not form a whole tree, and return their records by path. Raises DamageError.
 
-    Header and session lines are ignored.
+    Header and session lines are ignored. A line without `acl` gets the open ACL, and `on_missing_acl` gets its path.
     """
     parser = _LineParser(Path(where), lambda _: None)
     for number, line in _objects(io.StringIO(text), Path(where), len(text)):
-        parser.add_znode(number, line)
+        parser.add_znode(number, line, on_missing_acl)
     return parser.records
 
 
@@ -124,12 +124,14 @@ class _LineParser:
             zxid = max(zxid, *map(_newest_zxid, self.records.values()))
         return ParsedTree(self.records, self._sessions, zxid, epochs)
 
-    def add_znode(self, number: int, line: str | bytes) -> None:
+    def add_znode(self, number: int, line: str | bytes, on_missing_acl: Callable[[bytes], None]) -> None:
         """Add the line's znode, if it holds one. Raises DamageError."""
         try:
             fields = _parse_object(line)
             if "format" not in fields and "session" not in fields:
                 self._add_line(fields, line)
+                if "acl" not in fields:
+                    on_missing_acl(_path_of(fields))
         except _MALFORMED as error:
             raise self._damage(number, error) from error
 

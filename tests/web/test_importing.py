@@ -1,0 +1,106 @@
+"""Which ACLs the web UI's Import writes, and what it says about them."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.web.in_process import live_web_ui
+from tests.web.users import ALICE, ALICE_AND_OPS
+from zkstore.client import OPEN_ACL, Acl
+from zkstore.model import acl as acls
+
+pytestmark = pytest.mark.trio
+
+
+def file_of(acl_by_path: dict[str, tuple[Acl, ...] | None], data: str = "new") -> bytes:
+    lines = ({"path": path, "data": data} | ({"acl": acl} if acl else {}) for path, acl in acl_by_path.items())
+    return "\n".join(map(json.dumps, lines)).encode()
+
+
+STAGING = file_of(dict.fromkeys(("/staging", "/staging/a", "/staging/a/b"), OPEN_ACL))
+
+
+@pytest.mark.parametrize("user", ["alice", "ops"])
+@pytest.mark.parametrize("target", ["/prod", "/prod/new"])
+async def test_an_open_export_stays_closed_in_a_closed_subtree(user: str, target: str, tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/prod", acl=ALICE_AND_OPS)
+        browser = await live.browser_of(user)
+        shown = await browser.upload("preview/import", STAGING, path=target)
+        assert shown["access"] == []
+        assert shown["new_access"][0].startswith("digest:alice gets all permissions on the new /prod/")
+        assert ALICE[0].id not in json.dumps(shown)
+        assert await browser.upload("import", STAGING, path=target) == {"count": 3}
+        assert {live.stored_acl(target + below) for below in ("", "/a", "/a/b")} == {ALICE_AND_OPS}
+
+
+async def test_the_files_acls_apply_on_request_and_the_preview_names_a_held_lock(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/app")
+        await live.client.create("/app/lock", ephemeral=True)
+        browser, file = await live.browser_of("alice"), file_of({"/app": ALICE})
+        kept = await browser.upload("preview/import", file, path="/app")
+        assert "closed in the file, but everybody can read them" in kept["cautions"][0]
+        query = {"path": "/app", "file_acls": True}
+        assert (await browser.upload("import", file, **query, mark=kept["mark"]))["kind"] == "StalePreview"
+        shown = await browser.upload("preview/import", file, **query)
+        assert shown["access"][0] == "world:anyone loses all permissions on /app"
+        assert shown["live_ephemerals"][0].endswith(": /app/lock")
+        await live.client.set("/app", b"a program goes on writing")
+        assert await browser.upload("import", file, **query, mark=shown["mark"]) == {"count": 2}
+        assert live.stored_acl("/app") == ALICE
+
+
+@pytest.mark.parametrize("inherits", [False, True])
+async def test_a_line_without_an_acl_gets_what_a_create_would_get(inherits: bool, tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path, inherit_acl=inherits) as live:
+        await live.client.create("/prod", acl=ALICE_AND_OPS)
+        browser = await live.browser_of("ops")
+        reply = await browser.upload("import", file_of({"/x": None, "/x/imported": None}), path="/prod", file_acls=True)
+        await browser.order("create", path="/prod/created")
+        assert live.stored_acl("/prod") == ALICE_AND_OPS
+        assert live.stored_acl("/prod/imported") == live.stored_acl("/prod/created")
+        assert ("everybody can read" in str(reply)) != inherits
+
+
+@pytest.mark.parametrize(
+    ("below", "words"),
+    [
+        ({"/x/a": acls.redact(ALICE)}, "whose digest is hidden"),
+        ({"/x/a": (Acl(31, "ip", "no address"),)}, "the ACL for /prod/a has an invalid entry"),
+        ({"/x/a/b": OPEN_ACL}, "its parent /prod/a does not exist"),
+        ({"/x/q": OPEN_ACL, "/x/q/n-0000009000": OPEN_ACL}, "which is hidden from you"),
+    ],
+)
+async def test_a_faulty_import_writes_nothing(below: dict[str, Any], words: str, tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/prod", acl=ALICE_AND_OPS)
+        browser = await live.browser_of("ops")
+        for route in ("preview/import", "import"):
+            assert words in (await browser.upload(route, file_of({"/x": OPEN_ACL, **below}), path="/prod"))["error"]
+        stat = (await browser.ask("znode", path="/prod"))["stat"]
+        assert (stat["version"], stat["num_children"]) == (0, 0)
+
+
+async def test_a_value_that_is_left_out_is_an_error_unless_the_preview_named_it(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        browser, file = live.browser(), file_of({"/x": None}, "(forgotten)")
+        assert "1 left out" in (await browser.upload("import", file, path="/x"))["error"]
+        shown = await browser.upload("preview/import", file, path="/x")
+        reply = await browser.upload("import", file, path="/x", mark=shown["mark"])
+        assert reply == {"count": 0, "omitted": 1, "warnings": shown["omissions"]}
+
+
+async def test_an_anonymous_user_keeps_its_ephemerals_and_gets_no_login(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        browser = live.browser()
+        await browser.order("create", path="/mine", mode="ephemeral")
+        assert await browser.upload("import", file_of({"/x": ALICE, "/x/a": ALICE}), path="/x") == {"count": 2}
+        assert live.stored_acl("/x") == ALICE
+        own = [{"scheme": "auth", "id": "", "may": ["read"]}]
+        assert (await browser.order("create", path="/y", acl=own))["kind"] == "InvalidACL"
+        assert await live.client.exists("/mine") is not None

@@ -1,0 +1,50 @@
+"""Turns an ACL that a user has entered into one to store. A password would match no user, and would be exposed."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from collections.abc import Mapping
+from typing import Any
+
+from zkstore.client.restoring import planner
+from zkstore.errors import StorageError
+from zkstore.model import acl as acls
+from zkstore.model.acl import Acl
+from zkstore.web import parameters
+
+
+def parse(given: Mapping[str, Any], path: str, shown: tuple[Acl, ...], algorithm: str) -> tuple[Acl, ...]:
+    """Return the field `acl`, with hashes in place of passwords. Raises ValueError or StorageError.
+
+    A digest entry has its password in `password`, or in its `id` after the colon. An id from the stored ACL `shown` was
+    not edited, so it is never taken for a password.
+    """
+    unedited = {entry.id for entry in shown if entry.scheme == "digest"}
+    acl = []
+    for entry, fields in zip(parameters.acl_of(given), given["acl"], strict=True):
+        credential = _credential(path, entry, parameters.text(fields, "password"), unedited, algorithm)
+        acl.append(entry._replace(id=acls.digest_id(credential.encode(), algorithm)) if credential else entry)
+    return tuple(acl)
+
+
+def _credential(path: str, entry: Acl, password: str, unedited: set[str], algorithm: str) -> str | None:
+    """Return user:password, or None if the entry is stored as it is."""
+    if entry.scheme != "digest":
+        return None
+    if password:
+        return f"{entry.id.partition(':')[0]}:{password}"
+    try:
+        planner.check_acl(path, (entry,))
+    except StorageError as error:
+        raise StorageError(error.problem, advice="Enter that user's password, or remove the entry") from None
+    return entry.id if entry.id not in unedited and _has_password(entry.id, algorithm) else None
+
+
+def _has_password(user: str, algorithm: str) -> bool:
+    """Return whether the text after the user name is a password, which is anything that cannot be a hash."""
+    _, colon, secret = user.partition(":")
+    try:
+        return bool(colon) and len(base64.b64decode(secret, validate=True)) != hashlib.new(algorithm).digest_size
+    except ValueError:
+        return True

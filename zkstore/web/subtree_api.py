@@ -1,0 +1,182 @@
+"""The POST endpoints that write many znodes.
+
+/api/preview/NAME takes the same request as /api/NAME, and writes nothing. If you pass its `mark` on to /api/NAME, that
+refuses to do anything that the preview did not show. The preview of an undo is GET /api/plan, as files have one too.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import Any, Final
+
+from zkstore.client.restoring import preview
+from zkstore.client.restoring.executor import Outcome
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
+from zkstore.net.http import json_text
+from zkstore.net.http.messages import Request, Response
+from zkstore.net.http.routes import Route
+from zkstore.server.runtime import report_thread
+from zkstore.web import parameters, undo_review
+from zkstore.web.app import WebApp, json_handler
+from zkstore.web.writing import copying, importing, previews, single, whole_subtrees
+from zkstore.web.writing.actions import Action, Writer
+from zkstore.web.writing.single import ANY_VERSION, ConflictError
+
+_PREVIEW: Final = "/api/preview/"
+_CHANGED: Final = "somebody has changed these znodes since the preview, so nothing was written"
+
+
+def routes(app: WebApp) -> list[Route]:
+    """Return a route for each endpoint."""
+    handlers = {"/api/count": _Call.count, "/api/take-back": _Call.undo}
+    for name, work in {
+        "delete": _Call.delete,
+        "acl": _Call.set_acl,
+        "copy": _Call.copy,
+        "import": _Call.import_,
+    }.items():
+        handlers[f"/api/{name}"] = handlers[_PREVIEW + name] = work
+
+    async def handle(path: str, request: Request) -> Response:
+        # An import's body is the raw file, because parsing it as one JSON string would block the server.
+        given = request.query if path.endswith("/import") else await parameters.body(request)
+        return await handlers[path](_Call(app, request, given, is_preview=path.startswith(_PREVIEW)))
+
+    def bytes_max(path: str) -> int:
+        return importing.IMPORTED_BYTES_MAX if path.endswith("/import") else app.body_bytes_max
+
+    return [Route("POST", path, json_handler(partial(handle, path)), bytes_max(path), True) for path in handlers]
+
+
+class _Call:
+    """One request. `given` has its parameters."""
+
+    def __init__(self, app: WebApp, request: Request, given: Mapping[str, Any], *, is_preview: bool) -> None:
+        self._app = app
+        self._request = request
+        self._given = given
+        self._is_preview = is_preview
+        self._mark = parameters.text(given, "mark")
+        self._headers: Mapping[str, str] = {}
+
+    async def count(self) -> Response:
+        async with self._writer() as writer:
+            return self._reply({"count": await whole_subtrees.count(writer, self._path())})
+
+    async def delete(self) -> Response:
+        async with self._writer() as writer:
+            path, version = await self._seen_znode(writer)
+            action = await whole_subtrees.plan_delete(writer, path, version)
+            if not (self._is_preview or self._mark):
+                count, confirmed = len(action.plan.steps), parameters.integer(self._given, "count")
+                if count != confirmed:
+                    raise ConflictError(f"there are {count} znodes at and below {path} now, not {confirmed}")
+            return await self._show_or_execute(writer, action, kind="NotEmpty")
+
+    async def set_acl(self) -> Response:
+        async with self._writer() as writer:
+            path, version = await self._seen_znode(writer)
+            acl = self._app.entered_acl(self._request, self._given, path, shown_at=path.encode())
+            if parameters.flag(self._given, "with_subtree"):
+                action = await whole_subtrees.plan_set_acl(writer, path, acl, version)
+                return await self._show_or_execute(writer, action, kind="NoAuth", status=403)
+            if self._is_preview:
+                raise ValueError("only the ACL of a subtree has a preview; set with_subtree to true")
+            single.check_acl_size(path, acl, writer.bytes_max)
+            await writer.client.set_acl(path, acl, version=version)
+            return self._reply({"count": 1})
+
+    async def copy(self) -> Response:
+        async with self._writer(may_get_login=True) as writer:
+            target = self._path("target")
+            action = await copying.plan(writer, self._path(), target, moves=parameters.flag(self._given, "moves"))
+            return await self._show_or_execute(writer, action, path=target)
+
+    async def import_(self) -> Response:
+        parameters.required(self._request, "path")
+        target, file_acls = self._path(), parameters.flag(self._given, "file_acls")
+        async with self._writer(may_get_login=True) as writer:  # Only a permitted user may upload.
+            action = await importing.plan(writer, await self._request.read(), target, file_acls=file_acls)
+            return await self._show_or_execute(writer, action)
+
+    async def undo(self) -> Response:
+        async with self._writer(may_get_login=True) as writer:
+            undo = await self._app.plan_undo(self._request, self._given)
+            if not self._mark:
+                raise ConflictError("an undo needs the `mark` of its preview, which /api/plan returns")
+            action = await report_thread.run(undo_review.action, undo, writer.tree, writer.access, writer.bytes_max)
+            return await self._show_or_execute(writer, action, if_stale=undo_review.ADVICE)
+
+    @asynccontextmanager
+    async def _writer(self, *, may_get_login: bool = False) -> AsyncIterator[Writer]:
+        """Yield the caller with a client. The executor's login must not stay on an anonymous user's own session."""
+        app, request = self._app, self._request
+        assert app.live is not None, "files have no such routes"
+        async with AsyncExitStack() as stack:
+            if may_get_login and not app.rights(request).authenticated:
+                client = await stack.enter_async_context(app.temporary_client(request))
+            else:
+                client, new_user = await app.client(request)
+                self._headers = {} if new_user is None else app.users.headers(request, new_user)
+            stack.enter_context(app.keep_session_open(client))
+            await client.sync()
+            access, schemes = app.reader(request).access, app.live.replica.settings.acl_schemes
+            yield Writer(client, access, app.trees.current(), app.frame_bytes_max, schemes, app.inherits_acl)
+
+    def _path(self, name: str = "path") -> str:
+        path = parameters.text_path(self._given, name)
+        single.check_path_size(path, self._app.frame_bytes_max)
+        return path
+
+    async def _seen_znode(self, writer: Writer) -> tuple[str, int]:
+        """Return the path and the expected version. With a preview, its mark can stand in for the version."""
+        path = self._path()
+        version = parameters.version_of(self._given, ANY_VERSION if self._is_preview or self._mark else None)
+        await single.require_same_znode(writer.client, path, parameters.czxid_of(self._given))
+        return path, version
+
+    async def _show_or_execute(
+        self,
+        writer: Writer,
+        action: Action,
+        *,
+        if_stale: str = "Review the new preview",
+        kind: str = "Conflict",
+        status: int = 409,
+        **fields: str,
+    ) -> Response:
+        """Reply with the preview, or with the outcome and `fields`.
+
+        The reply is an error of this `kind` and `status` if the action leaves out more than the user was shown.
+        """
+        if self._is_preview:
+            shown = await report_thread.run(previews.value, action, writer.bytes_max)
+            return await report_thread.run(self._reply, shown)
+        effects = await report_thread.run(preview.of, action.plan, writer.bytes_max)
+        if self._mark and not previews.is_covered(await report_thread.run(previews.mark, action, effects), self._mark):
+            raise previews.StalePreviewError(f"{_CHANGED}. {if_stale}")
+        outcome = await action.execute(writer.client)
+        value: dict[str, Any] = {"count": outcome.written, **fields}
+        unseen = [] if self._mark else [*effects.ephemerals, *action.cautions]
+        warnings = [*previews.first(outcome.omissions), *previews.first([*outcome.warnings, *unseen])]
+        if warnings:
+            value["warnings"] = warnings
+        if outcome.omissions:
+            value["omitted"] = len(outcome.omissions)
+        accepted = {omission.path for omission in action.plan.omissions} if self._mark else set()
+        if all(omission.path in accepted for omission in outcome.omissions):
+            return self._reply(value)
+        return self._reply(value | {"error": _shortfall(outcome), "kind": kind}, status)
+
+    def _reply(self, value: Mapping[str, Any], status: int = 200) -> Response:
+        return Response(
+            content=json.dumps(value).encode(), content_type=json_text.JSON, status=status, headers=self._headers
+        )
+
+
+def _shortfall(outcome: Outcome) -> str:
+    counts = f"{outcome.written:,} done, but {len(outcome.omissions):,} left out, such as {outcome.omissions[0]}"
+    return shorten("; ".join([counts, *outcome.warnings]), MESSAGE_CHARACTERS_MAX)

@@ -1,0 +1,13 @@
+"""Writes from the web UI. They go through a client session with the user's identities.
+
+So ACLs, quotas and limits apply as for any client, a follower forwards writes to its leader, and history records the
+author. `client.restoring` plans and executes all writes of many znodes.
+
+    sessions         the users' client sessions
+    single           writes of one znode
+    actions          what all writes of many znodes have in common
+    previews         what the user sees before such an action, and its fingerprint
+    whole_subtrees   Delete, and one ACL for a subtree
+    copying          Copy and Move
+    importing        Import; `imported_acls` chooses its ACLs
+"""

@@ -1,0 +1,107 @@
+"""What all writes of many znodes have in common. Each is planned as an `Action`, which is then shown or executed."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from zkstore import errors
+from zkstore.client.client import Client
+from zkstore.client.restoring import planner, preview
+from zkstore.client.restoring.executor import Outcome
+from zkstore.client.restoring.planner import Plan, StepVerb
+from zkstore.history.access import HistoryAccess
+from zkstore.history.tree_at import TreeAt
+from zkstore.model import acl as acls
+from zkstore.model.acl import Acl
+from zkstore.model.paths import join, parent_of
+from zkstore.model.record import acl_of
+from zkstore.web.writing.single import missing_parent_error
+
+PLANNED_ZNODE_BYTES: Final = 1_500
+"""The memory for a znode's record and its step in a plan, without its path, value and ACL."""
+COPIES: Final = 4
+"""How often a value is in memory at once: as read, as wanted, in the plan and in the request."""
+
+
+class Writer(NamedTuple):
+    """A user who writes, and the server's rules.
+
+    Attributes:
+        tree: the server's own tree. It checks no ACL, so ask `may` before you show anything of it.
+        bytes_max: the size limit for one request.
+    """
+
+    client: Client
+    access: HistoryAccess
+    tree: TreeAt
+    bytes_max: int
+    acl_schemes: frozenset[str]
+    inherits_acl: bool
+
+    def may(self, perms: int, acl: tuple[Acl, ...]) -> bool:
+        """Return whether `acl` grants all of `perms` to the user."""
+        access = self.access
+        return access.skips_acls or acls.allows_all(acl, perms, access.identities, access.any_sasl_user)
+
+    def as_stored(self, path: bytes, acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
+        """Return `acl` as the server would store it for this user. Raises InvalidAclError."""
+        try:
+            return acls.fix_up(acl, self.access.identities, schemes=self.acl_schemes)
+        except errors.InvalidAclError:
+            raise errors.InvalidAclError(path) from None
+
+    def check_parent(self, path: bytes, perms: int) -> None:
+        """Raise an error unless the parent of `path` exists, and grants `perms` to the user."""
+        parent = self.tree.get(parent_of(path))
+        if parent is None:
+            raise missing_parent_error(path.decode())
+        if not self.may(perms, acl_of(parent)):
+            raise errors.NoAuthError(path)
+
+
+class Action(NamedTuple):
+    """A planned write of many znodes.
+
+    Attributes:
+        execute: makes the writes with the given client.
+        terms: returns what the user agrees to by confirming the preview. Each term is a series of values; see
+            `previews.mark`. They must hold nothing that the user may not read.
+        cautions: what the user should know, besides the sentences of `preview.of`.
+        may_be_atomic: False if it takes several transactions, even if its steps would fit into one.
+    """
+
+    plan: Plan
+    execute: Callable[[Client], Awaitable[Outcome]]
+    terms: Callable[[], Iterable[Iterable[object]]]
+    cautions: Sequence[str] = ()
+    may_be_atomic: bool = True
+
+
+def is_public(acl: tuple[Acl, ...]) -> bool:
+    """Return whether a client without a login may read under `acl`."""
+    return acls.allows(acl, acls.READ, ())
+
+
+def public_below_closed(plan: Plan, tree: TreeAt) -> list[str]:
+    """Warn of the new znodes that everybody can read, below an existing parent that suggests otherwise."""
+    paths = []
+    for path, now, then in plan.changes:
+        if now is None and then is not None and is_public(acl_of(then)):
+            parent = tree.get(parent_of(path))
+            if parent is not None and not is_public(acl_of(parent)):
+                paths.append(path)
+    return [f"everybody can read these new znodes, below a closed parent: {preview.listed(paths)}"] if paths else []
+
+
+def with_live_ephemerals(plan: Plan, tree: TreeAt, access: HistoryAccess) -> Plan:
+    """Add the ephemerals whose parents get another ACL. A plan from a file or from history does not know them."""
+
+    def readable(path: bytes) -> bytes | None:
+        record = tree.get(path)
+        return record if record is not None and access.has_permission(acls.READ, acl_of(record)) else None
+
+    parents = (step.path.encode() for step in plan.steps if step.verb is StepVerb.SET_ACL)
+    children = (join(parent, name) for parent in parents if readable(parent) for name in tree.names(parent))
+    found = (path for path in children if planner.is_ephemeral(readable(path)))
+    return plan._replace(live_ephemerals=list(dict.fromkeys([*plan.live_ephemerals, *found])))

@@ -1,0 +1,283 @@
+"""Plans Copy and Move. Neither changes a value at the target, or deletes anything there.
+
+A small subtree moves in one transaction. Any other is copied first, and then each source znode is deleted only if it
+is still as it was copied. Running either again finishes an interrupted run.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterable, Iterator
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from zkstore import errors
+from zkstore.client.client import Client
+from zkstore.client.restoring import executor, logins, planner, preview, refreshing, subtrees
+from zkstore.client.restoring.executor import Outcome
+from zkstore.client.restoring.planner import Plan, RecordChange, own_acl
+from zkstore.common.slicing import sorted_in_steps
+from zkstore.history.tree_at import TreeAt
+from zkstore.model import acl as acls
+from zkstore.model import record as records_
+from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
+from zkstore.model.record import acl_of, children_ever, czxid_of, stat_of
+from zkstore.net.http import memory
+from zkstore.server.runtime import report_thread
+from zkstore.web.writing import actions
+from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Writer
+from zkstore.web.writing.single import ConflictError
+
+_COPIED_BYTES_MAX: Final = 64 << 20  # the server holds the whole subtree in memory while it copies
+_ADVANCED_AT_ONCE_MAX: Final = 1_000
+_NEEDED_ON_PARENTS: Final = acls.READ | acls.CREATE | acls.DELETE
+
+
+async def plan(writer: Writer, top: str, target: str, *, moves: bool) -> Action:
+    """Plan to copy or move a subtree, with its ACLs. Ephemerals belong to their sessions, so they are not copied.
+
+    The user agrees to the ACLs that occur in the subtree. Its znodes and values may change after the preview.
+    """
+    if is_at_or_below(target.encode(), top.encode()):
+        raise ConflictError(f"{target} is {top} itself, or is below it")
+    if is_reserved(top.encode()):
+        raise ConflictError(f"{top} belongs to the server, and cannot be copied or moved")
+    source = await _read(writer.client, writer.tree, top)
+    if not source:
+        raise errors.NoNodeError(top)
+    memory.borrow(COPIES * len(target) * len(source))
+    wanted, ephemerals = await report_thread.run(subtrees.relocated, source.items(), top.encode(), target.encode())
+    if not wanted or (moves and ephemerals):
+        living = next(path for path, record in source.items() if planner.is_ephemeral(record))
+        raise ConflictError(f"{living.decode()} is ephemeral: it cannot be {'moved' if moves else 'copied'}")
+    await logins.resume_login(writer.client, wanted.values())
+    existing = await _read(writer.client, writer.tree, target)
+    return await report_thread.run(_Copy(writer, top, target, moves, source, wanted, existing).action)
+
+
+@dataclass
+class _Copy:
+    """One copy or move. `wanted` is the source under its new paths, and `existing` is what the target has already."""
+
+    writer: Writer
+    top: str
+    target: str
+    moves: bool
+    source: dict[bytes, bytes]
+    wanted: dict[bytes, bytes]
+    existing: dict[bytes, bytes]
+
+    # --- planning ---------------------------------------------------------------------------------
+
+    def action(self) -> Action:
+        creates = self._plan_creates(self.wanted, self.existing)
+        planner.check_digests(creates)
+        cautions = actions.public_below_closed(creates, self.writer.tree)
+        deletes = Plan([], [])
+        if self.moves:
+            if creates.omissions:
+                raise ConflictError(f"nothing was moved, because the copy would lack a value ({creates.omissions[0]})")
+            cautions += self._check_deletable()
+            deletes = planner.plan(RecordChange(path, record, None) for path, record in self.source.items())
+        whole = _joined(creates, deletes)._replace(ephemerals=len(self.source) - len(self.wanted))
+        executor.check_request_sizes(whole, self.writer.bytes_max)
+        if self.existing:
+            cautions += self._check_resumable(deletes)
+        else:
+            self.writer.check_parent(self.target.encode(), acls.CREATE)
+        is_one_step = not self.existing and self._is_one_transaction(whole)
+        if not self.moves:
+            execute = partial(self._execute, plan=creates)
+        else:
+            move = self._move_at_once if is_one_step else self._move_in_steps
+            execute = partial(move, creates=creates, deletes=deletes)
+        return Action(whole, execute, self._terms, cautions, may_be_atomic=is_one_step)
+
+    def _terms(self) -> Iterator[Iterable[object]]:
+        yield self.top, self.target, self.moves, bool(self.existing)
+        yield from map(own_acl, self.wanted.values())
+
+    @staticmethod
+    def _plan_creates(wanted: dict[bytes, bytes], existing: dict[bytes, bytes]) -> Plan:
+        return planner.plan(RecordChange(path, existing.get(path), wanted[path]) for path in sorted_in_steps(wanted))
+
+    def _is_one_transaction(self, whole: Plan) -> bool:
+        """Return whether nothing is left to do after the first transaction, not even for an ACL or a counter."""
+        parents = (then for _, _, then in whole.changes if then is not None and children_ever(then))
+        return (
+            executor.fits(whole, self.writer.bytes_max)
+            and sum(step.counter for step in whole.steps) <= _ADVANCED_AT_ONCE_MAX
+            and not executor.closed_queues(whole, self.writer.bytes_max)
+            and all(self.writer.may(_NEEDED_ON_PARENTS, own_acl(record)) for record in parents)
+        )
+
+    def _check_deletable(self) -> list[str]:
+        """Raise NoAuthError now if the source could not be deleted later. Return cautions."""
+        self.writer.check_parent(self.top.encode(), acls.DELETE)
+        guarded = []
+        for path, record in self.source.items():
+            if stat_of(record).num_children and not self.writer.may(acls.DELETE, own_acl(record)):
+                if not self.writer.may(acls.ADMIN, own_acl(record)):
+                    raise errors.NoAuthError(path)
+                guarded.append(path)
+        caution = f"you may not delete below {preview.listed(guarded)}, so the move uses your admin permission there"
+        return [caution] if guarded else []
+
+    def _check_resumable(self, deletes: Plan) -> list[str]:
+        """Raise NodeExistsError unless an interrupted run can have left the target. Return cautions."""
+        error = errors.NodeExistsError(self.target)
+        top = self.target.encode()
+        is_older = czxid_of(self.existing[top]) <= czxid_of(self.wanted[top])
+        # The first run has copied the source as it was then, which either side may still show.
+        sources = (self.existing | self.wanted, self.wanted | self.existing)
+        if is_older or all(
+            self._is_one_transaction(_joined(self._plan_creates(each, {}), deletes)) for each in sources
+        ):
+            raise error
+        surplus = [path for path in self.existing if path not in self.wanted]
+        if differing := self._differences(surplus):
+            way_on = self._advice_to_keep_copy if self.moves and surplus else self._advice_to_drop_copy
+            if any(stat_of(self.existing[path]).version for path in differing):
+                way_on = "Somebody has written to the copy since, so compare the two before you delete either"
+            error.add_note(
+                f"it differs from {self.top} at {preview.listed(differing)}. Choose another path, unless an"
+                f" interrupted run has left it. In that case: {way_on}"
+            )
+            raise error
+        if not surplus:
+            return []
+        deleter = "The interrupted move or a consumer" if self.moves else "A consumer"
+        return [f"only the copy has {preview.listed(surplus)}. {deleter} may have taken them from {self.top}"]
+
+    def _differences(self, surplus: list[bytes]) -> list[bytes]:
+        """Return the target's znodes that differ from the source's, or have more children than those ever lost."""
+        surplus_children = Counter(map(parent_of, surplus))
+        differing = []
+        for path, copied in self.existing.items():
+            if (original := self.wanted.get(path)) is not None:
+                deleted_children = children_ever(original) - stat_of(original).num_children
+                if not planner.is_partly_restored(copied, original) or surplus_children[path] > deleted_children:
+                    differing.append(path)
+        return differing
+
+    @property
+    def _advice_to_drop_copy(self) -> str:
+        return f"Stop the programs that write to {self.top}, delete the copy {self.target}, and run it again"
+
+    @property
+    def _advice_to_keep_copy(self) -> str:
+        return (
+            f"Do not delete {self.target}, which has znodes that {self.top} no longer has. Stop the programs that write"
+            f" to {self.top}, export it, import that file to {self.target}, and only then delete {self.top}"
+        )
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    async def _execute(self, client: Client, plan: Plan, *, merges: bool = False) -> Outcome:
+        return await executor.execute(client, plan, bytes_max=self.writer.bytes_max, merges=merges)
+
+    async def _move_at_once(self, client: Client, creates: Plan, deletes: Plan) -> Outcome:
+        # The creates go first, because the executor splits a transaction if the connection is lost.
+        try:
+            outcome = await self._execute(client, _joined(creates, deletes))
+        except (errors.BadVersionError, errors.NoNodeError, errors.NotEmptyError) as error:
+            raise ConflictError(
+                f"somebody has changed {error.path} meanwhile, so nothing was moved. Stop the programs that write to"
+                f" {self.top}, and run it again"
+            ) from error
+        return self._report(outcome, outcome.already_gone)
+
+    async def _move_in_steps(self, client: Client, creates: Plan, deletes: Plan) -> Outcome:
+        copied = await self._execute(client, creates)
+        if copied.omissions:
+            raise ConflictError(
+                f"somebody has written to {self.target} meanwhile, so the copy is not exact ({copied.omissions[0]})."
+                f" This run has deleted nothing from {self.top}. Compare the two before you delete either"
+            )
+        try:
+            current = await self._verify_source(client, deletes)
+            deleted = await self._execute(client, await report_thread.run(planner.plan, current), merges=True)
+        except (errors.RequestError, errors.ClientError) as error:
+            error.__notes__ = [
+                *getattr(error, "__notes__", [])[:-1],
+                f"the copy is made, but {self.top} is not deleted, or only in part. {executor.RUN_AGAIN}",
+            ]
+            raise
+        taken = [*(change.path.decode() for change in current if change.now is None), *deleted.already_gone]
+        return self._report(deleted._replace(warnings=copied.warnings), taken)
+
+    async def _verify_source(self, client: Client, deletes: Plan) -> list[RecordChange]:
+        """Return the deletes with the source's current records. Raises ConflictError if the copy is out of date."""
+        conflicts: list[planner.Omission] = []
+        current = await refreshing.verify_unchanged(client, deletes.changes, executor.RUN_AGAIN, conflicts)
+        changed = [conflict.path.encode() for conflict in conflicts]
+        changed += await report_thread.run(self._with_new_children, current)
+        if changed:
+            is_source_whole = self.existing.keys() <= self.wanted.keys()
+            raise ConflictError(
+                f"somebody has changed {preview.listed(changed)} meanwhile, so the copy is out of date. This run has"
+                f" deleted nothing. {self._advice_to_drop_copy if is_source_whole else self._advice_to_keep_copy}"
+            )
+        return current
+
+    def _with_new_children(self, current: list[RecordChange]) -> list[bytes]:
+        return [path for path, now, _ in current if now and children_ever(now) != children_ever(self.source[path])]
+
+    def _report(self, outcome: Outcome, already_gone: Iterable[str]) -> Outcome:
+        """Count the moved znodes, and say what the user has yet to do."""
+        warnings = list(outcome.warnings)
+        # A parent may be a container, which the server deletes after its last child.
+        taken = [path for path in map(str.encode, already_gone) if not stat_of(self.source[path]).num_children]
+        if taken:
+            warnings.append(
+                f"somebody has deleted {preview.listed(taken)} meanwhile, but {self.target} still has the copies. If"
+                " they are finished jobs, delete them there, or they will run twice"
+            )
+        if outcome.omissions:
+            warnings.append(f"what is left of {self.top} is newer than its copy. {self._advice_to_keep_copy}")
+        return outcome._replace(written=len(self.wanted) - len(outcome.omissions), warnings=warnings)
+
+
+def _joined(first: Plan, second: Plan) -> Plan:
+    return first._replace(changes=first.changes + second.changes, steps=first.steps + second.steps)
+
+
+# --- reading ------------------------------------------------------------------------------------------
+
+
+async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
+    """Read a subtree with the user's rights, and add each znode's kind from `tree`."""
+    found: dict[bytes, bytes] = {}
+    size = 0
+    async with aclosing(_walk(client, tree, top)) as znodes:
+        async for path, record in znodes:
+            extras = records_.extras_of(tree.get(path.encode()) or record)
+            found[path.encode()] = record
+            if extras is not None:
+                found[path.encode()] = records_.with_extras(record, extras._replace(acl=acl_of(record)))
+            size += len(path) + len(record)
+            if size > _COPIED_BYTES_MAX:
+                raise ConflictError(
+                    f"{top} holds more than {_COPIED_BYTES_MAX >> 20} MB; use `zkstore restore --subtree` for that"
+                )
+    return found
+
+
+async def _walk(client: Client, tree: TreeAt, top: str) -> AsyncGenerator[tuple[str, bytes], None]:
+    """Yield a subtree as the user may read it, within the server's memory limit. Raises HttpError beyond it.
+
+    Many reads are in flight at once, so each znode is paid for before it is requested, by its size in `tree`.
+    """
+    paid: dict[str, int] = {}
+
+    def pay(path: str) -> None:
+        paid[path] = len(tree.get(path.encode()) or b"")
+        memory.borrow(PLANNED_ZNODE_BYTES + COPIES * (len(path) + paid[path]))
+
+    pay(top)
+    async with aclosing(subtrees.read(client, top, on_found=pay)) as znodes:
+        async for path, record in znodes:
+            memory.borrow(COPIES * max(0, len(record) - paid.pop(path)))  # It may have grown since.
+            yield path, record

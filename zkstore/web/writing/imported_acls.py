@@ -1,0 +1,118 @@
+"""Chooses the ACLs of imported znodes.
+
+An existing znode keeps its ACL. A new one gets the file's, or without one what a plain create would get. But if the
+file merely leaves it as open as its parent, it gets the ACL of its new parent: settings from an open /staging must not
+be public below a closed /prod. If the user asks for the file's ACLs, they apply exactly, to existing znodes too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import cache
+from typing import Final, NamedTuple
+
+from zkstore import errors
+from zkstore.client.restoring import counters, planner
+from zkstore.client.restoring.planner import Plan, own_acl
+from zkstore.model import acl as acls
+from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.paths import ROOT, parent_of
+from zkstore.web.writing.actions import Writer
+
+_ALL_BUT_ADMIN: Final = acls.ALL & ~acls.ADMIN
+
+
+class ImportedFile(NamedTuple):
+    """A file's znodes under their new paths, parents first.
+
+    Attributes:
+        without_acl: the znodes whose lines have no `acl`.
+        is_relocated: whether the new paths differ from those in the file.
+        ephemerals: how many ephemerals were left out.
+    """
+
+    records: dict[bytes, bytes]
+    without_acl: Collection[bytes]
+    is_relocated: bool
+    ephemerals: int
+
+
+class AclChoice:
+    """The ACLs of one import. `existing` has the znodes of the file that exist, as the user has read them."""
+
+    def __init__(self, writer: Writer, file: ImportedFile, existing: Mapping[bytes, bytes], *, file_acls: bool) -> None:
+        self._writer = writer
+        self._file = file
+        self._existing = existing
+        self._takes_file_acls = file_acls
+        self._passed_down = cache(self._acl_below)  # All children share one object.
+        self._hidden: set[bytes] = set()
+        self.by_path: dict[bytes, tuple[Acl, ...]] = {}
+        for path, record in file.records.items():
+            choose = self._for_existing if path in existing else self._for_new
+            self.by_path[path] = choose(path, own_acl(record))
+
+    def _for_existing(self, path: bytes, in_file: tuple[Acl, ...]) -> tuple[Acl, ...]:
+        current = own_acl(self._existing[path])
+        if not self._takes_file_acls or path in self._file.without_acl or current == in_file:
+            return current
+        if self._writer.may(acls.ADMIN, current):
+            return self._from_file(path, in_file)
+        if acls.may_be_redacted(current, in_file):
+            return current
+        raise errors.NoAuthError(path)
+
+    def _for_new(self, path: bytes, in_file: tuple[Acl, ...]) -> tuple[Acl, ...]:
+        writer, parent = self._writer, parent_of(path)
+        if parent not in self._file.records:
+            writer.check_parent(path, acls.CREATE)
+        if not self._follows_parent(path, in_file):
+            return self._from_file(path, in_file)
+        acl = self._passed_down(parent)
+        if not writer.may(acls.READ, acl):
+            raise _hidden_acl_error(path)
+        if acl != acls.redact(acl) and not writer.may(acls.ADMIN, acl):
+            self._hidden.add(path)
+        return acl
+
+    def _from_file(self, path: bytes, acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
+        planner.check_acl(path.decode(), acl)
+        return self._writer.as_stored(path, acl)
+
+    def _follows_parent(self, path: bytes, in_file: tuple[Acl, ...]) -> bool:
+        if path in self._file.without_acl:
+            return self._writer.inherits_acl
+        parent = parent_of(path)
+        # The ACL of the root names the administrators, and says nothing about the programs below it.
+        if self._takes_file_acls or in_file != OPEN_ACL or parent == ROOT:
+            return False
+        parent_in_file = self._file.records.get(parent)
+        return self._file.is_relocated if parent_in_file is None else own_acl(parent_in_file) == OPEN_ACL
+
+    def _acl_below(self, parent: bytes) -> tuple[Acl, ...]:
+        acl = self.by_path.get(parent)
+        if acl is None or (parent in self._existing and acl == own_acl(self._existing[parent])):
+            stored = self._writer.tree.get(parent)  # What the user has read may lack the digests.
+            if stored is None:
+                raise errors.NoNodeError(parent)
+            acl = own_acl(stored)
+        if not self._writer.inherits_acl:
+            return acl or OPEN_ACL
+        return acls.inherited(acl, self._writer.access.identities, self._writer.access.any_sasl_user)
+
+    def check_digests_stay_hidden(self, plan: Plan) -> None:
+        """Raise NoAuthError if a temporary entry of the executor could let the user read a parent's digests."""
+        goals = counters.goals_of(plan) if self._hidden else {}
+        for path in self._hidden:
+            goal = goals.get(path.decode())
+            if (goal is not None and goal.is_new_queue) or not self._writer.may(_ALL_BUT_ADMIN, self.by_path[path]):
+                raise _hidden_acl_error(path)
+
+
+def _hidden_acl_error(path: bytes) -> errors.NoAuthError:
+    error = errors.NoAuthError(path)
+    error.add_note(
+        "it would get the ACL of its parent, which is hidden from you, so nothing was written. Import as a user with"
+        " the read and admin permissions there, or give the znode an ACL of its own in the file"
+    )
+    return error

@@ -1,0 +1,110 @@
+"""Plans Import: the file's znodes are created or get its values, and nothing is deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import aclosing
+from functools import partial
+from typing import Final
+
+import trio
+
+from zkstore.client.restoring import executor, logins, pipelining, planner, preview, subtrees
+from zkstore.client.restoring.planner import Plan, RecordChange, StepVerb, own_acl
+from zkstore.common.slicing import sorted_in_steps
+from zkstore.model import acl as acls
+from zkstore.model.paths import is_at_or_below
+from zkstore.model.record import data_of
+from zkstore.net.http import memory
+from zkstore.offline.backup import jsonlines_reader
+from zkstore.server.runtime import report_thread
+from zkstore.web.writing import actions
+from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Writer, is_public
+from zkstore.web.writing.imported_acls import AclChoice, ImportedFile
+from zkstore.web.writing.single import ConflictError
+
+IMPORTED_BYTES_MAX: Final = 32 << 20
+"""The size limit for an imported file, which is held in memory until its znodes are created."""
+
+
+async def plan(writer: Writer, content: bytes, target: str, *, file_acls: bool) -> Action:
+    """Plan to import a file with its top znode at `target`.
+
+    The user agrees to what is written to which znode. The values that it replaces may change after the preview.
+    """
+    memory.borrow((PLANNED_ZNODE_BYTES + 2 * len(target)) * content.count(b"\n"))
+    file = await trio.to_thread.run_sync(_parse, content, target.encode())
+    await logins.resume_login(writer.client, file.records.values())
+    existing = await _read_existing(writer, file)
+    choice = await report_thread.run(partial(AclChoice, writer, file, existing, file_acls=file_acls))
+    memory.borrow(COPIES * await report_thread.run(_inherited_bytes, file, choice))
+    return await report_thread.run(_action, writer, file, existing, choice)
+
+
+def _parse(content: bytes, target: bytes) -> ImportedFile:
+    try:
+        lines = content.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        raise ConflictError("the file is not UTF-8; save it as UTF-8 text") from None
+    without_acl: set[bytes] = set()
+    records = jsonlines_reader.znodes(lines, "the file", without_acl.add)
+    if not records:
+        raise ConflictError("there is no znode in this file")
+    top = min(records, key=len)
+    if any(not is_at_or_below(path, top) for path in records):
+        raise ConflictError("the znodes in this file have no common root; export one subtree")
+    wanted, ephemerals = subtrees.relocated(sorted_in_steps(records.items()), top, target)
+    if not wanted:
+        raise ConflictError("this file has only ephemerals or the server's own znodes, which cannot be imported")
+    wanted_without_acl, _ = subtrees.relocated(((path, records[path]) for path in without_acl), top, target)
+    return ImportedFile(wanted, wanted_without_acl, top != target, ephemerals)
+
+
+async def _read_existing(writer: Writer, file: ImportedFile) -> dict[bytes, bytes]:
+    def find_sizes() -> dict[str, int]:
+        return {path.decode(): len(record) for path in file.records if (record := writer.tree.get(path)) is not None}
+
+    sizes = await report_thread.run(find_sizes)
+    memory.borrow(COPIES * sum(sizes.values()))
+    async with aclosing(pipelining.pipelined(list(sizes), partial(subtrees.record, writer.client))) as znodes:
+        return {path.encode(): record async for path, record in znodes if record is not None}
+
+
+def _inherited_bytes(file: ImportedFile, choice: AclChoice) -> int:
+    """Return the size of the ACLs that are not in the file, and so are not paid for with it."""
+    return sum(acls.expanded_bytes(acl) for path, acl in choice.by_path.items() if acl != own_acl(file.records[path]))
+
+
+def _action(writer: Writer, file: ImportedFile, existing: dict[bytes, bytes], choice: AclChoice) -> Action:
+    changes, exposed = [], []
+    for path, in_file in file.records.items():
+        now, then, acl = existing.get(path), in_file, choice.by_path[path]
+        if acl != own_acl(in_file):
+            then = planner.with_content(in_file, data_of(in_file), acl)
+        if now is not None and data_of(now) != data_of(then) and is_public(acl) and not is_public(own_acl(in_file)):
+            exposed.append(path)
+        changes.append(RecordChange(path, now, then))
+    planned = planner.plan(changes, checks_versions=False)._replace(ephemerals=file.ephemerals)
+    planner.check_digests(planned)
+    choice.check_digests_stay_hidden(planned)
+    executor.check_request_sizes(planned, writer.bytes_max)
+    cautions = actions.public_below_closed(planned, writer.tree)
+    if exposed:
+        cautions.append(
+            "these values are closed in the file, but everybody can read them here, because existing znodes keep their"
+            f" ACLs: {preview.listed(exposed)}"
+        )
+    return Action(
+        actions.with_live_ephemerals(planned, writer.tree, writer.access),
+        partial(executor.execute, plan=planned, bytes_max=writer.bytes_max),
+        lambda: [_writes_of(planned)],
+        cautions,
+    )
+
+
+def _writes_of(planned: Plan) -> Iterator[object]:
+    """Yield each written znode with its new value, and with who has access before and after."""
+    written = {step.path.encode() for step in planned.steps if step.verb is not StepVerb.ADVANCE}
+    for path, now, then in planned.changes:
+        if then is not None and path in written:
+            yield path, data_of(then), now and acls.redact(own_acl(now)), acls.redact(own_acl(then))

@@ -1,0 +1,124 @@
+"""The preview of an action, and its fingerprint (`mark`). Call these functions in a thread, as plans can be large."""
+
+from __future__ import annotations
+
+import hashlib
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from zkstore import errors
+from zkstore.client.restoring import executor, preview
+from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite, own_acl
+from zkstore.model import acl as acls
+from zkstore.model.escaping import shorten
+from zkstore.web import values
+from zkstore.web.writing.actions import Action
+
+STEPS_SHOWN_MAX: Final = 200
+_PATH_AND_ACL_BYTES_MAX: Final = 256 << 10  # of all shown steps together
+_SENTENCES_MAX: Final = 100  # of each kind
+_SENTENCE_CHARACTERS_MAX: Final = 1_000
+_PREVIEW_BYTES: Final = 2000
+_LEAD_BYTES: Final = 200  # the most unchanged context to show before a change
+_TERMS_MAX: Final = 100
+
+
+class StalePreviewError(errors.ZkStoreError):
+    """The action would now do something that its preview did not show."""
+
+
+def mark(action: Action, effects: preview.Preview) -> str:
+    """Return a fingerprint, which has one hash for each of the action's terms and each effect on ephemerals.
+
+    The ephemerals' names do not count, because a lock gets a new one with every holder.
+    """
+    hashes = sorted({_hash(term) for term in action.terms()})
+    if len(hashes) > _TERMS_MAX:
+        hashes = [_hash(hashes)]
+    hashes += (_hash([sentence.partition(":")[0]]) for sentence in effects.ephemerals)
+    return "-".join(hashes)
+
+
+def is_covered(current_mark: str, confirmed_mark: str) -> bool:
+    """Return whether the user has agreed to every term. It does no harm if a lock was released or a queue drained."""
+    return all(each in confirmed_mark for each in current_mark.split("-"))
+
+
+def _hash(term: Iterable[object]) -> str:
+    digest = hashlib.sha256()
+    for part in term:
+        digest.update(repr(part).encode())
+    return digest.hexdigest()[:24]
+
+
+def value(action: Action, bytes_max: int) -> dict[str, Any]:
+    """Return the preview as JSON. Its size is bounded, so it has only the first steps."""
+    plan = action.plan
+    effects = preview.of(plan, bytes_max)
+    counts = {verb.value: sum(step.verb is verb for step in plan.steps) for verb in StepVerb}
+    return {
+        "mark": mark(action, effects),
+        "access": first(effects.access),
+        "new_access": first(effects.new_access),
+        "live_ephemerals": first(effects.ephemerals),
+        "cautions": first([*action.cautions, *effects.cautions]),
+        "omissions": first(plan.omissions),
+        "ephemerals": plan.ephemerals,
+        "count": len(plan.steps),
+        "counts": {verb: count for verb, count in counts.items() if count or verb != StepVerb.ADVANCE.value},
+        "steps": list(_first_steps(plan)),
+        "is_at_once": action.may_be_atomic and executor.is_atomic(plan, bytes_max),
+    }
+
+
+def first(sentences: Sequence[object]) -> list[str]:
+    """Return as many sentences as a person reads, and count the others."""
+    shown = [shorten(str(each), _SENTENCE_CHARACTERS_MAX) for each in sentences[:_SENTENCES_MAX]]
+    left = len(sentences) - len(shown)
+    return [*shown, f"and {left:,} more"] if left else shown
+
+
+def _first_steps(plan: Plan) -> Iterator[dict[str, Any]]:
+    steps = plan.steps[:STEPS_SHOWN_MAX]
+    with_new_acl = {step.path.encode() for step in steps if step.verb is StepVerb.SET_ACL}
+    old_records = {path.decode(): now for path, now, _ in plan.changes if now is not None and path in with_new_acl}
+    size = 0
+    for step in steps:
+        shown = _step_value(step)
+        size += len(step.path) + acls.expanded_bytes(step.acl)
+        if step.verb is StepVerb.CREATE:  # It may inherit digests that the user may not see.
+            shown["acl"] = values.acl_value(acls.redact(step.acl))
+        elif step.verb is StepVerb.SET_ACL:
+            old_acl = acls.redact(own_acl(old_records[step.path]))
+            shown |= {"acl": values.acl_value(step.acl), "acl_was": values.acl_value(old_acl)}
+            size += acls.expanded_bytes(old_acl)
+        yield shown
+        if size > _PATH_AND_ACL_BYTES_MAX:
+            return
+
+
+def _step_value(step: SubtreeWrite) -> dict[str, Any]:
+    """Return one write as JSON. For large data, show only the changed part, which starts after `skipped` bytes."""
+    skipped = 0
+    if step.verb is StepVerb.SET and max(len(step.data or b""), len(step.was or b"")) > _PREVIEW_BYTES:
+        skipped = _begin_of_change(step.was or b"", step.data or b"")
+    return {
+        "do": step.verb.value,
+        "path": step.path,
+        "to": values.data_value(step.data, _PREVIEW_BYTES, skipped),
+        "was": values.data_value(step.was, _PREVIEW_BYTES, skipped),
+        "skipped": skipped,
+        "acl": None,
+    }
+
+
+def _begin_of_change(before: bytes, after: bytes) -> int:
+    """Return an offset shortly before the first difference, at the start of a line or of a UTF-8 character."""
+    lengths = range(min(len(before), len(after)) + 1)
+    common = bisect_left(lengths, True, key=lambda length: before[:length] != after[:length]) - 1
+    line = before.rfind(b"\n", max(0, common - _LEAD_BYTES), common) + 1
+    begin = line or max(0, common - _LEAD_BYTES)
+    while begin and common - begin < _LEAD_BYTES + 3 and before[begin : begin + 1] and before[begin] & 0xC0 == 0x80:
+        begin -= 1
+    return begin

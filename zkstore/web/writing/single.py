@@ -1,0 +1,74 @@
+"""Writes of one znode.
+
+`bytes_max` is the size limit for one request. The server would close the connection on a larger request, so such a
+write raises RequestTooLargeError before it is sent.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from zkstore import errors
+from zkstore.client.chroot import Chroot
+from zkstore.client.client import Client
+from zkstore.client.transaction import create_operation
+from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.paths import parent_of
+from zkstore.model.stat import Stat
+from zkstore.protocol.records import DeleteRequest, SetAclRequest, SetDataRequest
+
+ANY_VERSION: Final = -1
+_HEADER_BYTES: Final = 8  # a request's xid and opcode
+
+
+class ConflictError(errors.ZkStoreError):
+    """The tree differs from what the user saw when submitting the request."""
+
+
+def _check_size(path: str, body: bytes, bytes_max: int) -> None:
+    if (size := _HEADER_BYTES + len(body)) > bytes_max:
+        raise errors.RequestTooLargeError(path, size, bytes_max)
+
+
+def check_path_size(path: str, bytes_max: int) -> None:
+    """Raise RequestTooLargeError if the path alone is too long for a read or delete request."""
+    _check_size(path, DeleteRequest(path.encode(), -1).encode(), bytes_max)
+
+
+def check_acl_size(path: str, acl: tuple[Acl, ...], bytes_max: int) -> None:
+    """Raise RequestTooLargeError if no request can set this ACL."""
+    _check_size(path, SetAclRequest(path.encode(), acl, ANY_VERSION).encode(), bytes_max)
+
+
+async def create(
+    client: Client, path: str, data: bytes | None, *, bytes_max: int, acl: tuple[Acl, ...] = OPEN_ACL, **kind: Any
+) -> str:
+    """Like `Client.create`, but check the request's size first."""
+    _check_size(path, create_operation(Chroot(""), path, data, acl, **kind).request.encode(), bytes_max)
+    return await client.create(path, data, acl=acl, **kind)
+
+
+async def set_data(client: Client, path: str, data: bytes | None, version: int, *, bytes_max: int) -> Stat:
+    """Like `Client.set`, but check the request's size first."""
+    _check_size(path, SetDataRequest(path.encode(), data, version).encode(), bytes_max)
+    return await client.set(path, data, version=version)
+
+
+async def require_same_znode(client: Client, path: str, czxid: int | None) -> None:
+    """Raise BadVersionError if the znode was recreated since the user read its `czxid`.
+
+    A recreated znode counts its versions from 0 again, so a version check cannot detect this.
+    """
+    if czxid is None:
+        return
+    await client.sync()
+    stat = await client.exists(path)
+    if stat is not None and stat.czxid != czxid:
+        raise errors.BadVersionError(path)
+
+
+def missing_parent_error(path: str) -> ConflictError:
+    """Return an error that names the missing parent. The server's own error names only the new znode."""
+    return ConflictError(
+        f"{path} cannot be created because its parent {parent_of(path.encode()).decode()} does not exist"
+    )

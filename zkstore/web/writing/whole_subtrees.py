@@ -1,0 +1,139 @@
+"""Plans to delete a subtree, or to give it one ACL. `client.restoring.recursive` has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Final
+
+import trio
+
+from zkstore import errors
+from zkstore.client.client import Client
+from zkstore.client.restoring import preview, recursive
+from zkstore.client.restoring.executor import Outcome
+from zkstore.client.restoring.planner import own_acl
+from zkstore.model import acl as acls
+from zkstore.model import record as records_
+from zkstore.model.acl import Acl
+from zkstore.model.paths import join, parent_of
+from zkstore.model.record import acl_of, czxid_of, stat_of
+from zkstore.model.stat import Stat
+from zkstore.net.http import memory
+from zkstore.server.runtime import report_thread
+from zkstore.web.writing import single
+from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Writer
+from zkstore.web.writing.single import ANY_VERSION, ConflictError
+
+_LISTED_MAX: Final = 10_000
+_ZNODES_PER_TURN: Final = 64
+_UNKNOWN_RECORD: Final = records_.make(None, Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
+
+
+async def _walk(writer: Writer, top: str) -> dict[bytes, bytes]:
+    """Return the znodes that the user finds by listing, parents first and without values. Some may be unreadable.
+
+    This reads the server's own tree. Asking for each of thousands through the client would take many seconds.
+    """
+    found: dict[bytes, bytes] = {}
+    paths = [top.encode()]
+    for index, path in enumerate(paths):
+        if not index % _ZNODES_PER_TURN:
+            await trio.lowlevel.checkpoint()
+        record = writer.tree.get(path)
+        if record is None:
+            continue
+        stat, acl = stat_of(record), acl_of(record)
+        found[path] = records_.make(None, stat, acl, stat.ephemeral_owner)
+        memory.borrow(PLANNED_ZNODE_BYTES + len(found[path]))
+        if stat.num_children and writer.may(acls.READ, acl):
+            if len(paths) + stat.num_children > _LISTED_MAX:
+                raise ConflictError(f"{top} has more than {_LISTED_MAX:,} znodes; use `zkstore shell` for that")
+            names = writer.tree.names(path)
+            memory.borrow(COPIES * (len(path) * len(names) + sum(map(len, names))))
+            paths += (join(path, name) for name in names)
+    if not found:
+        raise errors.NoNodeError(top)
+    return found
+
+
+def _unreadable_leaves(writer: Writer, top: str, found: dict[bytes, bytes]) -> list[bytes]:
+    """Return the znodes that the user knows only by name. Raises NoAuthError if a part of the subtree is unknown."""
+    unreadable = [path for path, record in found.items() if not writer.may(acls.READ, acl_of(record))]
+    for path in unreadable:
+        if path == top.encode() or stat_of(found[path]).num_children:
+            raise errors.NoAuthError(path)
+    return unreadable
+
+
+async def count(writer: Writer, top: str) -> int:
+    """Count the znodes of a subtree. Raises NoAuthError unless the user may list them all."""
+    found = await _walk(writer, top)
+    await report_thread.run(_unreadable_leaves, writer, top, found)
+    return len(found)
+
+
+async def plan_delete(writer: Writer, top: str, version: int) -> Action:
+    """Plan to delete a subtree, if `top` has this version. The user agrees to exactly the znodes that exist now."""
+    recursive.check_deletable(writer.client, top)
+    return await report_thread.run(_deletion, writer, top, version, await _walk(writer, top))
+
+
+def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes]) -> Action:
+    unreadable = _unreadable_leaves(writer, top, found)
+    for child in {parent_of(path): path for path in found}.values():
+        parent = writer.tree.get(parent_of(child))
+        if parent is not None and not writer.may(acls.DELETE, acl_of(parent)):
+            error = errors.NoAuthError(child)
+            error.add_note("nothing was deleted")
+            raise error
+    if version not in (ANY_VERSION, stat_of(found[top.encode()]).version):
+        raise errors.BadVersionError(top)
+    records = found | dict.fromkeys(unreadable, _UNKNOWN_RECORD)
+    plan = recursive.plan_delete(recursive.Outline(records, []), checks_versions=False)
+    plan.steps[-1] = plan.steps[-1]._replace(version=version)  # The top goes last.
+    caution = f"you may not read these znodes, so they could be live ephemerals: {preview.listed(unreadable)}"
+    return Action(
+        plan,
+        partial(recursive.delete, plan=plan, bytes_max=writer.bytes_max),
+        lambda: [((path, czxid_of(record)) for path, record in records.items())],
+        [caution] if unreadable else [],
+    )
+
+
+async def plan_set_acl(writer: Writer, top: str, acl: tuple[Acl, ...], version: int) -> Action:
+    """Plan to give `acl` to a subtree, if the ACL of `top` has this version.
+
+    The user agrees to replace the ACLs that occur there now, on whichever znodes have them by then.
+    """
+    found = await _walk(writer, top)
+    single.check_acl_size(max(found, key=len).decode(), acl, writer.bytes_max)
+    acl = writer.as_stored(top.encode(), acl)
+    if not writer.may(acls.ADMIN, acl_of(found[top.encode()])):
+        raise errors.NoAuthError(top)
+    if version not in (ANY_VERSION, stat_of(found[top.encode()]).aversion):
+        raise errors.BadVersionError(top)
+    memory.borrow(len(found) * acls.MEMORY_PER_BYTE * acls.expanded_bytes(acl))
+    outline = await report_thread.run(_outline_for_acl, writer, found)
+    plan = await report_thread.run(recursive.plan_set_acl, writer.client, top, outline, acl)
+
+    async def execute(client: Client) -> Outcome:
+        _, outcome = await recursive.set_acl(client, top, acl, version=version)
+        return outcome
+
+    def terms() -> Iterator[Iterable[object]]:
+        yield top, acl
+        yield from (own_acl(now) for _, now, _ in plan.written if now is not None)
+
+    return Action(plan, execute, terms, may_be_atomic=len(found) == 1)
+
+
+def _outline_for_acl(writer: Writer, found: dict[bytes, bytes]) -> recursive.Outline:
+    outline = recursive.Outline({}, [])
+    for path, record in found.items():
+        may_set = writer.may(acls.ADMIN, acl_of(record))
+        if may_set:
+            outline.records[path] = record
+        if not may_set or (stat_of(record).num_children and not writer.may(acls.READ, acl_of(record))):
+            outline.unreadable.append(path)
+    return outline
