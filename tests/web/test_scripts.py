@@ -318,12 +318,12 @@ def test_the_last_hour_is_the_one_before_the_click(page: Page) -> None:
 
 
 def test_a_file_too_long_to_import_is_reported_and_not_sent(page: Page) -> None:
-    script = f"""async () => {{{assets.script("writes")}
+    script = f"""async () => {{{assets.script("subtrees")}
       document.body.innerHTML = "";
       let sent = 0;
       window.fetch = async () => (sent++, new Response("{{}}"));
       $about.about.import_bytes_max = 2 ** 20;
-      $writes.importFile("/a");
+      $subtrees.importFile("/a");
       const chosen = new DataTransfer();
       chosen.items.add(new File(["x".repeat(3 * 2 ** 20)], "a.jsonl"));
       document.querySelector("input[type=file]").files = chosen.files;
@@ -335,10 +335,10 @@ def test_a_file_too_long_to_import_is_reported_and_not_sent(page: Page) -> None:
 
 
 def test_an_acl_of_an_unknown_scheme_is_shown_as_it_is(page: Page) -> None:
-    script = f"""async () => {{{assets.script("writes")}
+    script = f"""async () => {{{assets.script("edit_acl")}
       document.body.innerHTML = "";
       const acl = ["world", "kerberos"].map((scheme) => ({{ scheme, id: "anyone", may: ["read"] }}));
-      $writes.editAcl({{ path: "/a", acl, stat: {{}} }});
+      $edit_acl.editAcl({{ path: "/a", acl, stat: {{}} }});
       return [...document.querySelectorAll("select")].map((select) => select.selectedOptions[0].text);
     }}"""
     assert page.evaluate(script) == ["world", "kerberos"]
@@ -361,33 +361,30 @@ def test_the_last_hour_is_the_servers_where_the_browsers_clock_is_wrong(page: Pa
     assert page.evaluate(script) == ["@16400000", "1 minute ago"]
 
 
+PREVIEW_TEXT = """
+  async function previewText(open, is_at_once) {
+    const lists = { access: [], new_access: [], live_ephemerals: [], cautions: [], omissions: [], steps: [] };
+    window.fetch = async () => new Response(JSON.stringify({ ...lists, count: 2, is_at_once }));
+    document.body.innerHTML = "";
+    open();
+    await new Promise((done) => new MutationObserver(done).observe(document.body, { childList: true }));
+    return document.querySelector("dialog").textContent;
+  }"""
+
+
 def test_a_deletion_says_who_can_bring_it_back(page: Page) -> None:
-    script = f"""async () => {{{assets.script("writes")}
-      window.fetch = async () => new Response(JSON.stringify({{ count: 1 }}));
-      const said = [];
-      for (const is_super of [true, false]) {{
-        document.body.innerHTML = "";
-        $about.about.is_super = is_super;
-        await $writes.remove({{ path: "/a", stat: {{}} }});
-        said.push(document.querySelector("dialog .quiet").textContent.includes("a super user can"));
-      }}
-      return said;
+    script = f"""async (is_super) => {{{assets.script("subtrees")}{PREVIEW_TEXT}
+      Object.assign($about.about, {{ is_super, may_write: true }});
+      return previewText(() => $subtrees.remove({{ path: "/a", stat: {{}} }}), true);
     }}"""
-    assert page.evaluate(script) == [False, True]
+    assert ["a super user can" in page.evaluate(script, is_super) for is_super in (True, False)] == [False, True]
 
 
 def test_an_undo_says_all_at_once_only_where_it_is(page: Page) -> None:
-    script = f"""async () => {{{assets.script("writes")}
-      const said = [];
-      for (const is_at_once of [true, false]) {{
-        document.body.innerHTML = "";
-        window.fetch = async () => new Response(JSON.stringify({{ count: 2, steps: [], ephemerals: 0, is_at_once }}));
-        await $writes.undo("Undo", {{ what: "txn", at: "0x1" }});
-        said.push(document.querySelector("dialog p").textContent.includes("all at once"));
-      }}
-      return said;
+    script = f"""async (is_at_once) => {{{assets.script("subtrees")}{PREVIEW_TEXT}
+      return previewText(() => $subtrees.undo("Undo", {{ what: "txn", at: "0x1" }}), is_at_once);
     }}"""
-    assert page.evaluate(script) == [True, False]
+    assert ["all at once" in page.evaluate(script, is_at_once) for is_at_once in (True, False)] == [True, False]
 
 
 def test_one_line_and_one_znode_are_in_the_singular(page: Page) -> None:

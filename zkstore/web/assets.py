@@ -37,6 +37,11 @@ _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.D
 _IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +", re.MULTILINE)
 """Matches indentation, empty lines and lines of comment. No string in the modules spans lines."""
 
+_SCRIPT_PADDING: Final = re.compile(r"""("(?:[^"\\\n]|\\.)*"|['`/].*)| (?=[=?:&|{}(])|(?<=[=?:&|{},;]) """)
+"""Matches a space beside punctuation, or in its group the text to keep: a string, or the rest of a line that may
+hold a template or a regular expression.
+"""
+
 _CSS_PADDING: Final = re.compile(r"\s?([{};])\s")
 """Matches braces and semicolons with their spaces. No string in the style sheets has either."""
 
@@ -121,7 +126,8 @@ def _gzip(content: bytes) -> bytes:
 def _code() -> tuple[bytes, bytes]:
     """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
     style = json.dumps(_CSS_PADDING.sub(r"\1", _IDLE_TEXT.sub("", "".join(map(_read, _STYLES)))))
-    code = (_read("prelude.js").replace('"{style}"', style) + _IDLE_TEXT.sub("", script("main"))).encode()
+    modules = "".join(filter(None, _SCRIPT_PADDING.split(_IDLE_TEXT.sub("", script("main")))))
+    code = (_read("prelude.js").replace('"{style}"', style) + modules).encode()
     return code, _gzip(code)
 
 

@@ -24,6 +24,7 @@ from zkstore.web.users import WebUser
 _POLLS_PER_SECOND: Final = 5
 WATCHED_MAX: Final = 2000
 _WATCHED_BYTES_MAX: Final = 128 << 10  # the total size of the paths, which stay in memory while the tab is open
+_CLOSED: Final = "closed"  # The user may no longer read the znode. This is the last event about it.
 
 KnownStat = Sequence[Any] | None
 """A znode's czxid, mzxid, pzxid and ACL version as a tab last read them, or None if the znode did not exist."""
@@ -72,7 +73,9 @@ class ChangeStream:
             if (size := size + len(path)) > _WATCHED_BYTES_MAX:
                 break
             records[path] = record = tree.get(path)
-            if (now := values.mark(record)) != known:
+            if known is not None and not self._may_read(record):  # Comparing would reveal its Stat.
+                self._pending[path] = _CLOSED
+            elif (now := values.mark(record)) != known:
                 self._pending[path] = _difference(known, now)
         self._records = records
 
@@ -98,10 +101,16 @@ class ChangeStream:
         for path, known in self._records.items():
             record = get(path)
             if record is not known:
-                if record is not None or self._may_read(known):  # a deletion needs READ, too
+                if known is not None and self._may_read(known) and not self._may_read(record):
+                    found[path] = _CLOSED
+                elif record is not None or self._may_read(known):  # a deletion needs READ, too
                     found[path] = _difference(values.mark(known), values.mark(record))
                 self._records[path] = record
-        return [(path, what) for path, what in found.items() if what and self._may_read(self._records.get(path))]
+        return [
+            (path, what)
+            for path, what in found.items()
+            if what == _CLOSED or (what and self._may_read(self._records.get(path)))
+        ]
 
     def _may_read(self, record: bytes | None) -> bool:
         return record is None or self._reader.access.has_permission(acls.READ, records_.acl_of(record))

@@ -181,6 +181,7 @@ def test_an_acl_is_changed_for_all_znodes_below(browser: Browser, server: WebUiS
     other.get_by_label("Who").fill("10.0.0.0/8")
     page.get_by_role("checkbox", name="Apply to all znodes below").check()
     page.get_by_role("button", name="Save").click()
+    confirm(page, "Change the ACLs")
     expect(page.get_by_role("row", name="Clients from 10.0.0.0/8")).to_contain_text("yes")
     for path in ("/app", "/app/database"):
         acl, _ = client.get_acls(path)
@@ -196,7 +197,8 @@ def test_a_subtree_is_copied_and_moved(browser: Browser, server: WebUiServer, cl
         page.get_by_role("button", name="More").click()
         page.get_by_role("button", name=item).click()
         page.get_by_role("dialog").get_by_role("textbox", name="To").fill(target)
-        page.get_by_role("dialog").get_by_role("button", name=item.split()[0]).click()
+        page.get_by_role("button", name="Preview").click()
+        confirm(page, item.split()[0])
         expect(page.get_by_role("heading", name=target[1:])).to_be_visible()
         assert json.loads(client.get(f"{target}/database")[0]) == DATABASE
     assert (client.exists("/app") is None, client.exists("/copied") is None) == (False, True)
@@ -220,7 +222,8 @@ def test_an_export_is_imported_elsewhere(
     page = open_page(browser, f"{server.address}#/tree/app")
     file = export_and_choose_for_import(page, tmp_path)
     page.get_by_role("textbox", name="Import to").fill("/imported")
-    page.get_by_role("dialog").get_by_role("button", name="Import").click()
+    page.get_by_role("button", name="Preview").click()
+    confirm(page, "Import")
     expect(page.get_by_role("heading", name="imported")).to_be_visible()
     assert (file.name, json.loads(client.get("/imported/database")[0])) == ("app.jsonl", DATABASE)
 
@@ -228,8 +231,11 @@ def test_an_export_is_imported_elsewhere(
 def test_a_change_is_announced_after_an_import_that_left_the_shown_znode_alone(
     browser: Browser, server: WebUiServer, client: KazooClient, tmp_path: Path
 ) -> None:
+    client.create("/app/database/child")
     page = open_page(browser, f"{server.address}#/tree/app/database")
     export_and_choose_for_import(page, tmp_path)
+    client.set("/app/database/child", b"changed")
+    page.get_by_role("button", name="Preview").click()
     confirm(page, "Import")
     # By then the page no longer expects a notification of its own write.
     expect(page.locator(".note")).to_have_count(0)

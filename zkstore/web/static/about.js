@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 /**
  * The server's name and release, and the current user's identity and rights.
  * @typedef {{name: string, release: string, is_live: boolean, zxid: string | null, may_write: boolean, sees_past: boolean, has_old_token: boolean,
- *   demands_log_in: boolean, is_super: boolean, who: string[], light: string, import_bytes_max: number, warnings: string[]}} About
+ *   demands_log_in: boolean, is_super: boolean, who: string[], light: string, import_bytes_max: number, inherits_acl: boolean, warnings: string[]}} About
  */
 
 /** @type {About} */
@@ -22,6 +22,7 @@ export const about = {
   who: [],
   light: "",
   import_bytes_max: 0,
+  inherits_acl: false,
   warnings: [],
 };
 
@@ -32,7 +33,12 @@ export async function learn() {
 /** @param {object} who */
 async function become(who) {
   await apiPost("login", who);
-  location.reload();
+  const openDialogs = () => document.querySelectorAll("dialog[open]").length;
+  if (openDialogs() === 1) return location.reload();
+  // A reload now would lose what the user has entered. The timer lets one dialog follow another.
+  document.addEventListener("close", () => setTimeout(() => openDialogs() || location.reload()), true);
+  for (const refusal of document.querySelectorAll("dialog [role=alert]")) refusal.replaceChildren();
+  await learn();
 }
 
 /** The instructions for logging in as the server's owner. */

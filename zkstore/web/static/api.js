@@ -2,11 +2,12 @@
 import { compare } from "./clock.js";
 
 export class ApiError extends Error {
-  /** @param {string} message @param {string} kind @param {number} status */
-  constructor(message, kind, status) {
+  /** @param {string} message @param {string} kind @param {number} status @param {any} [reply] the whole response */
+  constructor(message, kind, status, reply) {
     super(message?.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()));
     this.kind = kind;
     this.status = status;
+    this.reply = reply;
   }
 }
 
@@ -88,7 +89,7 @@ async function answer(response) {
   } catch {
     value = { error: text.trim() || response.statusText, kind: "" };
   }
-  if (!response.ok) throw new ApiError(value.error, value.kind, response.status);
+  if (!response.ok) throw new ApiError(value.error, value.kind, response.status, value);
   return value;
 }
 

@@ -5,9 +5,10 @@ import { counted, exactTime, passed, size, time } from "./display.js";
 import { button, escaped, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { go, link } from "./router.js";
+import { undo } from "./subtrees.js";
 import { TxnFeed } from "./txn_feed.js";
 import { who } from "./versions.js";
-import { doing, undo } from "./writes.js";
+import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
 const NAMES = /** @type {Record<string, string>} */ ({

@@ -76,6 +76,7 @@ export class ChildPages {
       return found;
     } catch (error) {
       this.error = /** @type {import("./api.js").ApiError} */ (error);
+      if (this.error.status === 403) this.mark = null; // or the server would go on reporting that it is closed
       this.isKnown = true;
       this.changed();
       return null;

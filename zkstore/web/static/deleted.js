@@ -4,9 +4,10 @@ import { counted, exactTime, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
 import { link } from "./router.js";
+import { undo } from "./subtrees.js";
 import { TxnFeed } from "./txn_feed.js";
 import { who } from "./versions.js";
-import { doing, undo } from "./writes.js";
+import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
 /** The list of deleted znodes, which can be inspected and restored. */

@@ -47,7 +47,11 @@ export function dialog({ title, body, does = "Save", declines = "Cancel", isDang
           try {
             if ((await act?.()) !== false) element.close();
           } catch (error) {
-            fill(wrong, /** @type {Error} */ (error).message);
+            const { message, kind } = /** @type {import("./api.js").ApiError} */ (error);
+            if (!element.open) note(message, true);
+            fill(wrong, message);
+            // A modal dialog blocks the page's own button.
+            if (kind === "NoAuth") wrong.append(" ", button({ text: "Log in", onclick: () => dispatchEvent(new Event("loginwanted")) }));
           } finally {
             yes.ariaDisabled = null;
           }
@@ -70,9 +74,11 @@ export function dialog({ title, body, does = "Save", declines = "Cancel", isDang
  */
 export function confirmDialog(what) {
   return new Promise((resolve) => {
-    let isDone = false;
-    const act = async () => (isDone = (await what.act?.()) !== false);
-    dialog({ ...what, act }).addEventListener("close", () => resolve(isDone));
+    // The user may close the dialog while `act` runs, and the caller must still learn the result.
+    let done = Promise.resolve(false);
+    const { act } = what;
+    const tracked = act && (() => (done = act().then((result) => result !== false)));
+    dialog({ ...what, act: tracked }).addEventListener("close", () => resolve(done.catch(() => false)));
   });
 }
 

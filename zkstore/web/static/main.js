@@ -1,10 +1,12 @@
 import { about, learn, logIn, logOut } from "./about.js";
 import { clearPreloaded } from "./api.js";
 import { ChangesView } from "./changes.js";
+import { create } from "./create.js";
 import { DeletedView } from "./deleted.js";
 import { attempt, dialog, leave, note } from "./dialog.js";
 import { join, nameOf, parentOf, renewTimes } from "./display.js";
 import { button, escaped, fill, h, icon } from "./dom.js";
+import { edit } from "./edit_data.js";
 import { showLimits } from "./fallbacks.js";
 import { filesViews } from "./files.js";
 import { Live } from "./live.js";
@@ -14,9 +16,10 @@ import { go, here, HOME, link, ROOT_TAB } from "./router.js";
 import { Search } from "./search.js";
 import { ServersView } from "./servers.js";
 import { SessionsView } from "./sessions.js";
+import { remove } from "./subtrees.js";
 import { Timeline } from "./timeline.js";
 import { Tree } from "./tree.js";
-import { create, doing, edit, isEcho, remove } from "./writes.js";
+import { doing, isEcho } from "./writes.js";
 import { crumbs, ZnodePane } from "./znode.js";
 
 const VIEWS = /** @type {const} */ ([
@@ -51,7 +54,7 @@ let shown = Promise.resolve();
 let isBehind = false;
 const limits = { isOffline: false, lostLogIn: "" };
 const timeline = new Timeline(() => shown);
-const search = new Search();
+const search = new Search(() => tree.root.path);
 const views = { overview: new OverviewView(), changes: new ChangesView(), gone: new DeletedView(), sessions: new SessionsView(), servers: new ServersView(), recipes: new RecipesView(crumbs) };
 const state = h("span", { class: "state", role: "status" });
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
@@ -186,7 +189,7 @@ function press(event) {
     "/": () => search.input.focus(),
     "?": () => dialog({ title: "Keyboard shortcuts", body: [h("dl", { class: "keys" }, KEYS.flatMap(([key, does]) => [h("dt", {}, h("kbd", {}, key)), h("dd", {}, does)]))] }),
     e: () => may("write") && znode && edit(znode),
-    n: () => may("create") && znode?.kind !== "ephemeral" && create(place.path),
+    n: () => may("create") && znode && znode.kind !== "ephemeral" && create(znode),
     Delete: () => may("delete") && znode && remove(znode),
     h: () => go({ view: "tree", tab: "history" }),
     u: () => go({ path: parentOf(place.path) }),
@@ -213,6 +216,7 @@ async function begin() {
     shown = attempt(show);
   });
   addEventListener("keydown", press);
+  addEventListener("loginwanted", logIn);
   addEventListener("beforeunload", (event) => document.querySelector("dialog[open].written") && event.preventDefault());
   setInterval(renewTimes, 5000);
   if (about.demands_log_in) logIn();

@@ -5,7 +5,9 @@ import { go, here, link } from "./router.js";
 
 /** The search box, which searches all names and values as the user types. */
 export class Search {
-  constructor() {
+  /** @param {() => string} top returns the subtree to search */
+  constructor(top = () => "/") {
+    this.top = top;
     this.input = h("input", {
       type: "search",
       placeholder: "Search",
@@ -50,15 +52,16 @@ export class Search {
     this.open();
     let count = 0;
     try {
-      await stream("search", { text, values: "true", at: here().at }, signal, (piece) => {
+      await stream("search", { text, path: this.top(), values: "true", at: here().at }, signal, (piece) => {
         if (signal.aborted) return;
         count += piece.found.length;
         list.append(...piece.found.map((/** @type {any} */ each) => this.hit(each, text)));
         fill(status, `${counted(count, "match", "matches")}${piece.is_cut ? " and more" : ""} in ${counted(piece.looked_at, "znode")}`);
       });
-      if (!count) fill(status, "Nothing matches.");
+      if (!count) fill(status, this.top() === "/" ? "Nothing matches." : `Nothing matches in ${this.top()}.`);
     } catch (error) {
-      if (!signal.aborted) fill(status, /** @type {Error} */ (error).message);
+      const failed = /** @type {import("./api.js").ApiError} */ (error);
+      if (!signal.aborted) fill(status, failed.message, failed.status === 403 && ". To open a subtree that you may read, type its path and press Enter.");
     }
   }
 

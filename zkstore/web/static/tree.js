@@ -11,6 +11,7 @@ const HEIGHT = 28;
  * @typedef {object} Branch
  * @property {string} path
  * @property {ChildPages} folder
+ * @property {Promise<void>} loaded resolves when the first children, or an error, have arrived
  * @property {Map<string, {index: number, branch: Branch}>} open its expanded children
  */
 
@@ -52,8 +53,7 @@ export class Tree {
   /** @param {string} path @returns {Branch} */
   branch(path) {
     const folder = new ChildPages(path, this.at, () => this.draw());
-    folder.need(0, 1);
-    return { path, folder, open: new Map() };
+    return { path, folder, open: new Map(), loaded: folder.need(0, 1) };
   }
 
   draw() {
@@ -106,13 +106,37 @@ export class Tree {
 
   /** @param {string} path @returns {Branch | null} */
   openBranch(path) {
+    const names = this.namesDownTo(path);
+    if (!names) return null;
     let branch = this.root;
-    for (const name of path.split("/").filter(Boolean)) {
+    for (const name of names) {
       const next = branch.open.get(name);
       if (!next) return null;
       branch = next.branch;
     }
     return branch;
+  }
+
+  /** Return the names that lead from the first row to a znode, or null if it is elsewhere. @param {string} path */
+  namesDownTo(path) {
+    const top = this.root.path;
+    if (top !== "/" && !`${path}/`.startsWith(`${top}/`)) return null;
+    return path.slice(top.length).split("/").filter(Boolean);
+  }
+
+  /** For a user who may not list the root, begin the tree at the highest znode of `path` that it may list. @param {string} path */
+  async beginAtReadable(path) {
+    const { turn } = this;
+    let top = "/";
+    for (const name of path.split("/").filter(Boolean)) {
+      top = join(top, name);
+      const branch = this.branch(top);
+      await branch.loaded;
+      if (turn !== this.turn) return;
+      if (branch.folder.error) continue;
+      this.root = branch;
+      return this.draw();
+    }
   }
 
   /** Mark the tree as stale, so that the next `show` reloads all expanded znodes. */
@@ -133,7 +157,11 @@ export class Tree {
     if (turn !== this.turn) return; // the user has navigated away
     this.path = path;
     this.list.draw();
-    const index = await this.place(path);
+    let index = await this.place(path);
+    if (turn === this.turn && (this.root.folder.error?.status === 403 || !this.namesDownTo(path))) {
+      await this.beginAtReadable(path);
+      index = await this.place(path);
+    }
     if (turn !== this.turn) return;
     if (index !== null) this.list.reveal(index);
     this.list.draw();
@@ -141,10 +169,11 @@ export class Tree {
 
   /** Expand a znode's ancestors, and return its row index. @param {string} path @returns {Promise<number | null>} */
   async place(path) {
-    if (path === "/") return 0;
+    const names = this.namesDownTo(path);
+    if (!names) return null;
+    if (!names.length) return 0;
     let branch = this.root;
     let row = 1;
-    const names = path.split("/").filter(Boolean);
     for (const [depth, name] of names.entries()) {
       const known = branch.open.get(name);
       const index = known ? known.index : await branch.folder.find(name);
@@ -189,7 +218,7 @@ export class Tree {
   /** Handle a change to a znode. @param {string} path @param {string} what */
   async hear(path, what) {
     this.marks.set(path, what);
-    if (what === "deleted" && path !== "/") this.close(path);
+    if ((what === "deleted" || what === "closed") && path !== "/") this.close(path);
     try {
       await Promise.all([this.refresh(path), path === "/" ? null : this.refresh(parentOf(path))]);
       this.draw();
@@ -220,10 +249,10 @@ export class Tree {
 
   /** @param {number} index @returns {HTMLElement} */
   row(index) {
-    if (index === 0) return this.line("/", "/", { num_children: 1 }, 0, true);
+    if (index === 0) return this.line(this.root.path, this.root.path, { num_children: 1 }, 0, true);
     const { parent, index: at, depth, path } = this.find(this.root, index - 1);
     const { folder } = parent;
-    if (folder.error) return h("div", { class: "tree-row quiet", "data-depth": depth }, h("span", { class: "name", title: folder.error.message }, folder.error.status === 403 ? "Log in to see the children" : folder.error.message));
+    if (folder.error) return h("div", { class: "tree-row quiet", "data-depth": depth }, h("span", { class: "name", title: folder.error.message }, folder.error.status === 403 ? "Log in, or type a path into Search" : folder.error.message));
     const row = folder.row(at);
     if (!folder.rows.has(at)) folder.need(at, at + 1);
     if (!row || !path) return h("div", { class: "tree-row quiet", "data-depth": Math.min(depth, 12) }, "…");
@@ -255,13 +284,13 @@ export class Tree {
         onclick: () => go({ view: "tree", path, ...(path === "/" && { tab: ROOT_TAB }) }),
         ondblclick: turn,
       },
-      row.num_children && path !== "/"
+      row.num_children && depth
         ? h("span", { class: `turn opens ${isOpen ? "is-open" : ""}`, onclick: turn })
         : h("span", { class: "turn" }),
       h("span", { class: "name" }, name),
       row.kind && row.kind !== "persistent" ? h("span", { class: `kind ${row.kind}`, title: row.kind }, row.kind === "container" && icon("container")) : null,
       row.is_restricted ? icon("lock") : null,
-      row.num_children && path !== "/"
+      row.num_children && depth
         ? h("span", { class: "count", title: counted(row.num_children, "child", "children") }, short(row.num_children))
         : null,
     );
@@ -281,7 +310,7 @@ export class Tree {
         await parent.folder.need(at, at + 1); // the row may not be loaded yet
       }
       if (turn !== this.turn) return; // the user has navigated away
-      const path = wanted === 0 ? "/" : this.find(this.root, wanted - 1).path;
+      const path = wanted === 0 ? this.root.path : this.find(this.root, wanted - 1).path;
       if (path) go({ view: "tree", path }, true);
     };
     const moves = /** @type {Record<string, () => any>} */ ({

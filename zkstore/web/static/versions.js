@@ -4,8 +4,10 @@ import { difference } from "./diff.js";
 import { ago, exactTime, time } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { comparable } from "./formats.js";
+import { aclDifference } from "./preview.js";
 import { link } from "./router.js";
-import { doing, undo } from "./writes.js";
+import { undo } from "./subtrees.js";
+import { doing } from "./writes.js";
 
 const DONE = /** @type {Record<string, string>} */ ({
   found: "oldest known version",
@@ -50,7 +52,7 @@ export async function versions(body, chosen) {
     const version = found[index];
     const before = found[index + 1];
     const old = before && before.czxid === version.czxid ? before : null;
-    const change = version.what === "acl" ? [difference(old ? aclOf(old) : "", aclOf(version))] : await changeShown(path, old, version);
+    const change = version.what === "acl" ? [aclDifference(old?.acl ?? [], version.acl)] : await changeShown(path, old, version);
     if (chosenNow !== index) return; // another version was chosen meanwhile
     fill(
       compared,
@@ -74,11 +76,6 @@ export async function versions(body, chosen) {
     isCut ? h("p", { class: "quiet" }, "There are older versions. ", h("code", {}, "zkstore inspect DIR history PATH"), " lists them all.") : null,
   );
   await choose(Math.max(0, found.findIndex((/** @type {any} */ version) => version.zxid === chosen.version)));
-}
-
-/** Format a version's ACL with one entry per line. @param {any} version */
-function aclOf(version) {
-  return version.acl.map((/** @type {any} */ entry) => `${entry.scheme}:${entry.id}: ${entry.may.join(", ")}`).join("\n");
 }
 
 /** Render a version's diff. @param {string} path @param {any} old the previous version, or null @param {any} version */

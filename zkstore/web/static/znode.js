@@ -1,16 +1,20 @@
 import { about } from "./about.js";
 import { address, apiGet, bytes, saveFile } from "./api.js";
 import { ChildPages } from "./child_pages.js";
+import { create } from "./create.js";
 import { attempt, note } from "./dialog.js";
 import { ago, counted, duration, join, nameOf, number, passed, size, time } from "./display.js";
 import { button, fill, h, icon } from "./dom.js";
+import { editAcl } from "./edit_acl.js";
+import { edit } from "./edit_data.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
 import { FORMATS, recognise, show } from "./formats.js";
 import { panel } from "./recipes.js";
 import { here, link, ROOT_TAB } from "./router.js";
+import { copy, importFile, remove, undo } from "./subtrees.js";
 import { versions } from "./versions.js";
 import { VirtualList } from "./virtual_list.js";
-import { copy, create, doing, edit, editAcl, importFile, remove, RIGHTS, undo } from "./writes.js";
+import { doing, RIGHTS } from "./writes.js";
 
 /** @typedef {import("./writes.js").Znode} Znode */
 /** @typedef {import("./router.js").Place} Place */
@@ -161,7 +165,7 @@ export class ZnodePane {
       at ? button({ icon: "undo", text: "Bring this back", kind: "main", onclick: bringBack }) : null,
       may("write") ? button({ icon: "edit", text: "Edit", kind: "main", title: "Edit (e)", onclick: doing(() => edit(znode)) }) : null,
       may("create") && znode.kind !== "ephemeral"
-        ? button({ icon: "add", text: "New", title: "New child (n)", onclick: () => create(znode.path) })
+        ? button({ icon: "add", text: "New", title: "New child (n)", onclick: () => create(znode) })
         : null,
       more,
       menu,

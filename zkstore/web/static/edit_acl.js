@@ -1,0 +1,83 @@
+/** The editor for ACLs. */
+import { apiPost } from "./api.js";
+import { choice, dialog, note } from "./dialog.js";
+import { counted } from "./display.js";
+import { button, fill, h } from "./dom.js";
+import { review } from "./preview.js";
+import { rerender } from "./router.js";
+import { requests, RIGHTS, seen } from "./writes.js";
+
+/** @typedef {import("./writes.js").Entry} Entry */
+
+const SCHEMES = { world: "world", auth: "auth", digest: "digest", sasl: "sasl", ip: "ip", x509: "x509", super: "super" };
+
+/** @param {import("./writes.js").Znode} znode */
+export function editAcl(znode) {
+  const entries = structuredClone(znode.acl);
+  const below = h("input", { type: "checkbox" });
+  const did = (/** @type {number} */ count) => `Changed the ACL of ${counted(count, "znode")}`;
+  dialog({
+    title: `Edit the ACL of ${znode.path}`,
+    isWide: true,
+    body: [aclEditor(entries), h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview")],
+    act: async () => {
+      const order = { path: znode.path, acl: entries, ...seen(znode), version: znode.stat.acl_version, with_subtree: below.checked };
+      if (below.checked) {
+        const title = `Change the ACL of ${znode.path} and all below it?`;
+        const hint = "Znodes that are created before you confirm get the new ACL too.";
+        return review({ title, hint, ...requests("acl", order), does: () => "Change the ACLs", did, showResult: rerender });
+      }
+      await apiPost("acl", order);
+      note(did(1));
+      rerender();
+    },
+  });
+}
+
+/** Return the controls for an ACL. They change `entries` in place. @param {Entry[]} entries @returns {HTMLElement} */
+export function aclEditor(entries) {
+  const list = h("div", { class: "acl-edit" });
+  const hint = "For digest, enter a user and a password (only a hash is stored), or user:hash. For auth, leave the field empty: it means your own login.";
+  const add = button({ icon: "add", text: "Add an entry", onclick: () => change(() => entries.push({ scheme: "world", id: "anyone", may: ["read"] })) });
+  const draw = () => {
+    const rows = entries.map((entry, index) => entryShown(entry, () => change(() => entries.splice(index, 1))));
+    fill(list, rows, add, h("small", {}, hint));
+  };
+  const change = (/** @type {() => any} */ edit) => {
+    edit();
+    draw();
+    add.focus(); // the focused button was just replaced
+    list.dispatchEvent(new Event("input", { bubbles: true }));
+  };
+  draw();
+  return list;
+}
+
+/** @param {Entry} entry @param {() => void} remove */
+function entryShown(entry, remove) {
+  const scheme = choice(SCHEMES, entry.scheme, "scheme");
+  const who = h("input", { "aria-label": "Who", value: entry.id, oninput: () => (entry.id = who.value) });
+  const password = h("input", {
+    type: "password",
+    "aria-label": "New password",
+    placeholder: "New password",
+    autocomplete: "new-password",
+    value: entry.password,
+    hidden: entry.scheme !== "digest",
+    oninput: () => (entry.password = password.value),
+  });
+  scheme.addEventListener("change", () => {
+    entry.scheme = scheme.value;
+    password.hidden = entry.scheme !== "digest";
+  });
+  const rights = RIGHTS.map((right) => {
+    const box = h("input", { type: "checkbox", checked: entry.may.includes(right), onchange: () => toggle(entry, right) });
+    return h("label", { class: "check" }, box, right);
+  });
+  return h("fieldset", {}, scheme, who, password, rights, button({ icon: "close", label: "Remove this entry", onclick: remove }));
+}
+
+/** @param {Entry} entry @param {string} right */
+function toggle(entry, right) {
+  entry.may = entry.may.includes(right) ? entry.may.filter((each) => each !== right) : [...entry.may, right];
+}

@@ -1,0 +1,118 @@
+/** The one dialog that shows a write of many znodes before it is made, and the report that follows it. */
+import { about } from "./about.js";
+import { bytes } from "./api.js";
+import { confirmDialog, note } from "./dialog.js";
+import { difference } from "./diff.js";
+import { counted, number } from "./display.js";
+import { fill, h } from "./dom.js";
+import { comparable } from "./formats.js";
+import { aclText, ownWrite } from "./writes.js";
+
+/**
+ * @typedef {object} Action
+ * @property {string} title
+ * @property {() => Promise<any>} plan fetches the preview
+ * @property {(mark: string) => Promise<any>} write makes the writes of the preview with this fingerprint
+ * @property {(count: number) => string} does the label of the button, for so many writes
+ * @property {(count: number) => string} did the report, for the count in the server's reply
+ * @property {() => void} showResult
+ * @property {string} [hint]
+ * @property {boolean} [isDangerous]
+ */
+
+/** @type {Record<string, string>} */
+const VERBS = { create: "Create", set: "Set", delete: "Delete", setAcl: "Change the ACL of", advance: "Advance the sequential names below" };
+
+/** Show an action's preview, and write if the user confirms. @param {Action} action @returns {Promise<boolean>} whether it has written */
+export async function review(action) {
+  let plan = await action.plan();
+  const content = h("div", { class: "preview", tabindex: "0" }, await planShown(plan));
+  const renew = async () => {
+    plan = await action.plan();
+    fill(content, await planShown(plan));
+    content.scrollTop = 0;
+    fill(content.closest("form").querySelector("[type=submit]"), action.does(plan.count));
+  };
+  let reply;
+  const act = async () => {
+    try {
+      reply = await ownWrite(action.write(plan.mark));
+    } catch (/** @type {any} */ error) {
+      if (error.kind === "StalePreview") {
+        await renew();
+        throw new Error("These znodes have changed since the preview, so this attempt wrote nothing. Review the new preview above.");
+      }
+      if (!error.reply?.omitted) throw error;
+      reply = error.reply;
+    }
+  };
+  const readOnly = about.is_live ? "This is only a preview. Log in to make these writes." : "This is only a preview: you are looking at files, not at a running server.";
+  const hint = about.may_write ? action.hint : readOnly;
+  const hasWritten = await confirmDialog({
+    title: action.title,
+    does: action.does(plan.count),
+    isDangerous: action.isDangerous,
+    isWide: true,
+    body: [content, hint ? h("p", { class: "quiet" }, hint) : null],
+    act: about.may_write && plan.count ? act : undefined,
+  });
+  if (hasWritten) await report(action, reply);
+  return hasWritten;
+}
+
+/** A notification would vanish unread, so warnings get a dialog. @param {Action} action @param {any} reply */
+async function report(action, { count, omitted, warnings }) {
+  const title = action.did(count) + (omitted ? `, but left out ${number(omitted)}` : "");
+  if (warnings) await confirmDialog({ title, isWide: true, body: [h("div", { class: "preview" }, section("Check these", warnings, true))] });
+  else note(title);
+  action.showResult();
+}
+
+/** @param {any} plan */
+async function planShown(plan) {
+  const access = [...plan.access, ...plan.new_access];
+  const ephemerals = plan.ephemerals ? [`${counted(plan.ephemerals, "ephemeral znode")}, because ephemerals belong to their sessions`] : [];
+  const left = plan.count - plan.steps.length;
+  const manner = plan.is_at_once ? "all at once" : "in several steps, which other clients can see";
+  return [
+    section("Access", access.length ? access : ["Nobody gains or loses access."], plan.access.length > 0),
+    section("Live ephemerals", plan.live_ephemerals, true),
+    section("Take care", plan.cautions, true),
+    section("Left out", [...plan.omissions, ...ephemerals], plan.omissions.length > 0),
+    h("h3", {}, plan.count ? `${counted(plan.count, "write")}, ${manner}` : "There is nothing to write."),
+    h("div", { class: "steps" }, await Promise.all(plan.steps.map(stepShown))),
+    left > 0 ? h("p", { class: "quiet" }, `and ${counted(left, "more write")}`) : null,
+  ];
+}
+
+/** @param {string} title @param {string[]} sentences @param {boolean} isAlarming */
+function section(title, sentences, isAlarming) {
+  if (!sentences.length) return null;
+  const items = sentences.map((sentence) => h("li", {}, sentence));
+  return h("section", { "aria-label": title, class: isAlarming ? "alarm" : null }, h("h3", {}, title), h("ul", {}, items));
+}
+
+/** @param {any} step */
+async function stepShown(step) {
+  const head = [VERBS[step.do], " ", h("code", {}, step.path), step.do === "create" ? h("small", {}, aclText(step.acl)) : null];
+  if (step.do === "setAcl") {
+    return h("details", { open: true }, h("summary", {}, head), aclDifference(step.acl_was, step.acl));
+  }
+  if (step.was.size <= 0 && step.to.size <= 0) return h("p", {}, head);
+  const isWhole = step.was.is_whole && step.to.is_whole;
+  return h(
+    "details",
+    { open: step.do === "set" },
+    h("summary", {}, head),
+    difference(...(await comparable(bytes(step.was.data), bytes(step.to.data)))),
+    isWhole ? null : h("p", { class: "quiet" }, `Only a part of the data is shown, from byte ${number(step.skipped)} on.`),
+  );
+}
+
+/** @param {import("./writes.js").Entry[]} before @param {import("./writes.js").Entry[]} after */
+export function aclDifference(before, after) {
+  if (aclText(before) === aclText(after) && after.some((entry) => entry.scheme === "digest")) {
+    return h("p", { class: "quiet box" }, "The users and permissions are the same, but a password may differ. Digests are not shown.");
+  }
+  return difference(aclText(before), aclText(after));
+}
