@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.apache.observation import OBSERVER, Observation
 from tests.replica.client import Ops
+from tests.replica.reconfiguring import reconfig
 from tests.trials import trials
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
@@ -151,6 +152,17 @@ def test_an_unparsable_request_gets_its_error_reply_in_order() -> None:
     observation.run_disk()
     assert [reply.code for reply in client.replies()] == [0, MarshallingError.code, 0]
     check_same(observation, ensemble)
+
+
+def test_the_reply_to_a_reconfig_has_the_new_members(monkeypatch: pytest.MonkeyPatch) -> None:
+    ensemble, _, observation = in_sync()
+    client = observation.client()
+    members = b"server.1=a:2888:3888:participant\nversion=100000009"
+    txn = formats.RECONFIG, formats.set_data("/zookeeper/config", members, -1)
+    monkeypatch.setattr(ensemble, "_write", lambda *request: txn)
+    reply = reconfig(client, None, "2")
+    assert members in reply.body
+    assert reply.body == client.get_data(b"/zookeeper/config").body
 
 
 def test_a_sync_waits_for_all_that_was_agreed_on_before() -> None:

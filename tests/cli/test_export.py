@@ -56,6 +56,8 @@ def test_json_lines_come_back_as_they_were(
 def test_what_goes_to_apache_comes_back_too(tmp_path: Path, directory: Path, history: History) -> None:
     assert export.main(["--format", "apache", str(directory), str(tmp_path / "apache")]) == 0
     assert [file.name for file in layout.find(tmp_path / "apache").snapshots] == [f"snapshot.{history.tree.zxid:x}"]
+    for name in layout.EPOCH_FILES:
+        assert int((tmp_path / "apache" / "version-2" / name).read_text()) == (history.tree.zxid >> 32) + 100_000
     assert import_.main([str(tmp_path / "apache"), str(tmp_path / "new")]) == 0
     store = Store.open(tmp_path / "new")
     tree = store.recover().tree

@@ -22,6 +22,13 @@ from zkstore.model.record import IMAGE_OVERHEAD, digest_of, is_stored_only
 from zkstore.model.stat import STAT, STAT_BYTES, Stat, wrap32
 from zkstore.model.tree import READ_ONLY_ACL, RecordTotals, SessionRecord
 
+EXPORT_SKIPPED_EPOCHS: Final = 100_000
+"""How far an export's epoch is ahead of its source's.
+
+Elections after the export show clients higher zxids, and Apache refuses a client that has seen more than it has. The
+gap also tells Apache's servers that run on an export from those that run on their data of before a takeover.
+"""
+
 _NO_MEMBERS: Final = Struct(">q40xi16x")  # key of the ACL, aversion
 _PROGRESS_ZNODES: Final = 100_000
 _SLICE: Final = 1_000

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore.apache.conversion import EXPORT_SKIPPED_EPOCHS
 from zkstore.cli.common import terminal
 from zkstore.cli.common.copying import add_allow_stale, open_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser
@@ -16,6 +17,7 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.model.sessions import without_tombstones
+from zkstore.model.zxid import epoch_of
 from zkstore.offline.apache import snapshot_writer
 from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
 from zkstore.offline.backup import jsonlines
@@ -30,6 +32,8 @@ A running member must sync with its leader first. If it cannot, or its log lags,
 behind it is. --allow-stale exports the member's data anyway.
 
   --format apache  OUT becomes the dataDir of an Apache ZooKeeper server (3.4 to 3.9), with a snapshot and the epochs.
+                   Sessions that began on a zkstore ensemble end there. After a takeover, zkstore stops once the old
+                   servers run on an export; see `zkstore manual migrate`.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
                    A name that ends in .gz gives a gzip file. Only you can read it, as it holds session passwords.
   --format sqlite  OUT is a database with the tables znodes, sessions and changes; see `zkstore manual inspect`.
@@ -74,7 +78,10 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
 def _write_apache(
     options: argparse.Namespace, source: Source, content: TreeContent, progress: Callable[[str], None]
 ) -> dict[str, Any]:
-    written = snapshot_writer.write(content, _epochs(source), options.out, progress)
+    epoch = max(*_epochs(source), epoch_of(content.zxid))
+    if epoch:  # Data without an epoch has never been in an ensemble.
+        epoch += EXPORT_SKIPPED_EPOCHS
+    written = snapshot_writer.write(content, Epochs(epoch, epoch), options.out, progress)
     notes = []
     if written.ttl_znodes:
         notes.append(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import shlex
+from collections.abc import Sequence
 from typing import Final
 
 import trio
@@ -12,26 +13,37 @@ from zkstore.cli.common import server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.client import connect_string
-from zkstore.control.takeover import old_machines, plan, remote_script
-from zkstore.control.takeover.driver import MachineAccess, NewServers, TakeoverDriver, abort, refuse, run_preflight
+from zkstore.control.takeover import checks, old_machines, plan, preflight, remote_script
+from zkstore.control.takeover.driver import TakeoverDriver, abort
+from zkstore.control.takeover.new_servers import NewServers
+from zkstore.control.takeover.old_machines import MachineAccess, OldServer
 from zkstore.control.takeover.plan import NewServer
+from zkstore.control.takeover.preflight import Ensembles, NotReadyError
 from zkstore.control.takeover.remote_script import ProcessLocator
 from zkstore.errors import ZkStoreError
 from zkstore.server.takeover.coordinator import Step
+from zkstore.server.takeover.old_ensemble import ADVICE, Age
 from zkstore.server.takeover.participant_state import TakeoverStage
+
+_FIRST_COMMIT_S_MAX: Final = 30.0
+_COMMIT_S_MAX: Final = 8.0
 
 _EPILOG: Final = """\
   plan     check the new servers and, with --run, the old machines; show what start will do. It changes nothing
   start    check again and take over. Writes pause for about half a second, and no acknowledged write is lost.
-           Clients reconnect and keep their sessions, ephemeral znodes and watches
-  status   show the state of each new server, and warn of old servers that run after a takeover
+           Clients reconnect and keep their sessions, ephemeral znodes and watches; local sessions can end
+  status   show the state of each new server, test that the new ensemble commits, and name old servers that run
   abort    cancel an unfinished takeover, as long as the old ensemble can continue
 
 First start the new servers beside the old ones, and give clients the addresses of both: see `zkstore manual migrate`.
 Log in as super (`zkstore manual security`), or run this on the machine of all new servers, as their user or as root.
 
+THE CHECKS
+Each is shown as passed, failed or not checked. `start` goes on only if all have passed, except those that you name with
+--accept: clients, election-ports, a setting such as maxClientCnxns, or identity and settings if they were not checked.
+
 HOW THE OLD SERVERS ARE REACHED
---run is the command that runs a shell line on an old machine, as a user who may stop ZooKeeper. {host} and {id} stand
+--run runs a program on an old machine, as a user who may stop ZooKeeper: 'ssh {host} sudo'. {host} and {id} stand
 for the server's host and number, also in --pid-file, --service and --container. ZooKeeper is stopped (SIGSTOP) for
 --hold-ms at most, and resumes automatically if this command dies. The automatic restart of a service or container is
 switched off. With --pid-file you must make sure that nothing restarts the process.
@@ -46,10 +58,14 @@ IF SOMETHING FAILS
   the old leader dies   the new servers take over if they have every acknowledged write; if not, the old voters elect
                         another leader, and a service or container that died is started again
 
+A service that a takeover has ended starts only after you remove zkstore-takeover.conf from its folder in
+/etc/systemd/system, and run `systemctl daemon-reload`.
+
 An election in the old ensemble can take as long as initLimit, with or without a takeover. To shorten it, run the old
 servers with -Dzookeeper.leader.maxTimeToWaitForEpoch=2000, and under a service manager that restarts them.
 
-Exit code 0: all is well, or done; 1: a check or the takeover failed; 2: wrong usage.
+Exit code 0: all checks have passed or are accepted (plan), the new ensemble commits and no old server runs (start,
+status), or the takeover is cancelled (abort); 1: anything else; 2: wrong usage.
 
 examples:
   zkstore takeover plan new1:2181,new2:2181,new3:2181 --run 'ssh root@{host}' --service zookeeper
@@ -71,10 +87,16 @@ def main(arguments: list[str]) -> int:
         parser.error("start has to reach the old machines: give --run 'ssh {host}', or --listen HOST:PORT")
     if options.run is not None and not _is_command(options.run):
         parser.error(f"--run {options.run!r} is empty or has an open quote; give a command such as 'ssh {{host}}'")
+    for name in options.accept:
+        if name not in checks.ACCEPTABLE:
+            parser.error(f"--accept {name!r}: no check of that name can be accepted; see --help")
     try:
         servers = NewServers(connect_string.parse(options.server).addresses, options.auth, tls_context(options))
         return trio.run(actions[options.action], options, servers)
     except (ZkStoreError, OSError) as error:
+        if isinstance(error, NotReadyError):
+            failure = checks.Check("servers", checks.Outcome.FAILED, "they are not ready for a takeover")
+            _show(checks.with_the_rest([failure], "this needs servers that are ready"), options)
         terminal.print_error(f"zkstore takeover: {error}")
         return 1
     except KeyboardInterrupt:
@@ -90,61 +112,68 @@ def _is_command(text: str) -> bool:
 
 
 async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
-    preflight = await run_preflight(servers, options.auth, options.hold_ms)
-    place = _place(options)
-    if options.run is not None:
-        refuse(await old_machines.check_all(preflight.old, preflight.leader, options.run, place))
-    first = preflight.servers[0].report
-    lines = [
-        f"{each.address}  in sync with the leader of epoch {each.report['epoch']}, {each.report['digests_compared']}"
-        " digests compared, all the same"
-        for each in preflight.servers
-    ]
-    if options.run is None:
-        lines.append("The old machines were NOT checked: give --run, or `start` will be the first to check them")
-    else:
-        lines += [f"{each}  runs, and can be stopped" for each in preflight.old]
-    lines += [
-        "",
-        f"{first['znodes']} znodes and {first['sessions']} sessions will move. `start` will, in this order:",
-        "",
-    ]
-    held = [each for each in preflight.old if each.is_voter and each != preflight.leader]
-    lines.append(
-        f"1. keep the old servers from being started again{'' if place.is_managed else ' (YOU MUST DO THIS YOURSELF)'}"
-    )
-    lines.append(
-        f"2. stop {', '.join(map(str, held))} for {preflight.hold_ms} ms at most, and wait until all new servers"
-    )
-    lines.append("   have every acknowledged write. If anything fails up to here, the old ensemble goes on")
-    lines.append("3. end the stopped servers; from then on the new servers are the ensemble")
-    lines.append(f"4. end {preflight.leader}, the old leader, and any old observers")
-    lines += ["", "Afterwards, on each old machine:", ""]
-    places = [(each.host, place.at(each.host, each.server_id)) for each in preflight.old]
-    lines += [
-        *(f"{host}  disable it:  {remote_script.disable_instructions(there)}" for host, there in places),
-        "",
-        "To return to ZooKeeper after step 3, first stop the new servers and give the old ones the data from",
-        "`zkstore export --format apache` (`zkstore manual migrate`). Only then start them, or they serve an old tree:",
-        "",
-        *(f"{host}  way back:    {remote_script.restart_instructions(there)}" for host, there in places),
-        "",
-        f"Before you start, give all clients these addresses: {','.join(map(str, servers.addresses))}",
-    ]
-    terminal.print_text("\n".join(lines))
+    ensembles = await preflight.find_ensembles(servers)
+    access = MachineAccess(options.run, None, _place(options))
+    async with old_machines.open_all(ensembles.old, access, 0, terminal.print_text) as machines:
+        found = await preflight.run_checks(servers, ensembles, machines)
+    terminal.print_text(_plan_text(ensembles, access.locator, options.hold_ms or plan.hold_ms(ensembles.new)))
+    _show(found, options)
+    terminal.print_text(checks.conclude(found, options.accept))
     return 0
 
 
+def _show(found: Sequence[checks.Check], options: argparse.Namespace) -> None:
+    terminal.print_text("\n".join(each.line(options.accept) for each in found))
+
+
+def _plan_text(ensembles: Ensembles, place: ProcessLocator, hold_ms: int) -> str:
+    report = ensembles.new[0].report
+    held = [each for each in ensembles.old if each.is_voter and each != ensembles.leader]
+    places = [(each.host, place.at(each.host, each.server_id)) for each in ensembles.old]
+    lines = [
+        f"{report['znodes']} znodes and {report['sessions']} sessions will move. `start` will, in this order:",
+        "",
+        f"1. keep the old servers from being started again{'' if place.is_managed else ' (YOU MUST DO THIS YOURSELF)'}",
+        f"2. stop {', '.join(map(str, held))} for {hold_ms} ms at most, and wait until all new servers",
+        "   have every acknowledged write. If anything fails up to here, the old ensemble goes on",
+        "3. end the stopped servers; from then on the new servers are the ensemble",
+        f"4. end {ensembles.leader}, the old leader, and any old observers",
+        "5. test that the new ensemble commits",
+        "",
+        "Afterwards, on each old machine:",
+        "",
+        *(f"{host}  disable it:  {remote_script.disable_instructions(there)}" for host, there in places),
+        "",
+        "To return to ZooKeeper after step 3, give the old servers the data from `zkstore export --format apache`, and",
+        "disable the new ones (`zkstore manual migrate`). Only then start the old ones, or they serve an old tree:",
+        "",
+        *(f"{host}  way back:    {remote_script.restart_instructions(there)}" for host, there in places),
+        "",
+        "With localSessionsEnabled, sessions that are still local end in the takeover; they own no ephemeral znodes.",
+        "On the way back, all sessions that began after the takeover end too.",
+        f"Before you start, give all clients these addresses: {','.join(str(each.address) for each in ensembles.new)}",
+        "",
+    ]
+    return "\n".join(lines)
+
+
 async def _start(options: argparse.Namespace, servers: NewServers) -> int:
-    preflight = await run_preflight(servers, options.auth, options.hold_ms)
-    driver = TakeoverDriver(servers, preflight, terminal.print_text)
-    place = _place(options)
+    ensembles = await preflight.find_ensembles(servers)
+    hold_ms = options.hold_ms or plan.hold_ms(ensembles.new)
+    access = MachineAccess(options.run, options.listen, _place(options))
     try:
-        await driver.run(MachineAccess(options.run, options.listen), place)
+        async with old_machines.open_all(ensembles.old, access, hold_ms, terminal.print_text) as machines:
+            found = await preflight.run_checks(servers, ensembles, machines)
+            _show(found, options)
+            summary = checks.conclude(found, options.accept)
+            if (await preflight.find_ensembles(servers)).old != ensembles.old:
+                raise ZkStoreError("nothing was changed. The old ensemble's members have just changed; try again")
+            driver = TakeoverDriver(servers, ensembles, hold_ms, terminal.print_text)
+            await driver.run(machines)
     except old_machines.MachineError as error:
         raise ZkStoreError(f"the takeover has not begun, and the old ensemble goes on: {error}") from None
     if driver.takeover.step is Step.CALLED_OFF:
-        raise ZkStoreError(f"the takeover was called off, and the old ensemble goes on: {driver.takeover.reason}")
+        raise ZkStoreError(_called_off_text(driver.takeover.reason, driver.ended, access.locator))
     if driver.takeover.step is Step.ENDING:
         raise ZkStoreError(
             "zkstore has taken over, but not all old servers could be ended: `takeover status` names them"
@@ -152,20 +181,53 @@ async def _start(options: argparse.Namespace, servers: NewServers) -> int:
     if driver.takeover.step is not Step.DONE:
         raise ZkStoreError("an old machine stopped answering; `takeover status` shows which ensemble serves")
     terminal.print_text(f"the old servers were suspended for {driver.pause_ms} ms until the last one had ended")
-    for each in preflight.old:
-        there = place.at(each.host, each.server_id)
+    for each in ensembles.old:
+        there = access.locator.at(each.host, each.server_id)
         terminal.print_text(f"disable the old server on {each.host}: {remote_script.disable_instructions(there)}")
+    await _require_commits(servers, _FIRST_COMMIT_S_MAX)
+    terminal.print_text(f"the new ensemble commits, and {summary}")
     return 0
+
+
+def _called_off_text(reason: str, ended: Sequence[OldServer], place: ProcessLocator) -> str:
+    lines = [f"the takeover was called off, and the old ensemble goes on: {reason}"]
+    for each in ended:
+        instructions = remote_script.restart_instructions(place.at(each.host, each.server_id))
+        lines.append(f"{each} was already ended, and is missing from it. On its machine: {instructions}")
+    return "\n".join(lines)
+
+
+async def _require_commits(servers: NewServers, timeout_s: float) -> None:
+    committing = await servers.committing(timeout_s)
+    if not committing:
+        raise ZkStoreError(
+            f"zkstore has taken over, but THE NEW ENSEMBLE HAS COMMITTED NOTHING in {timeout_s:g} s. `zkstore status`"
+            " names the cause. Do not start the old servers on their old data, which may lack writes"
+        )
+    if missing := [str(address) for address in servers.addresses if address not in committing]:
+        raise ZkStoreError(f"the new ensemble commits, but without {', '.join(missing)}; see `zkstore status`")
 
 
 async def _status(_: argparse.Namespace, servers: NewServers) -> int:
     new_servers = await plan.fetch_reports(servers.addresses, servers.tls)
+    running: dict[str, Age] = {}
     for each in new_servers:
         terminal.print_text(f"{each.address}  {each.trouble or _status_text(each)}")
-    seen = sorted({address for each in new_servers for address in each.report.get("old_servers", ())})
-    for address in seen:
-        terminal.print_error(f"AN OLD SERVER RUNS at {address}: end it, and keep it from being started")
-    return 0 if plan.are_healthy(new_servers) and not seen else 1
+        ages = each.report.get("old_server_ages", {})
+        for address in each.report.get("old_servers", ()):
+            if running.get(address, Age.UNKNOWN) is Age.UNKNOWN:
+                running[address] = Age(ages.get(address, Age.UNKNOWN.value))
+    for address in sorted(running):
+        terminal.print_error(f"AN OLD SERVER RUNS at {address}. {ADVICE[running[address]]}")
+    if all(each.stage is TakeoverStage.FOLLOWING and each.report["epoch"] for each in new_servers):
+        raise ZkStoreError("zkstore has not taken over: the old ensemble serves, and all new servers follow it")
+    if not any(each.stage is TakeoverStage.SUCCEEDED for each in new_servers):
+        raise ZkStoreError("no server says that it has taken over, and not all follow the old ensemble")
+    await _require_commits(servers, _COMMIT_S_MAX)
+    if running:
+        raise ZkStoreError("the new ensemble commits, but old servers run too")
+    terminal.print_text("the new ensemble commits")
+    return 0
 
 
 def _status_text(server: NewServer) -> str:
@@ -177,13 +239,17 @@ def _status_text(server: NewServer) -> str:
         return f"{leader}{report['reason'] and '; the last takeover: ' + report['reason']}"
     text = f"is {report['stage']} for the takeover {report['name']}"
     if server.stage is TakeoverStage.ARMED:
-        text += ", and waits to learn its outcome. If no server serves for long, start the old servers again"
+        text += (
+            ", and waits to learn its outcome. If no server serves for long, start the old servers again (see --help)"
+        )
     return text
 
 
 async def _abort(_: argparse.Namespace, servers: NewServers) -> int:
     await abort(servers)
-    terminal.print_text("the new servers follow the old ensemble again. Start any old server that was ended")
+    terminal.print_text(
+        "the new servers follow the old ensemble again. Start any old server that was ended (see --help)"
+    )
     return 0
 
 
@@ -198,7 +264,7 @@ def _parser() -> Parser:
         epilog=_EPILOG,
     )
     parser.add_argument("action", metavar="plan|start|status|abort", help="see below")
-    parser.add_argument("--run", metavar="PREFIX", help="how to run a line on an old machine: 'ssh {host}'")
+    parser.add_argument("--run", metavar="PREFIX", help="how to run a program on an old machine: 'ssh {host}'")
     parser.add_argument(
         "--listen", metavar="HOST:PORT", help="print lines to run by hand on the old machines, and wait for them"
     )
@@ -206,6 +272,9 @@ def _parser() -> Parser:
     process.add_argument("--pid-file", metavar="FILE", help="the file on each old machine that holds ZooKeeper's pid")
     process.add_argument("--service", metavar="UNIT", help="ZooKeeper's systemd service on each old machine")
     process.add_argument("--container", metavar="NAME", help="ZooKeeper's container, as the command docker knows it")
+    parser.add_argument(
+        "--accept", metavar="NAME", action="append", default=[], help="go on despite this check; may be repeated"
+    )
     parser.add_timeout(
         "--hold-ms",
         "--hold",

@@ -139,7 +139,7 @@ async def _probe(server_id: int, dialler: Dialler, interpreter: LeaderAdapter, p
             if isinstance(stream, trio.SSLStream) and proof.checks_names:
                 await _check_name(stream, dialled.host)
             if proof.login is not None:
-                interpreter.feed(await _log_in(stream, proof.login()))
+                interpreter.feed(await log_in(stream, proof.login()))
             await stream.send_all(b"".join(interpreter.to_leader))
             interpreter.to_leader.clear()
             begin = b""
@@ -217,7 +217,7 @@ async def _check_name(stream: trio.SSLStream[trio.abc.Stream], host: str) -> Non
         )
 
 
-async def _log_in(stream: trio.abc.Stream, login: QuorumAuth) -> bytes:
+async def log_in(stream: trio.abc.Stream, login: QuorumAuth) -> bytes:
     """Log in, and return any bytes that followed the exchange. Raises PeerMessageError or trio.BrokenResourceError."""
     while not login.is_done:
         outgoing, login.outgoing = login.outgoing, b""

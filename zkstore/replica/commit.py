@@ -56,6 +56,7 @@ from zkstore.replica.waiting import ConnectionState
 
 _CREATE: Final = int(Opcode.CREATE)
 _CHECK: Final = int(Opcode.CHECK)
+_RECONFIG: Final[i64] = int(Opcode.RECONFIG)
 _FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))
 _CONNECTING: Final = ConnectionState.CONNECTING
 _NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
@@ -296,6 +297,8 @@ class Committer:
             record = apply.set_acl(self._tree, cast("SetAclTxn", txn))
         if opcode == _NO_REPLY:
             return b""
+        if opcode == _RECONFIG:  # An Apache leader's reconfig arrives as a setData.
+            return record[: image_end(record)]
         if type(txn) is not CreateTxn:
             return stat_bytes_of(record)
         return sized(path) if opcode == _CREATE else sized(path) + stat_bytes_of(record)

@@ -63,6 +63,8 @@ class ReplicaSettings(CoreSettings):
         required_schemes: a client must authenticate by one of these before any request. If it is empty, none has to.
         sasl: the SASL settings, or None if SASL is disabled.
         is_owner: whether these credentials, from this address, include the token of the server's owner, who is super.
+        derive_password: gives a local session the password that Apache's leader will store if it becomes global.
+        It is None, and passwords are random, unless this server follows such a leader.
         chance: returns a random number from 0 to 1, for the connection throttle.
         turn_ns, window_ns, output_bytes_max, deferred_bytes_max: the limits of flow control; see `limits`.
         closing_batch_paths, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.
@@ -79,6 +81,7 @@ class ReplicaSettings(CoreSettings):
     standalone_enabled: bool = True
     go_over_ms: int = field(default_factory=lambda: limits.VERSION_SWITCH_DELAY_MS)
     given_up_zxids: tuple[int, int] = (0, 0)
+    derive_password: Callable[[int], bytes] | None = None
     chance: Callable[[], float] = lambda: 1.0
     turn_ns: int = limits.TURN_NS
     window_ns: int = limits.WINDOW_NS

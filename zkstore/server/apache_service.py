@@ -12,10 +12,13 @@ from __future__ import annotations
 
 import ssl
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import trio
 
+from zkstore.apache.conversion import password_of
+from zkstore.errors import ConfigError
 from zkstore.model.acl import has_super
 from zkstore.net.tls.certificates import load_context
 from zkstore.replica.clients.authentication import verify_login
@@ -26,8 +29,10 @@ from zkstore.server.host import boot
 from zkstore.server.host.peers import Peers
 from zkstore.server.runtime import late_imports
 from zkstore.server.service import Service
-from zkstore.server.takeover import first_segment
-from zkstore.server.takeover.participant import TakeoverParticipant
+from zkstore.server.takeover import client_settings, first_segment
+from zkstore.server.takeover.apache_epochs import EpochReader
+from zkstore.server.takeover.old_ensemble import OldEnsemble
+from zkstore.server.takeover.participant import TakeoverParticipant, has_succeeded_elsewhere
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
 
@@ -44,6 +49,8 @@ class ApacheService(Service):
 
     def _make_peers(self, ensemble: EnsembleConfig) -> Peers:
         self.takeover = self.takeover or self._make_participant(ensemble)
+        derive_password = password_of if ensemble.is_apaches else None
+        self.replica.settings = replace(self.replica.settings, derive_password=derive_password)
         if not ensemble.is_apaches:
             return super()._make_peers(ensemble)
         from zkstore.server.cluster.apache_peers import ApachePeers  # No start after the takeover needs it.
@@ -98,17 +105,10 @@ class ApacheService(Service):
             dispatch=self._dispatch,
             token=self.token,
             is_super=lambda *login: has_super(verify_login(self.replica.settings, *login)),
-            make_tls=self._client_tls,
+            make_tls=lambda: _client_tls(self.view.config()),
+            peer_certificates=self._auth.peer_certificates,
+            client_settings=lambda: client_settings.of_server(self.view.config(), self._auth),
         )
-
-    def _client_tls(self) -> ssl.SSLContext | None:
-        """Return the TLS context for calling the other new servers' client ports, if needed. Raises ConfigError.
-
-        Those ports are configured like this server's.
-        """
-        if self.view.config().client_port is not None:
-            return None
-        return load_context(tls_settings(self._config), dials=True)
 
     async def _take_over(self, takeover: TakeoverParticipant, ensemble: EnsembleConfig) -> None:
         """Leave the Apache ensemble, and become a member of `ensemble`."""
@@ -124,6 +124,32 @@ class ApacheService(Service):
         boot.join_new_ensemble(self._config, ensemble, self._store, self.member)
         self._join(ensemble)
         self.view.update_config(replace(self.view.config(), ensemble=ensemble))
+
+
+async def check_start(config: Config, auth: Authentication, store: Store) -> None:
+    """Before any port opens, find out what has become of an earlier takeover. Raises ConfigError and StorageError."""
+    record, ensemble = first_segment.read_record(store), config.ensemble
+    if record is None or ensemble is None:
+        return
+    if not record.has_succeeded:
+        if ensemble.is_apaches:
+            return  # It learns the outcome while it runs.
+        if not await has_succeeded_elsewhere(record.order, partial(_client_tls, config)):
+            raise ConfigError(
+                "this server stopped in the middle of a takeover, and no other new server confirms that it has"
+                " succeeded. Put zkstore.observe back and start it again; it then waits for the outcome"
+            )
+        store.log.set_takeover_state(record._replace(has_succeeded=True))
+    reader = EpochReader(ensemble.successor or ensemble, auth.peer_certificates)
+    await OldEnsemble(record, reader, store.directory.root).check_start(ensemble)
+
+
+def _client_tls(config: Config) -> ssl.SSLContext | None:
+    """Return the TLS context for calling the other new servers' client ports, if needed. Raises ConfigError.
+
+    Those ports are configured like this server's.
+    """
+    return None if config.client_port is not None else load_context(tls_settings(config), dials=True)
 
 
 def _after_takeover(config: Config, store: Store, recovered: Recovered) -> Config:

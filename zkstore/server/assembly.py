@@ -70,6 +70,10 @@ async def open_service(config: Config) -> AsyncIterator[Service]:
         events = Events()
         events.on_recovered(logger, store, at_start[0], (time.perf_counter() - started_s) * 1000)
         _log_extension()
+        if store.log.takeover_state is not None:
+            from zkstore.server.apache_service import check_start
+
+            await check_start(config, auth, store)
         with memory.limited_to(config.memory_bytes_max):
             service = assemble(config, auth, store, at_start[0])
             service.view.events.recent += events.recent

@@ -16,7 +16,8 @@ import trio
 
 from tests.waiting import wait_until
 from zkstore.control.takeover import old_machines
-from zkstore.control.takeover.old_machines import OldServer
+from zkstore.control.takeover.old_machines import MachineAccess, MachineError, OldServer
+from zkstore.control.takeover.old_settings import OldFiles
 from zkstore.control.takeover.remote_script import (
     ProcessLocator,
     control_script,
@@ -27,6 +28,7 @@ from zkstore.control.takeover.remote_script import (
 pytestmark = pytest.mark.thorough
 
 HOLD_MS = 1_500
+LIKE_SSH = """sh -c 'exec sh -c "$*"' ssh"""
 FOLLOWER = "import socket, sys, time; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); time.sleep(3600)"
 
 
@@ -282,6 +284,9 @@ def test_podman_4_does_for_a_container_without_a_restart_policy(
     ("run", "pid_file", "follows", "objection"),
     [
         ("sh -c", "zookeeper.pid", True, ""),
+        ("env", "zookeeper.pid", True, ""),
+        (f"{LIKE_SSH} env", "zookeeper.pid", True, ""),
+        (f"{LIKE_SSH} env sh -c", "zookeeper.pid", True, ""),
         ("sh -c", "zookeeper.pid", False, "it does not follow the leader. Try again once it does"),
         ("sh -c", "wrong.pid", True, "no running ZooKeeper is found there (cat: "),
         ("no-such-ssh {host}", "zookeeper.pid", True, "no-such-ssh cannot be run"),
@@ -300,7 +305,62 @@ def test_a_plan_checks_each_old_machine_and_says_in_one_line_what_is_wrong(
 ) -> None:
     server = OldServer(1, "zk1", 2888, 3888, is_voter=True)
     leader = OldServer(2, "zk2", machine.port if follows else 1, 3888, is_voter=True)
-    found = trio.run(old_machines.check_all, [server], leader, run, ProcessLocator(str(tmp_path / pid_file)))
+    found = trio.run(objections, server, leader, run, ProcessLocator(str(tmp_path / pid_file)))
     assert [objection in each and "\n" not in each for each in found] == ([True] if objection else [])
     assert not machine.is_stopped()
     assert capfd.readouterr().err == ""
+
+
+async def objections(server: OldServer, leader: OldServer, run: str, locator: ProcessLocator) -> list[str]:
+    try:
+        async with old_machines.open_all([server], MachineAccess(run, None, locator), 0, print) as (shell,):
+            await shell.check(leader)
+    except MachineError as error:
+        return [str(error)]
+    return []
+
+
+def test_only_a_process_that_listens_at_the_quorum_port_is_taken_for_the_leader(
+    machine: Machine, tmp_path: Path
+) -> None:
+    leader = OldServer(2, "zk2", machine.port, 3888, is_voter=True)
+    pid_file = tmp_path / "zookeeper.pid"
+    (objection,) = trio.run(objections, leader, leader, "sh -c", ProcessLocator(str(pid_file)))
+    assert "is not the leader" in objection
+    pid_file.write_text(f"{os.getpid()}")
+    assert trio.run(objections, leader, leader, "sh -c", ProcessLocator(str(pid_file))) == []
+
+
+def test_no_choice_is_made_between_two_zookeepers_on_one_machine(machine: Machine, tmp_path: Path) -> None:
+    command(tmp_path / "pgrep", f"echo {machine.follower.pid}; echo {os.getpid()}")
+    _, say = machine.shell(ProcessLocator(), str(tmp_path))
+    assert say("check") == "several"
+
+
+@pytest.mark.parametrize("shows_secrets", [True, False])
+def test_the_settings_are_read_from_the_process_and_its_files(tmp_path: Path, shows_secrets: bool) -> None:
+    (tmp_path / "zoo.cfg").write_text(f"dataDir = {tmp_path} \r\ndynamicConfigFile=more\nssl.keyStore.password=sesame")
+    (tmp_path / "more").write_text("server.7=a:1:2\n")
+    (tmp_path / "myid").write_text("7\n")
+    (tmp_path / "my jaas").write_text("sesame")
+    (tmp_path / "arguments").write_text('-Xmx1g "-Db=2 3"\n')
+    jaas = "-Djava.security.auth.login.config=my jaas"
+
+    async def read() -> OldFiles:
+        script = control_script(ProcessLocator(str(tmp_path / "pid")), 0, shows_secrets=shows_secrets)
+        async with old_machines.open_shell(OldServer(7, "a", 1, 2, is_voter=True), "sh -c", script) as shell:
+            assert await shell.receive() == "here"
+            return await shell.read_files()
+
+    with subprocess.Popen(
+        ["java", "-c", "read line", "@arguments", jaas, "QuorumPeerMain", "zoo.cfg"],
+        executable="/bin/sh",
+        stdin=subprocess.PIPE,
+        cwd=tmp_path,
+        env={"JAVA_TOOL_OPTIONS": "-Da=1 -Xms1g"},
+    ) as java:
+        (tmp_path / "pid").write_text(f"{java.pid}")
+        files = trio.run(read)
+    assert files.options.splitlines() == ["-Da=1", "-Db=2 3", jaas]
+    assert (files.myid, list(files.server_lines())) == ("7\n", [7])
+    assert "".join(files).count("sesame") == (2 if shows_secrets else 0)

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zkstore.client.connect_string import Address
 from zkstore.control.takeover import plan
-from zkstore.control.takeover.plan import NewServer
 from zkstore.errors import ZkStoreError
 
 _SERVERS = b"server.1=a:2888:3888:participant\nserver.2=b:2888:3888:participant\nserver.3=c:2888:3888:observer\n"
@@ -26,20 +24,12 @@ def test_an_ensemble_whose_leader_may_decide_alone_is_not_taken_over() -> None:
         plan.servers_in(_SERVERS + b"group.1=1:2\nweight.1=3\nweight.2=1\nversion=0")
 
 
-@pytest.mark.parametrize(
-    ("reports", "is_well"),
-    [
-        ([("following", 3), ("following", 3)], True),
-        ([("succeeded", 0), ("succeeded", 0)], True),
-        ([("following", 3), ("following", 0)], False),
-        ([("following", 0), ("following", 0)], False),
-        ([("armed", 0), ("armed", 0)], False),
-        ([("succeeded", 0), ("armed", 0)], False),
-    ],
-)
-def test_servers_are_healthy_if_each_follows_a_leader_or_all_have_taken_over(
-    reports: list[tuple[str, int]], is_well: bool
-) -> None:
-    found = [NewServer(Address("new", 2181), {"stage": stage, "epoch": epoch}) for stage, epoch in reports]
-    assert plan.are_healthy(found) is is_well
-    assert not plan.are_healthy([*found, NewServer(Address("gone", 2181), {}, "no answer")])
+def test_an_ensemble_of_one_voter_is_sent_to_the_import() -> None:
+    with pytest.raises(ZkStoreError, match=r"one voter.*import"):
+        plan.servers_in(b"server.1=a:2888:3888:participant\nversion=0")
+
+
+def test_a_leader_that_calls_itself_by_a_wildcard_gets_the_address_at_which_it_is_followed() -> None:
+    old = plan.servers_in(b"server.1=127.0.1.1:2888:3888\nserver.2=0.0.0.0:2888:3888\nserver.3=127.0.1.3:2888:3888")
+    leader = plan.leader_of(old, "127.0.1.2:2888")
+    assert (leader.server_id, leader.host) == (2, "127.0.1.2")

@@ -74,6 +74,9 @@ def test_the_old_servers_are_disabled_and_come_back_with_every_write(tmp_path: P
         run(f"python3 -m venv --without-pip .venv{LINK_INSTEAD_OF_PIP}\nAPACHE={shlex.quote(java)}{SET_UP}")
         write(OLD)
         way_back = re.findall(r"way back: +(.*)", plan := once_it_works(TAKEOVER.format("plan")))
+        run("for n in 1 2 3; do systemctl show -p MainPID --value zookeeper$n > $n.pid; done")
+        code, said = machine.attempt(f"zkstore takeover start {NEW} --run 'sh -c' --pid-file '{{id}}.pid'", "root")
+        assert code == 1 and "systemd would start that process again" in said
         write(OLD)
         clean_up = re.findall(r"disable the old server on \S+ (.*)", run(TAKEOVER.format("start")))
         assert len(clean_up) == len(way_back) == 3 and sorted(clean_up) == sorted(
@@ -94,3 +97,6 @@ def test_the_old_servers_are_disabled_and_come_back_with_every_write(tmp_path: P
         for server in OLD.split(","):
             listed = once_it_works(f"printf 'sync /\\nls /\\n' | zkstore shell --server {server}")
             assert acknowledged <= set(re.findall(r"order-\d+", listed))
+
+        code, said = machine.attempt("timeout 60 zkstore serve new1.cfg 2>&1", "root")
+        assert code == 2 and "ZooKeeper is the newer side" in said

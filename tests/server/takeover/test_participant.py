@@ -7,7 +7,8 @@ import socket
 import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,15 +18,22 @@ import trio
 
 from tests.authority import Authority
 from tests.server.cluster.apache_voter import Voter, records
-from tests.waiting import wait_until
+from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.fake_apache.ensemble import MEMBERS, Ensemble
+from zkstore.apache.conversion import password_of
+from zkstore.cli import takeover as command
+from zkstore.cli.main import main
+from zkstore.client import connect_blocking
 from zkstore.client.connect_string import Address
 from zkstore.control import local_servers
 from zkstore.control.takeover import plan
-from zkstore.control.takeover.driver import NewServers
-from zkstore.errors import ProtocolError
+from zkstore.control.takeover.new_servers import NewServers
+from zkstore.errors import ConfigError, ProtocolError
 from zkstore.model.paths import CONFIG
 from zkstore.protocol.segment import Segment
+from zkstore.server import apache_service
+from zkstore.server.access import authentication
+from zkstore.server.host import boot
 from zkstore.server.takeover import first_segment as foundings
 from zkstore.server.takeover import participant, rpc
 from zkstore.server.takeover.participant_state import Founding, Place, TakeoverRequest
@@ -42,7 +50,7 @@ HOLD_MS = 60_000
 class Participants:
     """The new servers, the fake leader of each, and the election ports of the old voters."""
 
-    def __init__(self, path: Path, stack: ExitStack, *, speak_tls: bool = False) -> None:
+    def __init__(self, path: Path, stack: ExitStack, *, speak_tls: bool = False, **settings: object) -> None:
         self.ensemble = Ensemble(11)
         self.ensemble.run(40)
         self.voters = [Voter(self.ensemble) for _ in range(3)]
@@ -58,11 +66,10 @@ class Participants:
             + ("" if speak_tls else f";127.0.0.1:{ports[number + 5]}")
             for number in (1, 2, 3)
         ]
-        settings: dict[str, object] = {}
         self.tls: ssl.SSLContext | None = None
         if speak_tls:
             authority = Authority(path / "tls")
-            settings = {
+            settings |= {
                 "client_port": -1,
                 "secure_client_port": 0,
                 "tls_certificate_file": authority.server_file,
@@ -114,6 +121,13 @@ class Participants:
         self.reach("armed")
         return int(end_zxid)
 
+    def take_over(self) -> None:
+        """End the old voters, and wait until the new ensemble serves."""
+        self.arm()
+        for listener in self.held:
+            listener.close()
+        wait_until(lambda: sorted(server.mode for server in self.servers) == ["follower", "follower", "leader"])
+
 
 @pytest.fixture
 def new_servers(tmp_path: Path) -> Iterator[Participants]:
@@ -142,7 +156,6 @@ def test_they_take_over_by_themselves_once_the_others_have_ended(new_servers: Pa
 
 def test_voters_that_came_by_the_old_servers_files_are_known(new_servers: Participants) -> None:
     """No txn says so: /zookeeper/config stays as it was when the new servers first came."""
-    addresses = [Address("127.0.0.1", server.port) for server in new_servers.servers]
     with new_servers.voters[0].lock:
         new_servers.ensemble.members = (
             MEMBERS + b"\nserver.4=127.0.0.4:1:2:participant\nserver.5=127.0.0.5:1:2:participant"
@@ -153,7 +166,7 @@ def test_voters_that_came_by_the_old_servers_files_are_known(new_servers: Partic
             voter.hangs_up = True
     wait_until(lambda: all(new_servers.tell(each, "status")["epoch"] == 2 for each in new_servers.servers))
 
-    old = trio.run(plan.old_servers, trio.run(plan.fetch_reports, addresses, None), (), None)
+    old = plan.servers_in(new_servers.tell(new_servers.servers[0], "status")["old_members"].encode())
 
     assert [each.server_id for each in old] == [1, 2, 3, 4, 5]
 
@@ -171,10 +184,7 @@ def test_no_checkpoint_is_written_before_the_new_log_has_begun(
         once(store, segment, founding)
 
     monkeypatch.setattr(foundings, "write", write_slowly)
-    new_servers.arm()
-    for listener in new_servers.held:
-        listener.close()
-    wait_until(lambda: sorted(server.mode for server in new_servers.servers) == ["follower", "follower", "leader"])
+    new_servers.take_over()
 
 
 def test_they_follow_as_before_if_the_old_ensemble_goes_on(new_servers: Participants) -> None:
@@ -239,3 +249,60 @@ def test_a_plan_finds_out_whether_requests_would_be_accepted(
     refusals = trio.run(NewServers(addresses, [], None).problems)
     assert ["--auth-file" in each for each in refusals] == [True] * 3
     assert [each["reason"] for each in new_servers.reach("following")] == [""] * 3
+
+
+def test_status_succeeds_only_while_the_new_ensemble_commits(
+    new_servers: Participants, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    status = ["takeover", "status", ",".join(each.address for each in new_servers.servers)]
+    assert main(status) == 1
+    assert "the old ensemble serves" in capsys.readouterr().err
+    new_servers.take_over()
+    monkeypatch.setattr(command, "_COMMIT_S_MAX", DEADLINE_S)
+    assert main(status) == 0
+
+    first, *others = new_servers.servers
+    for server in others:
+        server.stop()
+    wait_until(lambda: first.mode == "looking")
+    monkeypatch.setattr(command, "_COMMIT_S_MAX", 0.3)
+    assert main(["takeover", "status", first.address]) == 1
+    assert "COMMITTED NOTHING" in capsys.readouterr().err
+
+
+def test_local_sessions_have_apaches_passwords_until_the_takeover_and_then_random_ones(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        new_servers = Participants(tmp_path, stack, local_sessions="true")
+        server = new_servers.servers[0]
+
+        def is_derived() -> bool:
+            with connect_blocking(server.address) as client:
+                session_id = client.session_id
+                password = server.run(lambda service: service.replica.local_sessions.password(session_id))
+            assert password is not None
+            return password == password_of(session_id)
+
+        assert is_derived()
+        new_servers.take_over()
+        assert not is_derived()
+
+
+def test_a_server_that_died_while_armed_learns_the_outcome_before_it_starts_as_a_member(
+    new_servers: Participants,
+) -> None:
+    new_servers.arm()
+    late, witness, _ = new_servers.servers
+    config = late.run(lambda service: service.view.config())
+    config = replace(config, ensemble=config.ensemble.successor)
+    late.stop()
+    store, _ = boot.open_store(config)
+    with closing(store):
+        check_start = partial(apache_service.check_start, config, authentication.load(config), store)
+        with pytest.raises(ConfigError, match=r"Put zkstore\.observe back"):
+            trio.run(check_start)
+        for listener in new_servers.held:
+            listener.close()
+        new_servers.tell(witness, "succeed")
+        wait_until(lambda: witness.mode in ("leader", "follower"))
+        trio.run(check_start)
+        assert foundings.read_record(store).has_succeeded

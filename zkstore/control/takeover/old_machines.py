@@ -6,17 +6,17 @@ import secrets
 import shlex
 import subprocess
 import tempfile
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import IO, Final, NamedTuple
 
 import trio
 
-from zkstore.control.takeover.remote_script import ProcessLocator, fill_template
-from zkstore.control.takeover.remote_script import control_script as shell_line
+from zkstore.control.takeover.old_settings import OldFiles
+from zkstore.control.takeover.remote_script import ProcessLocator, control_script, fill_template
 from zkstore.errors import ZkStoreError
 
-_BYTES_MAX: Final = 1 << 12
+_BYTES_MAX: Final = 1 << 20
 _SECRET_BYTES: Final = 16
 _HANDSHAKE_TIMEOUT_S: Final = 5.0
 _EXIT_TIMEOUT_S: Final = 2.0
@@ -31,9 +31,15 @@ _FAILURES: Final = {
         "no running ZooKeeper is found there",
         "Check --service, --container or --pid-file. If the server is down, start it or remove it from the ensemble",
     ),
+    "several": ("several processes are found there", "Name one with --service, --container or --pid-file"),
+    "managed": ("systemd would start that process again", "Name its unit with --service"),
+    "deaf": (
+        "the process found there is not the leader",
+        "Check --service, --container or --pid-file. After an election, just try again",
+    ),
     "astray": ("it does not follow the leader", "Try again once it does"),
-    "forbidden": ("the user there may not stop ZooKeeper", "Let --run log in as root, or use sudo"),
-    "unfenced": ("the automatic restart cannot be switched off", "Let --run log in as root, or use sudo"),
+    "forbidden": ("the user there may not stop ZooKeeper", "Let --run log in as root, or end it with sudo"),
+    "unfenced": ("the automatic restart cannot be switched off", "Let --run log in as root, or end it with sudo"),
     "restarts": (
         "the container has a restart policy, and `docker update` there cannot change it",
         "Use Podman 5.1 or later, or create the container again without --restart",
@@ -50,6 +56,7 @@ class OldServer(NamedTuple):
     peer_port: int
     election_port: int
     is_voter: bool
+    has_client_address: bool = False
 
     def __str__(self) -> str:
         return f"old server {self.server_id} ({self.host})"
@@ -103,18 +110,31 @@ class OldMachine:
             raise self._failure(reply)
 
     async def check(self, leader: OldServer) -> None:
-        """Check that the server runs, may be killed, and follows the leader. Call this first. Raises MachineError."""
+        """Check that the server runs, may be killed, and has its role. Call this first. Raises MachineError."""
         reply = await self.receive()
         if reply != "here":
             raise self._failure(reply)
         await self.expect("check", "able")
-        if self.server.is_voter and self.server != leader:
+        if self.server == leader:
+            await self.expect(f"leads {leader.peer_port:04X}", "listens")
+        elif self.server.is_voter:
             await self.expect(f"look {leader.peer_port:04X}", "follows")
+
+    async def read_files(self) -> OldFiles:
+        """Return the server's Java options and files. Raises MachineError."""
+        texts = []
+        for name in OldFiles._fields:
+            reply = await self.send(f"show {name}")
+            try:
+                texts.append(bytes.fromhex(reply).decode(errors="replace"))
+            except ValueError:
+                raise self._failure(reply) from None
+        return OldFiles(*texts)
 
     def _failure(self, reply: str) -> MachineError:
         unknown = (
             f"the shell there answers {reply[:80]!r}",
-            "--run must pass its last argument to sh, and print nothing",
+            "--run must run its last argument, pass its input on, and print nothing",
         )
         what, advice = _FAILURES.get(reply, unknown)
         if self._errors is not None and reply != "astray":
@@ -132,12 +152,16 @@ async def open_shell(server: OldServer, run: str, script: str) -> AsyncIterator[
         try:
             # A new session keeps Ctrl-C from reaching the shell, which only this command controls.
             process = await trio.lowlevel.open_process(
-                [*command, script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, start_new_session=True
+                [*command, "sh"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, start_new_session=True
             )
         except OSError as error:
             raise MachineError(f"{server}: {command[0]} cannot be run ({error.strerror}). Correct --run") from None
         assert process.stdin is not None and process.stdout is not None, "it was opened so"
         try:
+            # As an argument, the script would need other quotes for each of ssh, sudo and sh. The braces make the
+            # shell read all of it before it reads commands from the same input.
+            with suppress(trio.BrokenResourceError):  # The first reply shows what has gone wrong.
+                await process.stdin.send_all(f"{{ {script}exit\n}}\n".encode())
             yield OldMachine(server, process.stdin, process.stdout, errors)
         finally:
             await trio.aclose_forcefully(process.stdin)
@@ -148,16 +172,35 @@ async def open_shell(server: OldServer, run: str, script: str) -> AsyncIterator[
                 await process.wait()
 
 
-async def check_all(old: Sequence[OldServer], leader: OldServer, run: str, place: ProcessLocator) -> list[str]:
-    """Run the takeover's initial check on each machine, changing nothing. Return a line for each failure."""
-    failures = []
-    for server in old:
-        try:
-            async with open_shell(server, run, shell_line(place.at(server.host, server.server_id), 0)) as machine:
-                await machine.check(leader)
-        except MachineError as error:
-            failures.append(str(error))
-    return failures
+class MachineAccess(NamedTuple):
+    """How to reach the old servers: start a shell with `run`, or wait at `listen` for the operator's shells."""
+
+    run: str | None
+    listen: str | None
+    locator: ProcessLocator
+
+
+@asynccontextmanager
+async def open_all(
+    old: Sequence[OldServer], access: MachineAccess, hold_ms: int, say: Callable[[str], None]
+) -> AsyncIterator[list[OldMachine]]:
+    """Open a shell on each old machine, or on none if `access` has no way. Raises MachineError."""
+    scripts = {
+        each: control_script(access.locator.at(each.host, each.server_id), hold_ms, shows_secrets=bool(access.run))
+        for each in old
+    }
+    machines = []
+    async with AsyncExitStack() as stack:
+        if access.run is not None:
+            for server, script in scripts.items():
+                machines.append(await stack.enter_async_context(open_shell(server, access.run, script)))
+        elif access.listen is not None:
+            listener = await stack.enter_async_context(listen_for_shells(access.listen))
+            for server, script in scripts.items():
+                say(f"--- on the machine of {server}, as root:\n{listener.line(server, script)}")
+            say("--- waiting until all of these lines have been run")
+            machines = await listener.wait(stack)
+        yield machines
 
 
 class ShellListener:

@@ -1,4 +1,4 @@
-"""Preflight checks for a takeover: collects the state of the new and old servers, and finds obstacles."""
+"""Reads the new servers' reports: whether they are ready for a takeover, and which servers they will replace."""
 
 from __future__ import annotations
 
@@ -9,15 +9,13 @@ from typing import Any, Final
 
 import trio
 
-from zkstore.client import connect, dial_tcp, dial_tls
 from zkstore.client.connect_string import Address
 from zkstore.consensus import membership
-from zkstore.consensus.membership import host_and_port
+from zkstore.consensus.membership import WILDCARDS, host_and_port
 from zkstore.control import connect_errors
 from zkstore.control.admin_ports import hosts_of
 from zkstore.control.takeover.old_machines import OldServer
 from zkstore.errors import ConfigError, ProtocolError, ZkStoreError
-from zkstore.model.zxid import epoch_of
 from zkstore.server.takeover import rpc
 from zkstore.server.takeover.participant_state import Place, TakeoverStage
 
@@ -43,6 +41,11 @@ class NewServer:
         """The server's stage in the takeover, or None if it did not respond."""
         return TakeoverStage(self.report["stage"]) if "stage" in self.report else None
 
+    @property
+    def is_in_new_ensemble(self) -> bool:
+        """Whether it has taken over, and has applied the first txn, which needs no quorum."""
+        return self.stage is TakeoverStage.SUCCEEDED and self.report["digest_zxid"] >= self.report.get("first_zxid", 0)
+
 
 async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> list[NewServer]:
     """Fetch the reports of all new servers concurrently."""
@@ -64,21 +67,15 @@ async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None
     return list(by_address.values())
 
 
-def are_healthy(servers: Sequence[NewServer]) -> bool:
-    """Return whether all servers follow a leader of the old ensemble, or all have taken over."""
-    stages = {each.stage for each in servers}
-    if stages == {TakeoverStage.FOLLOWING}:
-        return all(each.report["epoch"] for each in servers)
-    return stages == {TakeoverStage.SUCCEEDED}
-
-
 def find_problems(servers: Sequence[NewServer]) -> list[str]:
     """Return one line for each problem that must be fixed before a takeover."""
     problems = [f"{each.address}: {each.trouble}" for each in servers if each.trouble]
     if problems:
         return problems
-    if len(servers) < _SERVERS_MIN:
-        problems.append("name at least three new servers: a smaller ensemble cannot survive the loss of one")
+    if sum(":participant" in line for line in servers[0].report["lines"]) < _SERVERS_MIN:
+        problems.append(
+            "give the new ensemble at least three voters: a smaller ensemble cannot survive the loss of one"
+        )
     for each in servers:
         report = each.report
         if each.stage is not TakeoverStage.FOLLOWING:
@@ -87,6 +84,8 @@ def find_problems(servers: Sequence[NewServer]) -> list[str]:
             )
         elif not report["epoch"]:
             problems.append(f"{each.address}: it has no leader in the old ensemble yet")
+        if "first_zxid" not in report:
+            problems.append(f"{each.address}: its release cannot make the checks; upgrade it to that of this command")
         if report["digests_differing"]:
             problems.append(
                 f"{each.address}: its tree differed from the old leader's; restart it, and watch zk_digests_differing"
@@ -96,7 +95,7 @@ def find_problems(servers: Sequence[NewServer]) -> list[str]:
                 f"{each.address}: {report['free_bytes'] >> 20} MiB of disk are free; it needs {_FREE_BYTES_MIN >> 20}"
             )
     must_match = {
-        "lines": "the server.N lines are not the same on all new servers",
+        "lines": "the server.N lines are not the same on all new servers (for 0.0.0.0, use quorumListenOnAllIPs)",
         "epoch": "the new servers follow different leaders",
     }
     problems += [text for name, text in must_match.items() if len({str(each.report[name]) for each in servers}) > 1]
@@ -106,21 +105,6 @@ def find_problems(servers: Sequence[NewServer]) -> list[str]:
     if len([line for line in named if line.startswith("server.")]) != len(servers):
         problems.append(f"name every server of the new server.N lines: {' '.join(named)}")
     return problems
-
-
-async def old_servers(
-    servers: Sequence[NewServer], auth: Sequence[tuple[str, bytes]], tls: ssl.SSLContext | None
-) -> list[OldServer]:
-    """Return the old ensemble's servers, from its own membership. Raises ZkStoreError."""
-    dial = dial_tcp if tls is None else dial_tls(tls)
-    addresses = ",".join(str(each.address) for each in servers)
-    async with connect(addresses, auth=list(auth), dial=dial) as client:
-        data, stat = await client.get(_CONFIG)
-    report = servers[0].report
-    old_members = str(report.get("old_members", "")).encode()
-    # A change to the old servers' files produces no txn, so /zookeeper/config on the new servers may be stale. Prefer
-    # the membership that the leader sent them, unless a reconfig in the current epoch has replaced it.
-    return servers_in(old_members if old_members and epoch_of(stat.mzxid) != report["epoch"] else data or b"")
 
 
 def servers_in(config: bytes) -> list[OldServer]:
@@ -135,8 +119,20 @@ def servers_in(config: bytes) -> list[OldServer]:
             "the old ensemble decides by groups and weights, and a takeover needs a simple majority of"
             " voters: remove its group.N and weight.N lines first, or export and import its data"
         )
+    if len(members.voters) == 1:
+        raise ZkStoreError(
+            "the old ensemble has one voter, and a takeover works by pausing the leader's followers: add two voters"
+            " first, or stop the server and import its data (`zkstore manual migrate`)"
+        )
     return [
-        OldServer(each.server_id, address.host, address.peer_port, address.election_port, each.is_voter)
+        OldServer(
+            each.server_id,
+            address.host,
+            address.peer_port,
+            address.election_port,
+            each.is_voter,
+            has_client_address=bool(each.client or each.secure_client),
+        )
         for each in members.members
         for address in each.addresses[:1]
     ]
@@ -148,6 +144,8 @@ def leader_of(servers: Sequence[OldServer], address: str) -> OldServer:
     same_port = [each for each in servers if str(each.peer_port) == port]
     named = [each for each in same_port if each.host == host.strip("[]")]
     leaders = named or [each for each in same_port if hosts_of(each.host) & hosts_of(host.strip("[]"))]
+    # The list is the leader's own, so a server that calls itself 0.0.0.0 there is the leader.
+    leaders = leaders or [each._replace(host=host.strip("[]")) for each in same_port if each.host in WILDCARDS]
     if len(leaders) != 1:
         names = ", ".join(host_and_port(each.host, each.peer_port) for each in servers)
         raise ZkStoreError(

@@ -5,6 +5,8 @@ The script reads one command per line from standard input, and replies with one 
     check        test that this user may signal and fence the server; change nothing       able, or the reason
     fence        keep the service manager from starting the server again                   fenced
     look PORT    test that the server follows the leader with this quorum port (hex)       follows, or astray
+    leads PORT   test that the server listens at this quorum port, as only a leader does   listens, or deaf
+    show NAME    send its options, config, myid or jaas (see `old_settings.OldFiles`)      the text in hex
     stop         suspend it, if it still follows that leader. Otherwise it runs on:        stopped, or astray
                  it may be voting, and a leader that misses the end of its election
                  keeps the others waiting for initLimit
@@ -23,7 +25,7 @@ A server that dies while fenced is not restarted automatically, although the oth
 can miss its only follower's acknowledgement, and then waits for initLimit. `revive` handles that case. It is sent only
 when no new server can take over any more.
 
-The script needs only POSIX sh, as in Debian, Alpine and busybox, plus `timeout`, `awk` and /proc.
+The script needs only POSIX sh, as in Debian, Alpine and busybox, plus `timeout`, `awk`, `od` and /proc.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from typing import Final, NamedTuple
 
 
 class ProcessLocator(NamedTuple):
-    """Identifies ZooKeeper's process on the old machines. At most one field is set.
+    """Identifies ZooKeeper's process on the old machines. With no field set, it is the only ZooKeeper there.
 
     Attributes:
         pid_file: a file with its process id.
@@ -60,21 +62,58 @@ def fill_template(text: str, host: str, server_id: int) -> str:
     return text.replace("{host}", host).replace("{id}", str(server_id))
 
 
+HIDDEN: Final = "hidden"
+"""Replaces a secret that would cross the network unencrypted."""
+
 _FENCE_FILE: Final = "zkstore-takeover.conf"
 
 _FIND_ZOOKEEPER_PIDS: Final = "pgrep -f '[o]rg.apache.zookeeper.server.quorum.QuorumPeerMain'"
+
+_SHOW: Final = r"""
+strings_of() { tr '\0' '\n' <"/proc/$1/$2"; }
+find_java() { for p in $pids; do
+  strings_of "$p" cmdline | awk -v p="$p" 'NR == 1 && !/java$/ { exit } /[Q]uorumPeerMain$/ { print p; exit }'; done; }
+file_of() { case $1 in '') ;; /*) cat "/proc/$java/root$1" || cat_here "$1" ;; *) cat "/proc/$java/cwd/$1" ;; esac; }
+cat_here() { [ "/proc/$java/root" -ef / ] && cat "$1"; }
+words() { grep -v '^ *#' | xargs printf '%s\n'; }
+variable() { strings_of "$java" environ | sed -n "s/^$1=//p" | words; }
+arguments() { strings_of "$java" cmdline | while read -r each; do
+  case $each in @*) file_of "${each#@}" | words ;; *) printf '%s\n' "$each" ;; esac; done; }
+options() { { variable JAVA_TOOL_OPTIONS; variable JDK_JAVA_OPTIONS; arguments; variable _JAVA_OPTIONS; } | grep ^-D; }
+config() { file_of "$(arguments | tail -n 1)"; }
+setting() { config | sed -n "s/[[:space:]]*\$//; s/^[[:space:]]*$1[[:space:]=:]\{1,\}//p" | tail -n 1; }
+show() {
+  [ -z "$java" ] || case $1 in
+  options) options | hide ;;
+  config) { config; echo; file_of "$(setting dynamicConfigFile)"; } | hide ;;
+  myid) file_of "$(setting dataDir)/myid" ;;
+  jaas) $shows_secrets && file_of "$(options | sed -n 's/^-Djava.security.auth.login.config==*//p' | tail -n 1)" ;;
+  esac
+}"""
+
+_UNMANAGED: Final = (
+    r"""unit=$(sed -n 's|.*/\([^/]*\.service\)$|\1|p' "/proc/$pids/cgroup" 2>/dev/null | tail -n 1); """
+    'if is_many $pids; then echo several; elif [ -n "$unit" ] && { '
+    '[ "$(systemctl show -p MainPID --value "$unit")" = "$pids" ] && '
+    """systemctl show -p Restart -p UnitFileState "$unit" | grep -qE '=(always|on-.*|enabled)$'; } 2>/dev/null; """
+    "then echo managed; else echo able; fi"
+)
+"""Tests that there is one process, which systemd will not start again after its death or a reboot."""
 
 _BODY: Final = r"""
 family() { echo "$1"; for c in $(grep -ls "^PPid:.$1\$" /proc/[0-9]*/status | cut -d/ -f3); do family "$c"; done; }
 state() { state=; read -r state 2>/dev/null <"/proc/$1/stat"; state=${state##*) }; state=${state%% *}; }
 lives() { for p in "$@"; do state "$p"; case $state in ''|Z|X) ;; *) return 0 ;; esac; done; return 1; }
 stands() { for p in $pids; do state "$p"; case $state in T|''|Z|X) ;; *) return 1 ;; esac; done; }
-look() {
+is_many() { [ $# -gt 1 ]; }
+look() { find_socket "$1" 3 01; }
+leads() { find_socket "$1" 2 0A; }
+find_socket() {
   socket=
   for p in $pids; do
     found=$({ ls -l "/proc/$p/fd" | sed -n 's/.*socket:\[\([0-9]*\)\]$/\1/p'; cat "/proc/$p/net/tcp" "/proc/$p/net/tcp6"
-      } 2>/dev/null | awk -v port=":$1\$" 'NF == 1 { ours[$1] = 1; next }
-        $3 ~ port && $4 == "01" && ($10 in ours) { print $10; exit }')
+      } 2>/dev/null | awk -v port=":$1\$" -v column="$2" -v state="^$3" 'NF == 1 { ours[$1] = 1; next }
+        $column ~ port && $4 ~ state && ($10 in ours) { print $10; exit }')
     [ -z "$found" ] || { socket=$found; table=/proc/$p/net; }
   done; [ -n "$socket" ]
 }
@@ -82,21 +121,24 @@ follows() { [ -n "$socket" ] && grep -qs " 01 .* $socket " "$table/tcp" "$table/
 wait_for() { n=0; while ! "$1"; do n=$((n + 1)); [ $n -lt 500 ] || return 1; sleep 0.01; done; }
 may_signal() { for p in $pids; do kill -0 "$p" 2>/dev/null || ! lives "$p" || return 1; done; }
 ended() { ! lives $pids; }
-finish() { kill -KILL $pids 2>/dev/null; wait_for ended && is_killed=1 && echo killed; }
+finish() { kill -KILL $pids 2>/dev/null; wait_for ended && must_unfence= && echo killed; }
 trap '' PIPE
-trap '[ -n "$is_killed" ] || { open_again; [ -z "$has_died" ] || start_again; } >/dev/null 2>&1' EXIT
-is_killed=; has_died=; pids=$(find_pids); [ -n "$pids" ] && lives $pids || { echo absent; exit 1; }
+trap '[ -z "$must_unfence" ] || { open_again; [ -z "$has_died" ] || start_again; } >/dev/null 2>&1' EXIT
+must_unfence=; has_died=; pids=$(find_pids); [ -n "$pids" ] && lives $pids || { echo absent; exit 1; }
+java=$(find_java 2>/dev/null)
 echo here
-while read -r word port; do
+while read -r word argument; do
   case $word in
-  check) if may_signal; then can_fence; else echo forbidden; fi ;;
-  fence) fence >/dev/null && echo fenced || { echo unfenced; exit 1; } ;;
+  check) if is_many $java; then echo several; elif may_signal; then can_fence; else echo forbidden; fi ;;
+  fence) must_unfence=1; fence >/dev/null && echo fenced || { echo unfenced; exit 1; } ;;
   end) finish; exit ;;
   revive) lives $pids || has_died=1; echo noted ;;
   pause)
     (sleep "$hold"; kill -CONT $pids) </dev/null >/dev/null 2>&1 &
     kill -STOP $pids; wait_for stands; echo paused ;;
-  look) look "$port" && echo follows || echo astray ;;
+  show) show "$argument" 2>/dev/null | od -An -v -tx1 | tr -d ' \n'; echo ;;
+  leads) leads "$argument" && echo listens || echo deaf ;;
+  look) look "$argument" && echo follows || echo astray ;;
   stop)
     follows || { echo astray; continue; }
     (sleep "$hold"; while lives $$; do sleep 0.1; done; kill -CONT $pids) </dev/null >/dev/null 2>&1 &
@@ -112,13 +154,15 @@ done
 """
 
 
-def control_script(process: ProcessLocator, hold_ms: int) -> str:
-    """Return the control script, as an argument for `sh -c`."""
+def control_script(process: ProcessLocator, hold_ms: int, *, shows_secrets: bool = False) -> str:
+    """Return the control script. Set `shows_secrets` only if nobody else can read its output."""
     names = ("find_pids", "fence", "open_again", "start_again", "can_fence")
     functions = "; ".join(
         f"{name}() {{ {body}; }}" for name, body in zip(names, _function_bodies(process), strict=True)
     )
-    return f"{functions}; hold={hold_ms / 1000:g}{_BODY}"
+    hide = "cat" if shows_secrets else rf"sed -E 's/([Pp]assword|[Ss]ecret|superDigest).*/\1={HIDDEN}/'"
+    variables = f"hold={hold_ms / 1000:g}; shows_secrets={str(shows_secrets).lower()}"
+    return f"{functions}; hide() {{ {hide}; }}; {variables}{_SHOW}{_BODY}"
 
 
 def _function_bodies(process: ProcessLocator) -> tuple[str, str, str, str, str]:
@@ -138,7 +182,8 @@ def _function_bodies(process: ProcessLocator) -> tuple[str, str, str, str, str]:
             f"for p in $({_FIND_ZOOKEEPER_PIDS}); do "
             'cut -d: -f3- "/proc/$p/cgroup" | grep -qxF "$group" && echo "$p"; done; }',
             f"restart=$(systemctl show -p Restart --value {unit}); "
-            f"mkdir -p {folder} && printf {text} >{folder}/{_FENCE_FILE} && systemctl daemon-reload",
+            f"mkdir -p {folder} && printf {text} >{folder}/{_FENCE_FILE} && "
+            f"sync {folder}/{_FENCE_FILE} {folder} && systemctl daemon-reload",
             f"rm -f {folder}/{_FENCE_FILE} && systemctl daemon-reload",
             f'[ "${{restart:-no}}" = no ] || systemctl start --no-block {unit}',
             "[ -w /etc/systemd/system ] && echo able || echo forbidden",
@@ -156,8 +201,8 @@ def _function_bodies(process: ProcessLocator) -> tuple[str, str, str, str, str]:
             " && echo able || echo restarts",
         )
     if process.pid_file is not None:
-        return f"cat {shlex.quote(process.pid_file)}", ":", ":", ":", "echo able"
-    return _FIND_ZOOKEEPER_PIDS, ":", ":", ":", "echo able"
+        return f"cat {shlex.quote(process.pid_file)}", ":", ":", ":", _UNMANAGED
+    return _FIND_ZOOKEEPER_PIDS, ":", ":", ":", _UNMANAGED
 
 
 def disable_instructions(process: ProcessLocator) -> str:

@@ -173,7 +173,8 @@ def _open_local(replica: ReplicaState, connection: ClientConnection, timeout_ms:
     if replica.is_memory_tight and len(replica.local_sessions) > len(replica.connections) + _ABANDONED_MAX:
         connection.end(NO_MEMORY)
         return
-    session_id, password = new_session_id(replica), replica.make_password()
+    session_id, derive_password = new_session_id(replica), replica.settings.derive_password
+    password = replica.make_password() if derive_password is None else derive_password(session_id)
     replica.local_sessions.add(session_id, timeout_ms, password, replica.now_ms)
     connection.is_local = True
     admit(replica, connection, session_id, timeout_ms, password)

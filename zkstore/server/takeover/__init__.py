@@ -8,4 +8,7 @@ This happens once in an ensemble's life, so only `server.apache_service` and the
 
 The command calls the new servers through `rpc`. Read `participant_state` first: it explains why no acknowledged write
 is lost, and why the old and the new ensemble never both continue.
+
+Before the takeover, `rehearsal` and `client_settings` serve the command's checks. After it, `old_ensemble` watches for
+Apache's servers.
 """

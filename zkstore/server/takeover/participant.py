@@ -28,8 +28,11 @@ from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.consensus.membership import host_and_port
 from zkstore.errors import AuthFailedError, ConfigError, ProtocolError
 from zkstore.model.paths import CONFIG
+from zkstore.model.record import data_of, stat_of
 from zkstore.model.tree import DIGEST_MASK
+from zkstore.model.zxid import epoch_of
 from zkstore.net import locality
+from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol.opcodes import Opcode
 from zkstore.replica import server_writes
 from zkstore.replica.connection import ClientConnection
@@ -37,8 +40,11 @@ from zkstore.replica.member import Member
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.takeover import first_segment as foundings
 from zkstore.server.takeover import rpc
+from zkstore.server.takeover.apache_epochs import EpochReader
+from zkstore.server.takeover.client_settings import Values
 from zkstore.server.takeover.coordinator import TakeoverVerb
 from zkstore.server.takeover.first_segment import TakeoverRecord
+from zkstore.server.takeover.old_ensemble import OldEnsemble
 from zkstore.server.takeover.participant_state import (
     ParticipantState,
     Place,
@@ -46,6 +52,7 @@ from zkstore.server.takeover.participant_state import (
     TakeoverStage,
     founding_of,
 )
+from zkstore.server.takeover.rehearsal import Rehearsal
 from zkstore.storage.store import Store
 
 if TYPE_CHECKING:
@@ -61,18 +68,13 @@ _PROBE_INTERVAL_S: Final = 0.03
 _PROBE_TIMEOUT_S: Final = 0.25
 _RESOLVE_INTERVAL_S: Final = 0.5
 _CALL_TIMEOUT_S: Final = 1.0
-_WATCH_EVERY_S: Final = 10.0
 
 Authenticate = Callable[[str, bytes, str], bool]
 """Returns whether a scheme and a credential, from an address, are those of the user super."""
 
 
 class TakeoverParticipant:
-    """One new server's part in a takeover. `dispatch` runs a member event from outside the client port's loop.
-
-    Attributes:
-        seen: the election ports of Apache's servers that have accepted a connection since the takeover.
-    """
+    """One new server's part in a takeover. `dispatch` runs a member event from outside the client port's loop."""
 
     def __init__(
         self,
@@ -84,6 +86,8 @@ class TakeoverParticipant:
         token: str,
         is_super: Authenticate,
         make_tls: Callable[[], ssl.SSLContext | None],
+        peer_certificates: Certificates | None,
+        client_settings: Callable[[], Values],
     ) -> None:
         """`make_tls` returns the TLS context for calling other new servers, or None. It may raise ConfigError."""
         record = foundings.read_record(store)
@@ -106,7 +110,10 @@ class TakeoverParticipant:
         self._interpreter: LeaderAdapter | None = None
         self._has_sent_barrier = self._is_parting = False
         self._replica.words[rpc.WORD] = self._word
-        self.seen: set[Place] = set()
+        self._client_settings = client_settings
+        self._rehearsal = Rehearsal(self._own, peer_certificates)
+        self._epoch_reader = EpochReader(self._own, peer_certificates)
+        self._old_ensemble: OldEnsemble | None = None
 
     # --- events of the leader's link: see `apache_peers.TakeoverHooks` --------------------------------
 
@@ -156,6 +163,8 @@ class TakeoverParticipant:
         if not self._is_authorised(message, address):
             return {**self.report(), "reason": rpc.NOT_AUTHORISED}
         try:
+            if verb == rpc.REHEARSE:
+                return {**self.report(), **self._rehearse(message)}
             reason = self._execute(TakeoverVerb(verb), message)
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             reason = f"{verb!r:.40} is not a request that this server understands ({error})"
@@ -170,9 +179,16 @@ class TakeoverParticipant:
             return any(self._is_super(scheme, str(text).encode(), address) for scheme, text in message.get("auth", ()))
         return False
 
+    def _rehearse(self, message: Mapping[str, Any]) -> Mapping[str, Any]:
+        if self.state.stage is not TakeoverStage.FOLLOWING:
+            return {"reason": "a takeover is in progress or done"}
+        old_voters = [(str(host), int(port)) for host, port in message["old_voters"]]
+        return {"unproved": self._rehearsal.request(old_voters), "settings": self._client_settings()}
+
     def _execute(self, verb: TakeoverVerb, message: Mapping[str, Any]) -> str:
         state, now_ms = self.state, monotonic_ms()
         self._arm_error = ""
+        self._rehearsal.end()
         if verb is TakeoverVerb.PREPARE:
             self._has_sent_barrier = False
             return state.prepare(TakeoverRequest.of(message["order"]), self._epoch, now_ms)
@@ -189,6 +205,8 @@ class TakeoverParticipant:
         state, tree = self.state, self._replica.tree
         config = tree.records.get(CONFIG)
         digest = tree.digest - (0 if config is None else crc32(config, crc32(CONFIG)))
+        running = {} if self._old_ensemble is None else self._old_ensemble.running
+        ages = {host_and_port(*place): age.value for place, age in running.items()}
         return {
             "stage": state.stage.value,
             "name": state.name,
@@ -200,7 +218,7 @@ class TakeoverParticipant:
             "server_id": self._own.server_id,
             "lines": sorted(self._own.membership.lines()),
             "leader": self._leader if self._epoch else "",
-            "old_members": "" if self._interpreter is None else self._interpreter.members.decode(errors="replace"),
+            "old_members": self._old_members().decode(errors="replace"),
             "silence_ms": self._silence_ms,
             "digests_compared": self._replica.stats.digests_compared,
             "digests_differing": self._replica.stats.digests_differing,
@@ -208,8 +226,22 @@ class TakeoverParticipant:
             "znodes": len(tree.records),
             "free_bytes": shutil.disk_usage(self._store.directory.root).free,
             "sees": state.reachable_count,
-            "old_servers": sorted(host_and_port(*place) for place in self.seen),
+            "old_servers": sorted(ages),
+            "old_server_ages": ages,
+            "first_zxid": 0 if state.founding is None else state.founding.zxid,
         }
+
+    def _old_members(self) -> bytes:
+        """Return the membership that the leader has sent, unless a reconfig in its epoch has replaced that.
+
+        /zookeeper/config alone may be stale, because a change to the old servers' files produces no txn.
+        """
+        if self._interpreter is None:
+            return b""
+        config = self._replica.tree.records.get(CONFIG)
+        if config is not None and epoch_of(stat_of(config).mzxid) == self._interpreter.epoch:
+            return data_of(config) or b""
+        return self._interpreter.members
 
     # --- background tasks -----------------------------------------------------------------------------
 
@@ -217,6 +249,7 @@ class TakeoverParticipant:
         """Return once the takeover has succeeded on this server, and that is on disk. Raises StorageError."""
         state = self.state
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._rehearsal.run)
             nursery.start_soon(self._probe_held)
             nursery.start_soon(self._resolve_doubt)
             while state.stage is not TakeoverStage.SUCCEEDED:
@@ -282,32 +315,17 @@ class TakeoverParticipant:
                 continue
             if self._replica.role.is_serving:
                 self._dispatch(lambda: server_writes.write(self._replica, Opcode.DELETE, REJECTED_DELETE))
-            async with trio.open_nursery() as nursery:
-                for place in state.request.servers:
-                    nursery.start_soon(self._query_peer, place)
-
-    async def _query_peer(self, place: Place) -> None:
-        with suppress(OSError, ValueError, ProtocolError, ConfigError), trio.move_on_after(_CALL_TIMEOUT_S):
-            report = await rpc.call(*place, {"verb": rpc.STATUS}, self._make_tls())
-            if report.get("stage") == TakeoverStage.SUCCEEDED.value:
-                self.state.succeed(str(report.get("name")))
+            order = state.request
+            if await has_succeeded_elsewhere(order, self._make_tls):
+                state.succeed(order.name)
 
     async def watch_old_servers(self) -> None:
-        """Log an error for each Apache server that comes back. Two of them could form a quorum: a split brain."""
-        order = self.state.request
-        while order is not None:
-            await trio.sleep(_WATCH_EVERY_S)
-            for place in (*order.held, *order.left):
-                if not await _is_listening(place):
-                    self.seen.discard(place)
-                elif place not in self.seen:
-                    self.seen.add(place)
-                    logger.error(
-                        "an old ZooKeeper server runs at %s after the takeover. What clients write there"
-                        " does not reach this ensemble. Stop it, and keep it from being restarted",
-                        host_and_port(*place),
-                    )
-            self._replica.stats.old_servers = len(self.seen)
+        """Watch for Apache's servers after the takeover. Raises ConfigError if they have replaced this ensemble."""
+        founding, order = self.state.founding, self.state.request
+        if founding is not None and order is not None:
+            record = TakeoverRecord(founding, True, order)
+            self._old_ensemble = OldEnsemble(record, self._epoch_reader, self._store.directory.root)
+            await self._old_ensemble.watch(self._replica.stats)
 
     # --- the new ensemble -----------------------------------------------------------------------------
 
@@ -337,12 +355,19 @@ class TakeoverParticipant:
         )
 
 
-async def _is_listening(place: Place) -> bool:
-    host, port = place
-    with suppress(OSError, ValueError), trio.move_on_after(_CALL_TIMEOUT_S):
-        await trio.aclose_forcefully(await trio.open_tcp_stream(with_numeric_zone(host), port))
-        return True
-    return False
+async def has_succeeded_elsewhere(order: TakeoverRequest, make_tls: Callable[[], ssl.SSLContext | None]) -> bool:
+    """Return whether one of the new servers says that this takeover has succeeded."""
+
+    async def ask(place: Place) -> None:
+        with suppress(OSError, ValueError, ProtocolError, ConfigError), trio.move_on_after(_CALL_TIMEOUT_S):
+            report = await rpc.call(*place, {"verb": rpc.STATUS}, make_tls())
+            if report.get("stage") == TakeoverStage.SUCCEEDED.value and report.get("name") == order.name:
+                nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for place in order.servers:
+            nursery.start_soon(ask, place)
+    return nursery.cancel_scope.cancel_called
 
 
 def _is_refusal(error: BaseException) -> bool:

@@ -65,7 +65,7 @@ class TakeoverRequest(NamedTuple):
         hold_ms: the least time for which they stay stopped.
         time_ms: the wall clock time.
         servers: the client addresses of the new servers.
-        left: the election ports of Apache's other servers.
+        left: the election ports of Apache's leader, and then of its observers.
     """
 
     name: str
@@ -75,6 +75,11 @@ class TakeoverRequest(NamedTuple):
     time_ms: int
     servers: tuple[Place, ...] = ()
     left: tuple[Place, ...] = ()
+
+    @property
+    def voters(self) -> tuple[Place, ...]:
+        """The election ports of all of Apache's voters."""
+        return (*self.held, *self.left[:1])
 
     @classmethod
     def of(cls, fields: Sequence[Any]) -> TakeoverRequest:

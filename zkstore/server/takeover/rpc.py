@@ -23,6 +23,7 @@ from zkstore.model.integers import INT32, pack_int32, unpack_int32
 
 WORD: Final = b"tkov"
 STATUS: Final = "status"
+REHEARSE: Final = "rehearse"
 NOT_AUTHORISED: Final = (
     "only the user super may do that: give --auth-file, or run the command on this server's machine as its user or root"
 )

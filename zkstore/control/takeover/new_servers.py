@@ -1,0 +1,99 @@
+"""The takeover command's calls to the new servers."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import trio
+
+from zkstore.client.connect_string import Address
+from zkstore.control import connect_errors, local_servers
+from zkstore.control.status.query import Access, Query
+from zkstore.control.takeover import plan
+from zkstore.errors import ProtocolError
+from zkstore.server.takeover import rpc
+from zkstore.server.takeover.coordinator import (
+    ParticipantReport,
+    TakeoverVerb,
+)
+from zkstore.server.takeover.participant_state import TakeoverStage
+
+_COMMAND_TIMEOUT_S: Final = 5.0
+_PROBE_TIMEOUT_S: Final = 2.0
+_PROBE_INTERVAL_S: Final = 0.1
+
+
+class NewServers:
+    """Sends takeover commands to the new servers, authenticated by the owner's token or super's credentials."""
+
+    def __init__(
+        self, addresses: Sequence[Address], auth: Sequence[tuple[str, bytes]], tls: ssl.SSLContext | None
+    ) -> None:
+        self.addresses = addresses
+        self._auth = [(scheme, credential.decode("utf-8", "surrogateescape")) for scheme, credential in auth]
+        self._tokens = [local_servers.tokens_at(*address) for address in addresses]
+        self.tls = tls
+
+    async def reachable_voters(self, number: int) -> int:
+        """Return how many of the voters to be suspended a new server can reach. Raises OSError and ProtocolError."""
+        report = await rpc.call(*self.addresses[number], {"verb": rpc.STATUS}, self.tls)
+        return int(report["sees"])
+
+    async def problems(self) -> list[str]:
+        """Return a line for each server that refuses commands. The probe withdraws a takeover that does not exist."""
+        lines = []
+        for number, address in enumerate(self.addresses):
+            try:
+                report = await self.send(number, {"verb": TakeoverVerb.WITHDRAW.value, "name": "no takeover"})
+            except (OSError, ProtocolError) as error:
+                lines.append(f"{address}: {connect_errors.describe(error)}")
+            else:
+                if report.reason == rpc.NOT_AUTHORISED:
+                    lines.append(f"{address}: it refuses takeover commands; {report.reason}")
+        return lines
+
+    async def committing(self, timeout_s: float) -> set[Address]:
+        """Return the servers that have taken over, and are seen to commit a further txn in that time."""
+        proved: set[Address] = set()
+
+        async def prove(address: Address) -> None:
+            first_zxid = None
+            while True:
+                (server,) = await plan.fetch_reports([address], self.tls)
+                if server.is_in_new_ensemble:
+                    first_zxid = first_zxid or server.report["digest_zxid"]
+                    if server.report["digest_zxid"] > first_zxid:
+                        proved.add(address)
+                        return
+                    # The leader answers a probe with an empty txn. That needs no session, and so no login.
+                    await Query(address, Access(self.tls, _PROBE_TIMEOUT_S, probes=True)).run()
+                await trio.sleep(_PROBE_INTERVAL_S)
+
+        with trio.move_on_after(timeout_s):
+            async with trio.open_nursery() as nursery:
+                for address in self.addresses:
+                    nursery.start_soon(prove, address)
+        return proved
+
+    async def send(self, number: int, message: Mapping[str, Any]) -> ParticipantReport:
+        """Send a command and return the server's report. Raises OSError and ProtocolError."""
+        report = await self.call(number, message)
+        return ParticipantReport(
+            TakeoverStage(report["stage"]), *(report[name] for name in ParticipantReport._fields[1:])
+        )
+
+    async def call(self, number: int, message: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Like `send`, but return all fields."""
+        with trio.move_on_after(_COMMAND_TIMEOUT_S):
+            report = await self._order(number, message)
+            if report["reason"] == rpc.NOT_AUTHORISED:  # The server may have restarted with a new token.
+                self._tokens[number] = await trio.to_thread.run_sync(local_servers.tokens_at, *self.addresses[number])
+                report = await self._order(number, message)
+            return report
+        raise TimeoutError(f"no answer within {_COMMAND_TIMEOUT_S:g} s")
+
+    async def _order(self, number: int, message: Mapping[str, Any]) -> Mapping[str, Any]:
+        proof = {"auth": self._auth, "tokens": self._tokens[number]}
+        return await rpc.call(*self.addresses[number], {**message, **proof}, self.tls)

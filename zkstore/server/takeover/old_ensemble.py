@@ -1,0 +1,151 @@
+"""Keeps a server that has taken over from serving beside Apache's ensemble.
+
+An export skips `EXPORT_SKIPPED_EPOCHS`, so an Apache server's epoch shows whether it continues this ensemble's tree.
+Once a majority of the old voters does, this server stops, and its directory never serves again. Any other Apache server
+is only reported, and never stops a running ensemble.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from enum import Enum
+from pathlib import Path
+from typing import Final, NoReturn
+
+import trio
+
+from zkstore.apache.conversion import EXPORT_SKIPPED_EPOCHS
+from zkstore.consensus.membership import host_and_port
+from zkstore.errors import ConfigError, StorageError
+from zkstore.model.zxid import epoch_of
+from zkstore.replica.stats import Stats
+from zkstore.server.config.ensemble_config import EnsembleConfig
+from zkstore.server.host import boot
+from zkstore.server.takeover.apache_epochs import EpochReader, ask_all
+from zkstore.server.takeover.first_segment import TakeoverRecord
+from zkstore.server.takeover.participant_state import Place, are_quorum
+from zkstore.storage.durable_files import replace_file
+
+logger = logging.getLogger("zkstore.server.takeover.participant")  # Released configurations name it.
+
+RETURNED_FILE: Final = "returned-to-zookeeper"
+"""Holds the name of the takeover that was undone, so it says nothing about later data in the same directory."""
+
+_WATCH_EVERY_S: Final = 10.0
+_WATCH_CLOSELY_EVERY_S: Final = 1.0
+_WATCH_CLOSELY_FOR_S: Final = 300.0  # After a power cut, Apache's servers may start a little later than this one.
+_TO_FOLLOW_AGAIN: Final = "set this server's data aside with `zkstore reset`, and start it with zkstore.observe"
+
+
+class Age(Enum):
+    """How an Apache server's data compares with this ensemble's."""
+
+    OLDER = "older"
+    FORKED = "forked"
+    NEWER = "newer"
+    UNKNOWN = "unknown"
+
+
+ADVICE: Final[Mapping[Age, str]] = {
+    Age.OLDER: "Its data is from before the takeover, so zkstore's is newer. Stop that server, and disable it",
+    Age.FORKED: (
+        "It has had a leader since, so each side may have writes that the other lacks. Unless you have returned to"
+        " ZooKeeper on purpose, zkstore's data is newer: then stop that server, and disable it"
+    ),
+    Age.NEWER: (
+        "It runs on an export of this ensemble, so it is the newer side. Stop zkstore's servers;"
+        " they stop by themselves once most of the old voters run on the export"
+    ),
+    Age.UNKNOWN: (
+        "It does not tell its epoch, so it is not known which side is newer. Find out which one clients write to"
+        " before you stop either"
+    ),
+}
+
+
+def age_of(epoch: int | None, first_epoch: int) -> Age:
+    """Judge an Apache server by its `epoch`. This ensemble has begun with `first_epoch`."""
+    if epoch is None:
+        return Age.UNKNOWN
+    if epoch < first_epoch:
+        return Age.OLDER
+    # An export may be of a point shortly before the takeover. Elections alone get nowhere near half of the gap.
+    return Age.NEWER if epoch > first_epoch + EXPORT_SKIPPED_EPOCHS // 2 else Age.FORKED
+
+
+class OldEnsemble:
+    """The Apache servers that a takeover has ended.
+
+    Attributes:
+        running: those that run again, by their election ports.
+    """
+
+    def __init__(self, record: TakeoverRecord, reader: EpochReader, data_dir: Path) -> None:
+        self.running: dict[Place, Age] = {}
+        self._order = record.order
+        self._first_epoch = epoch_of(record.founding.zxid)
+        self._reader = reader
+        self._returned_file = data_dir / RETURNED_FILE
+
+    async def check_start(self, configured: EnsembleConfig) -> None:
+        """Raise ConfigError if this server must not start."""
+        with suppress(FileNotFoundError):
+            if self._returned_file.read_bytes().strip() == self._order.name.encode():
+                raise self._returned_error("an earlier run found Apache ZooKeeper running")
+        await self.look()
+        if configured.successor is not None:
+            await self._check_observed(configured, configured.successor)
+
+    async def _check_observed(self, observed: EnsembleConfig, own: EnsembleConfig) -> None:
+        """Do not begin a second ensemble beside the very leader that this server is told to follow."""
+        ports = [(address.host, address.peer_port) for voter in observed.others for address in voter.addresses]
+        for place, answer in (await ask_all(self._reader.ask_leader, ports)).items():
+            age = age_of(answer.epoch, self._first_epoch)
+            if age is Age.NEWER:
+                self._give_way([place])
+            if age is Age.FORKED and not await trio.to_thread.run_sync(boot.listening_voters, own):
+                raise ConfigError(
+                    f"Apache ZooKeeper serves at {host_and_port(*place)}, but this server has taken over from it"
+                    " before, and would begin a second ensemble. Each side may have writes that the other lacks."
+                    f" If you have returned to ZooKeeper on purpose, {_TO_FOLLOW_AGAIN}. If it has come back by"
+                    " accident, zkstore's data is newer: disable ZooKeeper, remove zkstore.observe, and start again"
+                )
+
+    async def watch(self, stats: Stats) -> None:
+        """Report each old server that comes back, until cancelled. Raises ConfigError as `look` does."""
+        closely_until_s = trio.current_time() + _WATCH_CLOSELY_FOR_S
+        while True:
+            is_urgent = Age.NEWER in self.running.values() or trio.current_time() < closely_until_s
+            await trio.sleep(_WATCH_CLOSELY_EVERY_S if is_urgent else _WATCH_EVERY_S)
+            known = self.running
+            await self.look()
+            stats.old_servers = len(self.running)
+            for place, age in self.running.items() - known.items():
+                logger.error(
+                    "an old ZooKeeper server runs at %s after the takeover. %s", host_and_port(*place), ADVICE[age]
+                )
+
+    async def look(self) -> None:
+        """Update `running`. Raises ConfigError if the old servers have replaced this ensemble."""
+        answers = await ask_all(self._reader.ask_voter, (*self._order.held, *self._order.left))
+        self.running = {place: age_of(answer.epoch, self._first_epoch) for place, answer in answers.items()}
+        newer = [place for place in self._order.voters if self.running.get(place) is Age.NEWER]
+        if are_quorum(len(newer), voters=1 + len(self._order.held)):
+            self._give_way(newer)
+
+    def _give_way(self, places: Iterable[Place]) -> NoReturn:
+        try:
+            replace_file(self._returned_file, f"{self._order.name}\n".encode())
+        except (OSError, StorageError) as error:
+            logger.error("this server cannot record the return to ZooKeeper, so keep it from starting. %s", error)
+        where = ", ".join(host_and_port(*place) for place in places)
+        raise self._returned_error(f"Apache ZooKeeper runs at {where}")
+
+    def _returned_error(self, finding: str) -> ConfigError:
+        return ConfigError(
+            f"{finding} on an export of this ensemble. ZooKeeper is the newer side, so this server does not serve;"
+            f" disable it. To migrate again, {_TO_FOLLOW_AGAIN}. Any writes that zkstore took after the export are only"
+            f" in {self._returned_file.parent}. See `zkstore manual migrate`"
+        )
