@@ -31,10 +31,10 @@ class Authority:
         server_file: certificate and key of a server at localhost.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, parent: Authority | None = None) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
-        self._ca = trustme.CA()
+        self._ca: trustme.CA = trustme.CA() if parent is None else parent._ca.create_child_ca()
         self.ca_file = directory / "ca.pem"
         self._ca.cert_pem.write_to_path(self.ca_file)
         self.server_file = self.server("server")

@@ -11,7 +11,7 @@ POLL_INTERVAL_S: Final = 5.0
 
 
 class FileWatch:
-    """Tracks the modification time, size and inode of some files."""
+    """Tracks some files. A change of owner or mode counts too, since it may make a file readable at last."""
 
     def __init__(self, paths: Sequence[Path]) -> None:
         self._paths = paths
@@ -25,14 +25,14 @@ class FileWatch:
         return changed
 
 
-def _fingerprints(paths: Sequence[Path]) -> list[tuple[int, int, int] | None]:
-    """Return each file's modification time, size and inode, or None if it does not exist."""
-    fingerprints: list[tuple[int, int, int] | None] = []
+def _fingerprints(paths: Sequence[Path]) -> list[tuple[int, ...] | None]:
+    """Return each file's times, size, inode and mode, or None if it does not exist."""
+    fingerprints: list[tuple[int, ...] | None] = []
     for path in paths:
         try:
             stat = path.stat()
         except OSError:
             fingerprints.append(None)
         else:
-            fingerprints.append((stat.st_mtime_ns, stat.st_size, stat.st_ino))
+            fingerprints.append((stat.st_mtime_ns, stat.st_ctime_ns, stat.st_size, stat.st_ino, stat.st_mode))
     return fingerprints

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import socket
-from collections.abc import Awaitable, Callable, Collection, Container, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
@@ -24,7 +24,7 @@ from zkstore.net.http.slots import Slot, Slots
 from zkstore.net.listeners import Encryption, Listener, unmapped
 from zkstore.net.tls.certificates import Certificates
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
-from zkstore.net.tls.revocations import Revocations
+from zkstore.net.tls.revocations import Revocations, verified_chain
 
 logger = logging.getLogger(__name__)
 
@@ -61,7 +61,6 @@ class HttpServer:
         self.before_routing: Callable[[Request], Awaitable[None]] | None = None
         self._names = names
         self._certificates = certificates
-        self._revoked: Container[bytes | None] = ()
         if certificates is not None:
             certificates.on_revocation = self._close_revoked
         self._bounds = bounds or ConnectionLimits()
@@ -125,8 +124,10 @@ class HttpServer:
                     raise
             if handshake.cancelled_caught:  # A browser may be prompting its user for a certificate.
                 return
-            certificate = slot.certificate = secure.getpeercert(binary_form=True)
-            if context is not self._certificates.context and certificate in self._revoked:
+            certificate = secure.getpeercert(binary_form=True)
+            slot.chain = verified_chain(secure._ssl_object)  # trio does not pass this call on.
+            revoked = self._certificates.trust.revoked  # The lists may have changed during the handshake.
+            if revoked is not None and revoked.breaks(slot.chain):
                 return
             is_open = True
         respond = partial(self._respond, slot) if is_open else _demand_tls
@@ -138,8 +139,7 @@ class HttpServer:
         await stream.aclose()
 
     def _close_revoked(self, revoked: Revocations) -> None:
-        self._revoked = revoked
-        for slot in [slot for slot in self._slots.taken if slot.certificate in revoked]:
+        for slot in [slot for slot in self._slots.taken if revoked.breaks(slot.chain)]:
             slot.close()
 
     async def _starts_with_tls(self, stream: trio.SocketStream) -> bool:

@@ -62,7 +62,7 @@ class Slot:
 
     def __init__(self, slots: Slots, address: str) -> None:
         self.address = address
-        self.certificate: bytes | None = None
+        self.chain: list[bytes] = []  # The caller's certificate and its authorities.
         self.scope = trio.CancelScope()
         self._slots = slots
         self._has_turn = False

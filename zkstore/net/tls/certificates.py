@@ -1,7 +1,7 @@
 """Builds TLS contexts from the server's key and trust stores, and reloads them when the files change.
 
 Error messages name the zoo.cfg setting, the file and the fix. If a file is replaced by an invalid one, new connections
-keep getting the last good certificate, and the error is logged.
+keep getting the last good certificate, and the error is logged. A sound revocation list applies even then.
 """
 
 from __future__ import annotations
@@ -23,9 +23,16 @@ from zkstore.errors import ConfigError
 from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.net.listeners import ClientAuth
 from zkstore.net.tls.expiry import Expiry, authority_expiries, first_expiry, is_self_signed
-from zkstore.net.tls.key_stores import REVOCATIONS, KeyFile, load_identity, load_trust, read_password
+from zkstore.net.tls.key_stores import (
+    REVOCATIONS,
+    KeyFile,
+    lists_among_authorities,
+    load_identity,
+    load_trust,
+    read_password,
+)
 from zkstore.net.tls.pem import Block
-from zkstore.net.tls.revocations import Revocations
+from zkstore.net.tls.revocations import Revocations, RevokingContext
 
 logger = logging.getLogger(__name__)
 
@@ -199,6 +206,7 @@ class Certificates:
             self.context, self.dialling_context, self.trust = self._load()
         except (ConfigError, ImportError) as error:  # Another kind of file may need a library that is gone by now.
             logger.error("the changed TLS files cannot be used, so the server keeps the previous ones. %s", error)
+            self._reload_revocations()
         else:
             logger.info(
                 "the server has reloaded the TLS files: new connections get %s", self._settings.certificate_file
@@ -206,69 +214,90 @@ class Certificates:
         if self.trust.revoked is not None and self.trust.revoked_hash != former.revoked_hash:
             self.on_revocation(self.trust.revoked)
 
-    def _load(self) -> tuple[ssl.SSLContext, ssl.SSLContext | None, Trust]:
-        """Load the contexts for both directions. If either fails, neither is used."""
-        context, *blocks = _load_context(self._settings, dials=False)
-        return context, load_context(self._settings, dials=True) if self._dials else None, self._trust_of(*blocks)
+    def _reload_revocations(self) -> None:
+        """Apply the revocation lists alone, so that a fault in the key store keeps no revoked client in."""
+        if self.trust.revoked is None:
+            return
+        with suppress(ConfigError, ImportError):  # The caller has logged an error.
+            fresh = RevokingContext(ssl.PROTOCOL_TLS_SERVER)
+            _load_trust(fresh, self._settings)
+            for context in filter(None, (self.context, self.dialling_context)):
+                context.revoked = fresh.revoked
+            self.trust = self.trust._replace(revoked=fresh.revoked)
 
-    def _trust_of(self, chain: list[Block], authorities: list[Block], lists: list[Block]) -> Trust:
+    def _load(self) -> tuple[RevokingContext, RevokingContext | None, Trust]:
+        """Load the contexts for both directions. If either fails, neither is used."""
+        context, chain, authorities = _load_context(self._settings, dials=False)
+        dialling_context = load_context(self._settings, dials=True) if self._dials else None
+        return context, dialling_context, self._trust_of(chain, authorities, context.revoked)
+
+    def _trust_of(self, chain: list[Block], authorities: list[Block], revoked: Revocations | None) -> Trust:
         expiries = [first] if (first := first_expiry(chain, authorities)) else []
         if self._settings.client_auth is ClientAuth.NONE and not self._dials:
             return Trust(expiries, [])
-        revoked = None
-        if lists:
-            try:
-                revoked = Revocations(lists)
-                expiries += revoked.expiries
-            except ValueError as error:
-                text = "%s holds only for new connections, and no warning precedes its expiry: %s"
-                logger.error(text, self._settings.crl_file, error)
+        if revoked is not None and self._settings.crl_file is not None:
+            expiries += revoked.expiries
         # A member with a self-signed certificate needs only those of the others in its trust store.
         own = chain[:1] if self._dials and is_self_signed(chain[0]) else []
         trusted = "".join(sorted({each.text for each in (*authorities, *own)}))
         return Trust(expiries, authority_expiries(authorities), hashlib.sha256(trusted.encode()).hexdigest(), revoked)
 
 
-def load_context(settings: TlsSettings, *, dials: bool = False) -> ssl.SSLContext:
+def load_context(settings: TlsSettings, *, dials: bool = False) -> RevokingContext:
     """Build a server context, or a client context if `dials` is set. Raises ConfigError."""
     return _load_context(settings, dials=dials)[0]
 
 
-def _load_context(
-    settings: TlsSettings, *, dials: bool
-) -> tuple[ssl.SSLContext, list[Block], list[Block], list[Block]]:
-    """Also return the server's chain, the trusted authorities and the revocation lists."""
+def _load_context(settings: TlsSettings, *, dials: bool) -> tuple[RevokingContext, list[Block], list[Block]]:
+    """Also return the server's chain and the trusted authorities."""
     names = settings.names
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
+    context = RevokingContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
     # Disable session resumption. Clients stay connected for hours, so it would save nothing, and it would let a TLS
     # session outlive its certificate.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     if not dials:
         context.num_tickets = 0
     restrict_protocols(context, settings.versions, settings.ciphers, names)
-    chain, authorities, lists = _load_key(context, settings), [], []
-    if settings.ca_file is not None:
-        passwords = settings.ca_password, settings.ca_password_file
-        authorities = load_trust(context, _key_file(settings.ca_file, names.trust_store, names, *passwords))
-    elif settings.client_auth is not ClientAuth.NONE:
+    chain = _load_key(context, settings)
+    if settings.ca_file is None and settings.client_auth is not ClientAuth.NONE:
         raise ConfigError(
             f"{names.client_auth}={settings.client_auth.value} needs {names.trust_store}: name a PEM file with the "
             f"certificates of the authorities that issue client certificates, or set {names.client_auth}=none to let "
             "clients in without a certificate"
         )
-    if settings.crl_file is not None:
-        lists = load_trust(context, _key_file(settings.crl_file, names.crl_file, names, None, None), REVOCATIONS)
-        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+    authorities = _load_trust(context, settings)
     # As in Java, every certificate in the trust store is a trust anchor, even if it is not a root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if dials:
         context.check_hostname = False  # See `Certificates.checks_names`.
     else:
         context.verify_mode = _VERIFY_MODES[settings.client_auth]
-    return context, chain, authorities, lists
+    return context, chain, authorities
 
 
 # --- files ----------------------------------------------------------------------------------------
+
+
+def _load_trust(context: RevokingContext, settings: TlsSettings) -> list[Block]:
+    """Load the authorities and the revocation lists, and return the former."""
+    names = settings.names
+    authorities, lists = [], []
+    if settings.ca_file is not None:
+        file = _key_file(settings.ca_file, names.trust_store, names, settings.ca_password, settings.ca_password_file)
+        authorities = load_trust(context, file)
+        lists = lists_among_authorities(file)
+    if settings.crl_file is not None:
+        file = _key_file(settings.crl_file, names.crl_file, names, None, None)
+        lists += load_trust(context, file, REVOCATIONS)
+        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+    if lists:
+        try:
+            context.revoked = Revocations(lists, authorities)
+        except ValueError as error:
+            raise ConfigError(
+                f"{file.label}: a revocation list cannot be read ({error}); export each list again, as PEM"
+            ) from None
+    return authorities
 
 
 def _load_key(context: ssl.SSLContext, settings: TlsSettings) -> list[Block]:

@@ -7,11 +7,12 @@ SSLStream per connection. `ClientTls` and `PeerTls` add what is specific to each
 from __future__ import annotations
 
 import ssl
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from typing import ClassVar, Final
 
 from zkstore.errors import ProtocolError
 from zkstore.native import compiled, i64, use_compiled
+from zkstore.net.tls.revocations import Revocations, verified_chain
 
 REVOKED: Final = "TLS: its certificate was revoked"
 """Why such a connection is closed."""
@@ -37,14 +38,14 @@ class TlsChannel:
     _other_side: ClassVar[str]  # what error messages call the other side
     _error_messages: ClassVar[Mapping[str, str]]  # error messages, keyed by OpenSSL's reason
 
-    __slots__ = ("_certificate", "_incoming", "_outgoing", "_tls", "has_outgoing", "is_closed", "is_established")
+    __slots__ = ("_chain", "_incoming", "_outgoing", "_tls", "has_outgoing", "is_closed", "is_established")
 
     def __init__(self, context: ssl.SSLContext, dialled: str | None) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(
             self._incoming, self._outgoing, server_side=dialled is None, server_hostname=dialled or None
         )
-        self._certificate: bytes | None = None  # OpenSSL withholds it once the connection has had an error.
+        self._chain: list[bytes] = []  # OpenSSL withholds it once the connection has had an error.
         self.is_established: bool = False
         self.is_closed: bool = False
         self.has_outgoing: bool = False
@@ -58,8 +59,8 @@ class TlsChannel:
             if not self.is_established:
                 self._tls.do_handshake()
                 self.is_established = True
-                self._certificate = self._tls.getpeercert(binary_form=True)
-                self._check_certificate(self._certificate)
+                self._chain = verified_chain(self._tls)
+                self._check_certificate(self._tls.getpeercert(binary_form=True))
             # Each read takes a whole record. One more read would only raise an exception, which is slow.
             while self._incoming.pending and not self.is_closed:
                 plain.append(chunk := self._tls.read(_RECORD_BYTES_MAX))
@@ -77,9 +78,9 @@ class TlsChannel:
     def _check_certificate(self, certificate: bytes | None) -> None:
         """Check the other side's DER certificate once the handshake is complete. May raise ProtocolError."""
 
-    def is_revoked(self, revoked: Container[bytes | None]) -> bool:
+    def is_revoked(self, revoked: Revocations) -> bool:
         """Return whether the other side's certificate is revoked, or may be: its handshake uses the older lists."""
-        return not self.is_established or self._certificate in revoked
+        return not self.is_established or revoked.breaks(self._chain)
 
     @compiled
     def encrypt(self, data: bytes) -> bytes:

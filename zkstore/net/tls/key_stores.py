@@ -134,6 +134,8 @@ def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY
     """Load a file's trusted authorities or revocation lists into `context`, and return them. Raises ConfigError."""
     blocks = _open(file, kind)
     loaded = _blocks_of_kind(blocks, kind, file)
+    if kind is REVOCATIONS:
+        blocks = loaded  # OpenSSL would trust a certificate that stands among the lists.
     try:
         with pem.in_memory("".join(block.text for block in blocks)) as path:
             context.load_verify_locations(path)
@@ -142,6 +144,11 @@ def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY
     except OSError as error:
         raise ConfigError(f"{file.label}: {error}") from None
     return loaded
+
+
+def lists_among_authorities(file: KeyFile) -> list[Block]:
+    """Return the revocation lists that a trust store holds beside its authorities. Raises ConfigError."""
+    return [block for block in _open(file, AUTHORITY) if REVOCATIONS.labels.fullmatch(block.label)]
 
 
 def read_password(path: Path, setting: str) -> str:

@@ -1,16 +1,32 @@
-"""Reads revocation lists, for open connections and for warnings. OpenSSL checks them only during a handshake."""
+"""Checks whole certificate chains against revocation lists, in handshakes and on open connections.
+
+OpenSSL checks only the first certificate of a chain here. Its check of whole chains demands a list from every
+authority, which would lock out all clients of a user who has no list from the root.
+"""
 
 from __future__ import annotations
 
 import hashlib
+import ssl
+import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkstore.net.tls.expiry import Expiry
 from zkstore.net.tls.pem import Block
 
+if TYPE_CHECKING:
+    from cryptography.x509 import Name
+
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
+
+
+class _Certificate(NamedTuple):
+    subject: Name
+    issuer: Name
+    serial_number: int
 
 
 class Revocations:
@@ -21,7 +37,7 @@ class Revocations:
         expiries: when each authority's last list expires. OpenSSL then refuses all certificates of that authority.
     """
 
-    def __init__(self, lists: Iterable[Block]) -> None:
+    def __init__(self, lists: Iterable[Block], authorities: Iterable[Block] = ()) -> None:
         from cryptography import x509  # Most servers never need it.
 
         self._parse = x509.load_der_x509_certificate
@@ -38,12 +54,61 @@ class Revocations:
         ]
         named = sorted((issuer.public_bytes(), sorted(serials)) for issuer, serials in self._revoked.items() if serials)
         self.hash = hashlib.sha256(repr(named).encode()).hexdigest() if named else ""
+        self._revoked_issuers: set[x509.Name] = set()
+        self._find_revoked_issuers(authorities)
 
-    def __contains__(self, der: object) -> bool:
-        if not isinstance(der, bytes) or not self.hash:
-            return False
-        try:
-            certificate = self._parse(der)
-            return certificate.serial_number in self._revoked.get(certificate.issuer, ())
-        except ValueError:  # OpenSSL is more lenient, and decides at the next handshake.
-            return True
+    def breaks(self, chain: Iterable[bytes]) -> bool:
+        """Return whether any of these DER certificates is revoked."""
+        return bool(self.hash) and any(map(self._is_revoked, self._parsed(chain)))
+
+    def _find_revoked_issuers(self, authorities: Iterable[Block]) -> None:
+        """A verified chain ends at its first trusted authority, so follow the trust store for the rest of it."""
+        trusted = self._parsed(block.der for block in authorities) if self.hash else []
+        while True:
+            sound = {each.subject for each in trusted if not self._is_revoked(each)}
+            revoked = {each.subject for each in trusted} - sound
+            if revoked == self._revoked_issuers:
+                return
+            self._revoked_issuers = revoked
+
+    def _is_revoked(self, certificate: _Certificate) -> bool:
+        issuer = certificate.issuer
+        return issuer in self._revoked_issuers or certificate.serial_number in self._revoked.get(issuer, ())
+
+    def _parsed(self, chain: Iterable[bytes]) -> list[_Certificate]:
+        found = []
+        for der in chain:
+            with suppress(ValueError):  # OpenSSL is more lenient, and has checked the first certificate itself.
+                each = self._parse(der)
+                found.append(_Certificate(each.subject, each.issuer, each.serial_number))
+        return found
+
+
+def verified_chain(tls: ssl.SSLObject) -> list[bytes]:
+    """Return the other side's certificate and its authorities in DER, or [] if it has shown none."""
+    if sys.version_info >= (3, 13):
+        return tls.get_verified_chain()
+    else:  # Earlier releases have the same method, but only on the inner object.
+        chain = vars(tls)["_sslobj"].get_verified_chain() or []
+        return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]
+
+
+class _CheckedConnection(ssl.SSLObject):
+    """A connection whose handshake fails if a certificate in the other side's chain is revoked."""
+
+    def do_handshake(self) -> None:
+        super().do_handshake()
+        assert isinstance(self.context, RevokingContext), "only that context makes such connections"
+        revoked = self.context.revoked
+        if revoked is not None and revoked.breaks(verified_chain(self)):
+            reason = "it, or an authority above it, was revoked"
+            error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, reason)
+            error.reason, error.verify_message = "CERTIFICATE_VERIFY_FAILED", reason
+            raise error
+
+
+class RevokingContext(ssl.SSLContext):
+    """A context whose connections over memory buffers, as all ports have them, are checked against `revoked`."""
+
+    sslobject_class = _CheckedConnection
+    revoked: Revocations | None = None
