@@ -43,6 +43,14 @@ def alice(realm: Realm) -> Path:
     return realm.keytab("alice")
 
 
+@pytest.fixture
+def ticket(realm: Realm, alice: Path, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Log this process in as alice."""
+    monkeypatch.setenv("KRB5_CONFIG", str(realm.config_file))
+    monkeypatch.setenv("KRB5CCNAME", str(tmp_path / "tickets"))
+    realm.kinit("alice", alice)
+
+
 def section(name: str, keytab: Path, principal: str) -> str:
     return f'{name} {{ {MODULE} storeKey=true keyTab="{keytab}" principal="{principal}"; }};\n'
 
@@ -85,6 +93,38 @@ async def test_the_python_client_uses_its_users_ticket(
     realm.kinit("alice", alice)
     async with connect(f"localhost:{server.port}", auth=[("sasl", None)]) as client:
         assert ("sasl", "alice") in await client.who_am_i()
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(("flags", "user"), [((), f"alice@{NAME}"), (("--kerberos-realm", NAME), "alice")])
+async def test_only_the_default_realm_is_shortened_even_if_the_server_is_in_another(
+    serve: StartServer, realm: Realm, ticket: None, tmp_path: Path, flags: tuple[str, ...], user: str
+) -> None:
+    other = tmp_path / "krb5.conf"
+    other.write_text(realm.config_file.read_text().replace(f"default_realm = {NAME}", "default_realm = OTHER.ORG"))
+    server = serve("--kerberos-no-realm", "true", "--kerberos-file", str(other), *flags)
+    async with connect(server.hosts, auth=[("sasl", SERVER.encode())]) as client:
+        assert ("sasl", user) in await client.who_am_i()
+
+
+@pytest.mark.trio
+async def test_a_login_works_if_the_replay_caches_usual_directory_cannot_be_written(
+    start_server: StartServer, realm: Realm, server_keys: Path, ticket: None, tmp_path: Path
+) -> None:
+    logins = tmp_path / "server.jaas"
+    logins.write_text(section("Server", server_keys, SERVER))
+    flags = ["--sasl-users-file", str(logins), "--kerberos-file", str(realm.config_file)]
+    server = start_server(*flags, environment={"TMPDIR": str(tmp_path / "missing")})
+    async with connect(server.hosts, auth=[("sasl", SERVER.encode())]) as client:
+        assert ("sasl", f"alice@{NAME}") in await client.who_am_i()
+
+
+def test_a_missing_kerberos_configuration_stops_the_start(server_keys: Path, tmp_path: Path) -> None:
+    logins = tmp_path / "server.jaas"
+    logins.write_text(section("Server", server_keys, SERVER))
+    done = run_zkstore("serve", "--check", "--sasl-users-file", str(logins), "--kerberos-file", "/no/where")
+    assert done.returncode == 2
+    assert "java.security.krb5.conf=/no/where: cannot be read" in done.stderr
 
 
 def test_our_shell_takes_the_login_configuration_of_apaches(

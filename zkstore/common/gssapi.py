@@ -75,6 +75,28 @@ def use_configuration(file: Path) -> None:
     os.environ["KRB5_CONFIG"] = str(file)
 
 
+def keep_replay_cache_writable(last_resort: Path) -> None:
+    """Move the replay cache if its default directory is read-only. Without that cache, the library admits nobody."""
+    if os.environ.get("KRB5RCACHEDIR"):
+        return
+    usual = (os.environ.get("TMPDIR") or "/var/tmp", "/tmp")
+    writable = (directory for directory in usual if os.access(directory, os.W_OK | os.X_OK))
+    os.environ["KRB5RCACHEDIR"] = next(writable, str(last_resort.absolute()))
+
+
+def default_realm() -> str:
+    """Return the default realm of the Kerberos configuration, or "" if it has none. Raises GssError."""
+    library, context, realm = _library(), c_void_p(), c_char_p()
+    if library.krb5_init_context(byref(context)):
+        return ""
+    try:
+        library.krb5_get_default_realm(context, byref(realm))
+        return (realm.value or b"").decode("utf-8", "replace")
+    finally:
+        library.krb5_free_default_realm(context, realm)
+        library.krb5_free_context(context)
+
+
 def use_keytab(keytab: str, principal: str) -> None:
     """Log this process in as `principal` from a keytab, with a private ticket cache. Raises GssError."""
     Credential(CredentialUse.INITIATE, principal, {"client_keytab": keytab, "ccache": _PRIVATE_CCACHE})

@@ -24,7 +24,7 @@ class Rule(NamedTuple):
     """One auth_to_local rule.
 
     Attributes:
-        components: The number of components in matching principals. None is DEFAULT, which matches the server's realm.
+        components: The number of components in matching principals. None is DEFAULT, which matches the default realm.
         form: The template to expand first. `$0` is the realm, and `$1` the first component.
         fits: A pattern that the expanded template must match.
         replaced, replacement, is_global: A substitution as in `sed`. None replaces nothing.
@@ -45,7 +45,7 @@ class NameRules(NamedTuple):
     removes_host: bool = False
     removes_realm: bool = False
 
-    def user_of(self, principal: str, own_realm: str) -> str:
+    def user_of(self, principal: str, default_realm: str) -> str:
         """Return the user name of a principal. Raises AuthFailedError if no ACL could name it."""
         match = _PRINCIPAL.fullmatch(principal)
         if match is None:
@@ -53,7 +53,7 @@ class NameRules(NamedTuple):
         first, host, realm = match.groups()
         parts = [realm, first] if host is None else [realm, first, host]
         for rule in self.rules:
-            short = _shortened(rule, parts, own_realm)
+            short = _shortened(rule, parts, default_realm)
             if short is not None:
                 break
         else:
@@ -105,10 +105,10 @@ def _rule(match: re.Match[str]) -> Rule:
     return rule
 
 
-def _shortened(rule: Rule, parts: list[str], own_realm: str) -> str | None:
+def _shortened(rule: Rule, parts: list[str], default_realm: str) -> str | None:
     """Apply a rule to a principal. Return None if the rule does not match."""
     if rule.components is None:
-        return parts[1] if parts[0] == own_realm else None
+        return parts[1] if parts[0] == default_realm else None
     if len(parts) - 1 != rule.components:
         return None
     base = _PARAMETER.sub(lambda match: parts[int(match[1])], rule.form)

@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from pathlib import Path
 
-from zkstore.common import gssapi
+from zkstore.common import decoding, gssapi
 from zkstore.common.gssapi import NO_SECURITY_LAYER, AcceptingContext, Credential, CredentialUse, GssError
 from zkstore.errors import AuthFailedError, ConfigError
 from zkstore.model.kerberos_names import NameRules, parse_rules
@@ -60,7 +61,15 @@ class KerberosLogIn:
 def log_in_factory(users: SaslUsers, config: Config) -> Callable[[], KerberosLogIn]:
     """Return a factory for logins, which uses the current keys in `users`. Raises ConfigError if there are none."""
     if config.kerberos_file is not None:
-        gssapi.use_configuration(config.kerberos_file)
+        _use_configuration(config.kerberos_file)
+    gssapi.keep_replay_cache_writable(config.data_dir)
+    logger.info("clients log in by Kerberos at %s", load(users.keys).principal)
+    realm = config.kerberos_realm or gssapi.default_realm()
+    if not realm and (config.kerberos_no_host or config.kerberos_no_realm):
+        logger.warning(
+            "Kerberos has no default realm, so the rule DEFAULT shortens no principal; give your users' realm as"
+            " default_realm in krb5.conf, or as java.security.krb5.realm"
+        )
     rules = NameRules(parse_rules(config.kerberos_rules), config.kerberos_no_host, config.kerberos_no_realm)
 
     def begin() -> KerberosLogIn:
@@ -69,11 +78,19 @@ def log_in_factory(users: SaslUsers, config: Config) -> Callable[[], KerberosLog
         except ConfigError as error:
             logger.error("%s", error)
             raise AuthFailedError from None
-        realm = own.principal.rpartition("@")[2]
         return KerberosLogIn(own, lambda principal: rules.user_of(principal, realm))
 
-    logger.info("clients log in by Kerberos at %s", load(users.keys).principal)
     return begin
+
+
+def _use_configuration(file: Path) -> None:
+    """Raises ConfigError for an unreadable file, which the library would treat as empty."""
+    try:
+        if not file.is_dir():
+            file.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"java.security.krb5.conf={file}: {decoding.why_unreadable(file, error)}") from None
+    gssapi.use_configuration(file)
 
 
 def load(keys: ServerKeys | None) -> Credential:

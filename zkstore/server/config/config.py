@@ -143,6 +143,8 @@ class Config(CoreSettings):
         "keep a client connected, without an identity, after its SASL login fails")
     kerberos_file: Path | None = setting(None, "java.security.krb5.conf", parse.file,
         "Kerberos configuration to read in place of /etc/krb5.conf")
+    kerberos_realm: str | None = setting(None, "java.security.krb5.realm", plain.name,
+        "realm whose principals the rule DEFAULT shortens; by default krb5.conf's default_realm")
     kerberos_rules: str = setting("DEFAULT", "security.auth_to_local", parse.kerberos_rules,
         "rules that turn Kerberos principals into user names: RULE:[1:$1](alice)s/a/b/")
     kerberos_no_host: bool = setting(False, "kerberos.removeHostFromPrincipal", plain.boolean,
