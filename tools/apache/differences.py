@@ -234,6 +234,40 @@ CONFIGURATION: Final = (
         "The intent is clear, and the server warns at each start that ACL checks are off.",
     ),
     KnownDifference(
+        "A zoo.cfg may spell a name in another case or with the prefix zookeeper., and true as yes, on or 1. Apache's "
+        "server mostly ignores such a line, so a super user or a four-letter word may be allowed only here.",
+        "The intent is clear. But a name in such a spelling that would switch off ACLs, certificate checks or a "
+        "required login stops the start.",
+    ),
+    KnownDifference(
+        "Java options in the server's environment apply even if a script replaces their variable. So do JAVA_OPTS, "
+        "Debian's file environment, and variables that a script does not export.",
+        "Each of ZooKeeper's start scripts reads other variables and files.",
+    ),
+    KnownDifference(
+        "A protection under a condition in java.env applies whether the condition holds or not. If it could admit "
+        "somebody, the server does not start.",
+        "zkstore [runs no script](configuration.md#protections-are-never-dropped).",
+    ),
+    KnownDifference(
+        "A custom authProvider class and fips-mode cause only a warning. Custom JAAS modules are not run, and the "
+        "JDK's own file java.security is not read.",
+        "zkstore runs no Java. An ACL entry of an unknown scheme admits nobody.",
+    ),
+    KnownDifference(
+        "A JAAS section with both Kerberos keys and passwords admits both kinds of users. Apache's server then "
+        "accepts only Kerberos.",
+        "Clients can move from one kind of login to the other.",
+    ),
+    KnownDifference(
+        "TLS 1.2 and 1.3 are both accepted by default. Some of Apache's releases accept only one of them.",
+        "Both are sound, and ssl.enabledProtocols limits them.",
+    ),
+    KnownDifference(
+        "Without a trust store, the HTTPS metrics port asks for no certificate, and the server warns of that.",
+        "There is no authority to check it against.",
+    ),
+    KnownDifference(
         "autopurge.snapRetainCount may be 1 or 2; Apache's server raises it to 3.",
         "zkstore verifies each snapshot before it relies on it.",
     ),

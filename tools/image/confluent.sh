@@ -16,6 +16,8 @@ zookeeper-server-start)
     [ $# = 1 ] || usage "FILE (in a container the server runs in the foreground)"
     # Confluent's image writes this file from the variables. zkstore reads the variables themselves.
     [ -e "$1" ] || [ "$1" != /etc/kafka/zookeeper.properties ] || exec docker-entrypoint.sh zkServer.sh start-foreground
+    # zkstore itself reads Kafka's variables only beside a file whose name ends in .properties.
+    [ "${1##*.}" = properties ] || export JVMFLAGS="$JVMFLAGS $KAFKA_HEAP_OPTS $KAFKA_JVM_PERFORMANCE_OPTS $KAFKA_JMX_OPTS $KAFKA_LOG4J_OPTS $KAFKA_OPTS $EXTRA_ARGS"
     # Their image has this directory even without a volume, and the server's user could not create it.
     ! grep -qs '^ *dataDir *= */var/lib/zookeeper' "$1" || mkdir -p /var/lib/zookeeper
     exec docker-entrypoint.sh zkServer.sh start-foreground "$(realpath -ms "$1")" ;;

@@ -24,6 +24,7 @@ from zkstore.errors import ConfigError
 from zkstore.server.access import owner_token
 from zkstore.server.config import loading as configuration
 from zkstore.server.config.config import Config
+from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST
 from zkstore.storage.directory import has_apache_data
 from zkstore.version import ZOOKEEPER_VERSION
 
@@ -61,9 +62,6 @@ _BITNAMI_CONF: Final = Path("/opt/bitnami/zookeeper/conf")
 _OLD_LOGS: Final = (Path("/datalog"), Path("/var/lib/zookeeper/log"))
 """Where other images keep their transaction logs by default."""
 
-_HTTP_FROM_OUTSIDE: Final = "-Dzookeeper.admin.serverAddress=0.0.0.0"
-"""Probes come from outside the container. As a JVM flag, this has lower precedence than any other setting."""
-
 _STATUS_TIMEOUT_S: Final = 5.0
 _USAGE: Final = "usage: zkServer.sh [--config DIR] {start-foreground|status|alive|version} [CONFIG]"
 
@@ -87,8 +85,7 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
         _print_error(_USAGE)
         return 2
     path = Path(environ.get("ZOO_CONF_DIR", ""), rest[0]) if rest else None
-    flags = environ.get("SERVER_JVMFLAGS", "")
-    environ["SERVER_JVMFLAGS"] = f"{_HTTP_FROM_OUTSIDE} {flags}".rstrip()
+    environ[DEFAULT_HTTP_HOST] = "0.0.0.0"  # Probes come from outside the container.
     environ[owner_token.IN_IMAGE] = "true"
     for name, value in _FOR_SCRIPTS.items():
         if environ.get(name) == value:

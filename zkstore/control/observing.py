@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import re
 from collections.abc import Iterable
 from contextlib import suppress
@@ -19,7 +20,15 @@ from zkstore.net.listeners import listen
 from zkstore.offline.inspection.source import open_source
 from zkstore.protocol import versions
 from zkstore.server.cluster.leader_search import STANDALONE_ADVICE
-from zkstore.server.config import server_lines, settings, sources
+from zkstore.server.config import (
+    image_variables,
+    java_options,
+    protections,
+    server_lines,
+    settings,
+    sources,
+    validation,
+)
 from zkstore.server.config.config import Config
 from zkstore.server.config.sources import RawSetting
 from zkstore.storage import directory, history_archive
@@ -112,12 +121,16 @@ def flags_from_file(path: Path) -> list[str]:
         raise ConfigError(
             f"{lines.where}: server.{voters[0].server_id} is the only voter, so it runs standalone. {STANDALONE_ADVICE}"
         )
+    given = _protections_in_scripts(path, given) + given
     found = ((settings.find(each.key.removeprefix("zookeeper.")), each.value) for each in given)
     values = [(setting.field, value) for setting, value in found if setting is not None]
     values = [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client] + values
     has_plain_port = any(member.client for member in members) or "client_port" in dict(values)
     # If the ensemble has no plain port, the observer must not open one either.
     is_tls_only = "secure_client_port" in dict(values) and not has_plain_port
+    if is_tls_only:  # This refuses a check of clients that the observer cannot make, such as ssl.crl.
+        of_clients = (each for each in given if re.match(r"(zookeeper\.)?ssl\.", each.key))
+        validation.supported_settings(of_clients, [], is_member=False)
     hosts = {member.client.host for member in members if member.client}
     if len(hosts) == 1 and not hosts & WILDCARDS:  # All share one bind address, as they do behind per-machine proxies.
         values = [("client_host", hosts.pop()), *values]
@@ -130,6 +143,18 @@ def flags_from_file(path: Path) -> list[str]:
         ):
             flags[field] = value
     return [word for field, value in flags.items() for word in (f"--{field.replace('_', '-')}", value)]
+
+
+def _protections_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetting]:
+    """Return the protections in the scripts beside a voter's file, such as java.env. Raises ConfigError."""
+    own_options = image_variables.names(image_variables.Kind.JAVA_OPTIONS)  # The observer reads these itself.
+    environ = {name: value for name, value in os.environ.items() if name not in own_options}
+    java = java_options.read(environ, [path.parent], is_kafka=False)
+    protections.require_exact_names(in_file, java.below_file)
+    for each in protections.not_overridden(java.unapplied, in_file):
+        if each.field and (_SHARED_SETTINGS.fullmatch(each.field) or _CLIENT_TLS_SETTINGS.fullmatch(each.field)):
+            raise ConfigError(each.message)
+    return [each for each in java.below_file if protections.is_protection(each.key)]
 
 
 def _is_free(host: str, port: int) -> bool:

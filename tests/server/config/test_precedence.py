@@ -214,7 +214,7 @@ def test_a_line_with_an_address_wins_over_one_for_all_interfaces(tmp_path: Path)
 def test_jvm_options_may_be_in_an_argument_file(tmp_path: Path) -> None:
     options = tmp_path / "jvm.options"
     options.write_text("-Xmx1g\n-Dzookeeper.snapCount=60\n")
-    environ = {"JVMFLAGS": f"-Dzookeeper.maxCnxns=9 @{options} @{tmp_path}/nothing"}
+    environ = {"JVMFLAGS": f"-Dzookeeper.maxCnxns=9 @{options}"}
     config, _ = load(None, {}, environ)
     assert (config.checkpoint_txns, config.connections_max) == (60, 9)
 

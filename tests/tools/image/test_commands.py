@@ -19,6 +19,7 @@ from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
 from zkstore.server.access.owner_token import IN_IMAGE
 from zkstore.server.config.config import Config
+from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST
 from zkstore.server.config.loading import load
 from zkstore.storage.store import Store
 from zkstore.testing.ports import free_ports
@@ -143,7 +144,7 @@ def test_a_named_configuration_is_used_and_http_is_open_by_default(started: Comm
     environ = {"SERVER_JVMFLAGS": "-Xmx1g"}
     assert program.main(["--config", str(tmp_path), "start-foreground", "mine.cfg"], environ) == 0
     assert started == [["serve", str(tmp_path / "mine.cfg")]]
-    assert environ["SERVER_JVMFLAGS"] == "-Dzookeeper.admin.serverAddress=0.0.0.0 -Xmx1g"
+    assert load(None, {}, environ)[0].admin_host == "0.0.0.0"
 
 
 def test_the_variables_for_scripts_match_the_servers_defaults(started: Commands, tmp_path: Path) -> None:
@@ -152,7 +153,7 @@ def test_the_variables_for_scripts_match_the_servers_defaults(started: Commands,
     told, _ = load(None, {}, environ)
     assert replace(told, data_log_dir=None) == replace(Config(), data_dir=tmp_path)
     assert program.main(["start-foreground"], environ) == 0
-    assert environ.keys() == {"ZOO_CONF_DIR", "ZOOCFGDIR", "ZOO_DATA_DIR", "ZOO_LOG_DIR", "SERVER_JVMFLAGS", IN_IMAGE}
+    assert environ.keys() == {"ZOO_CONF_DIR", "ZOOCFGDIR", "ZOO_DATA_DIR", "ZOO_LOG_DIR", DEFAULT_HTTP_HOST, IN_IMAGE}
 
 
 @pytest.mark.parametrize("words", [[], ["stop"], ["start-foreground", "a", "b"], ["--config"]])

@@ -6,7 +6,10 @@ settings              the index of all supported settings; `value_parsers` parse
 unsupported_settings  ZooKeeper's other settings, and how each is handled
 loading               `load`, which builds a `Config` with the help of the modules below
 sources               reads files, flags and ZKSTORE_* variables, using `properties` and `value_cleanup`
-image_variables       reads the container images' variables; `java_options` reads the JVM's options
+image_variables       reads the container images' variables
+java_options          reads the JVM's options, using `java_arguments`; `java_logging` reads the log level
+scripts               reads the assignments in java.env and the like, using the modules `script_*`
+protections           stops the start if a protection would be lost; `java_protections` finds those in Java's options
 precedence            decides which source wins
 validation            checks single settings, and keeps secrets out of messages
 config_warnings       checks combinations of settings

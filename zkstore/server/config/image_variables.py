@@ -26,6 +26,9 @@ from zkstore.server.config.value_cleanup import split_words
 ZOO: Final = "ZOO_"
 CONFLUENT: Final = "ZOOKEEPER_"
 
+DEFAULT_HTTP_HOST: Final = "IN_ZKSTORE_IMAGE_HTTP_HOST"
+"""The start script of zkstore's image sets this variable to a default that every source of settings overrides."""
+
 
 class Kind(Enum):
     """How a variable is read."""
@@ -70,6 +73,18 @@ _TLS: Final = "ZOO_TLS_CLIENT_ENABLE"
 _QUORUM_TLS: Final = "ZOO_TLS_QUORUM_ENABLE"
 _ADMIN: Final = "ZOO_ENABLE_ADMIN_SERVER"
 _METRICS: Final = "ZOO_ENABLE_PROMETHEUS_METRICS"
+
+PROTECTING_SWITCHES: Final = {
+    "ZOO_ENABLE_AUTH": "sessionRequireClientSASLAuth",
+    "ZOO_ENABLE_QUORUM_AUTH": "quorum.auth.enableSasl",
+    _TLS: "secureClientPort",
+    _QUORUM_TLS: "sslQuorum",
+}
+"""The switches that ask for logins or for TLS, and the settings that do so in a zoo.cfg."""
+
+_DEMANDS: Final = ("require_sasl", "enforce_auth", "ensemble_proof", "quorum_tls", "secure_client_port")
+_YES: Final = ("yes", "true", "1")
+_NO: Final = (*OFF, "0", "off", "n", "f", "none", "disabled")
 
 # If two rows set the same key, the later one wins.
 VARIABLES: Final = (
@@ -216,7 +231,9 @@ VARIABLES: Final = (
     Variable("KAFKA_HEAP_OPTS", kind=Kind.KAFKA_OPTIONS),
     Variable("KAFKA_JVM_PERFORMANCE_OPTS", kind=Kind.KAFKA_OPTIONS),
     Variable("KAFKA_JMX_OPTS", kind=Kind.KAFKA_OPTIONS),
+    Variable("KAFKA_LOG4J_OPTS", kind=Kind.KAFKA_OPTIONS),
     Variable("KAFKA_OPTS", kind=Kind.KAFKA_OPTIONS),
+    Variable("EXTRA_ARGS", kind=Kind.KAFKA_OPTIONS),
     Variable("environment", kind=Kind.SCRIPT),
     Variable("zookeeper-env.sh", kind=Kind.SCRIPT),
     Variable("java.env", kind=Kind.SCRIPT),
@@ -353,7 +370,15 @@ def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]
 
 
 def _is_on(switch: str, environ: Mapping[str, str]) -> bool:
-    return (_unquoted(environ.get(switch, "")) or _ROWS[switch].default).lower() in ("yes", "true", "1")
+    value = (_unquoted(environ.get(switch, "")) or _ROWS[switch].default).lower()
+    if switch in PROTECTING_SWITCHES and value not in _YES and _unquoted(value.partition("#")[0]) not in _NO:
+        raise ConfigError(f"{switch}={environ[switch]}: give yes or no")
+    return value in _YES
+
+
+def is_demand(given: RawSetting) -> bool:
+    """Whether `given` asks for logins or for TLS."""
+    return validation.field_of(given) in _DEMANDS and given.value.lower() not in _NO
 
 
 def _unquoted(text: str) -> str:
@@ -471,7 +496,7 @@ def config_file(environ: Mapping[str, str], warnings: list[str]) -> Path | None:
         return None
     path = (directory or Path()) / (name or "zoo.cfg")
     try:
-        return path if path.name != "zoo.cfg" or path.exists() else None
+        return path if path.name != "zoo.cfg" or path.is_symlink() or path.exists() else None
     except OSError:
         return path  # Reading the file will report the error.
 

@@ -1,23 +1,22 @@
-"""Reads settings from the JVM's `-D` options, the shell scripts that set them, and logging configuration files.
+"""Reads settings from the JVM's `-D` options, in variables and in the shell scripts that set them.
 
-`image_variables.VARIABLES` lists the variables and files. Options for the JVM itself, like `-Xmx1g`, are ignored. From
-a logging configuration only the level is used: the root logger's, or the console threshold if that is higher.
+`image_variables.VARIABLES` lists the variables and files. Options for the JVM itself, like `-Xmx1g`, are ignored.
 """
 
 from __future__ import annotations
 
-import re
-import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.common import decoding
-from zkstore.errors import ConfigError
-from zkstore.server.config import properties, sources
-from zkstore.server.config.image_variables import VARIABLES, Kind, names
+from zkstore.server.config import java_logging, java_protections, protections
+from zkstore.server.config.image_variables import Kind, names
+from zkstore.server.config.java_arguments import Option, options_in
+from zkstore.server.config.protections import PREFIX, Unapplied
+from zkstore.server.config.script_variables import Origin, text_of, value_of
+from zkstore.server.config.scripts import Passage, Scripts
 from zkstore.server.config.sources import RawSetting
-from zkstore.server.config.value_parsers import log_level
+from zkstore.server.config.validation import field_of
 
 _ABOVE_FILE: Final = (
     "jute.maxbuffer",
@@ -25,132 +24,101 @@ _ABOVE_FILE: Final = (
     "znode.container.",
     "java.security.auth.login.config",
     "java.security.krb5.conf",
+    "java.security.krb5.realm",
+    "java.security.manager",
+    "com.sun.net.ssl.checkRevocation",
 )
 """ZooKeeper reads these only as JVM options, without the prefix `zookeeper.`. They override a zoo.cfg."""
 
-_ROOT_LOGGER: Final = "zookeeper.root.logger"
-"""ZooKeeper's scripts set this option from ZOO_LOG4J_PROP, and log4j.properties refers to it."""
-
-_ASSIGNMENT: Final = r"(?s)(\w+)\+?=(.*)|\$\{(\w+):?=(.*)\}"
-_REFERENCE: Final = r"\\\$|\$(?:(\w+)|\{(\w+)(?::?-([^{}]*))?\})"
-"""Matches a reference to a shell variable, or an escaped dollar sign."""
-
-_COMMENT: Final = r"""(?s)("(?:\\.|[^"\\])*"|'[^']*'|\\.|(?<=[^\s;])#)|#[^\n]*"""
-"""Group 1 matches what only looks like a comment, and is kept."""
-
-_XML_ROOT: Final = r"""<root\b[^>]*?\slevel\s*=\s*["']([^"']*)"""
-_XML_VALUE: Final = r"""<(?:property|variable)\b[^>]*?\sname\s*=\s*["']([^"']*)["'][^>]*?\svalue\s*=\s*["']([^"']*)"""
+_DEBIAN_DIRECTORY: Final = Path("/etc/zookeeper")
+_DEBIAN_DEFAULTS: Final = Path("/etc/default/zookeeper")
+"""Debian's service reads this script after those in its directory."""
 
 
 class JavaOptions(NamedTuple):
-    """The settings that a configuration file overrides, and those that override the file."""
+    """The settings that a configuration file overrides, those that override the file, and what was left out."""
 
     below_file: list[RawSetting]
     above_file: list[RawSetting]
+    unapplied: list[Unapplied]
+    notes: list[str]
 
 
-def read(environ: Mapping[str, str], directory: Path | None, *, is_kafka: bool) -> JavaOptions:
-    """Read the settings from the variables and from the files in `directory`, the directory of the zoo.cfg."""
+def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: bool) -> JavaOptions:
+    """Read the variables, and the scripts in `directories`. The zoo.cfg is in the last one. Raises ConfigError."""
     variables = names(Kind.JAVA_OPTIONS) + (names(Kind.KAFKA_OPTIONS) if is_kafka else [])
-    texts_by_label = [(name, environ[name]) for name in variables if name in environ]
-    if directory is not None:
-        texts_by_label.extend(_options_in_scripts(directory.absolute(), environ))
-    options = [
-        sources.variable(key, value, f"{label}: {key}")
-        for label, text in texts_by_label
-        for key, value in properties.from_options(re.sub(r"(?<!\S)@([^\s\"']+)", _options_in_file, text))
-    ]
-    below_file = [given for given in options if given.key.startswith("zookeeper.")]
-    level = _log_level(directory, {given.key: given.value for given in below_file})
-    return JavaOptions(level + below_file, [given for given in options if given.key.startswith(_ABOVE_FILE)])
+    variables.sort(key=lambda name: name == "_JAVA_OPTIONS")  # Java reads it after its command line.
+    scripts = Scripts(environ, variables)
+    for directory in {each.resolve(): each.absolute() for each in directories}.values():
+        _read_scripts(scripts, directory)
+    options = list(dict.fromkeys(_all_options(environ, scripts, variables)))
+    at_end = [each for name in variables for each in options_in(scripts.variables.get(name) or [], scripts)]
+    final = {option.key: option.value for option in at_end}
 
-
-def _options_in_file(match: re.Match[str]) -> str:
-    """Expand an `@file` argument, as the JVM does."""
-    try:
-        return decoding.decode(Path(match[1]).read_bytes())
-    except (OSError, ValueError):
-        return match[0]  # The JVM would refuse to start.
-
-
-def _options_in_scripts(directory: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield the options that the scripts in `directory` assign. The scripts are parsed, never run."""
-    variables = names(Kind.JAVA_OPTIONS)
-    known = {**environ, "ZOOCFGDIR": str(directory)}
-    # Mark these as set, but do not read their options twice.
-    known.update((name, " ") for name in variables if environ.get(name))
-    for file in (directory / name for name in names(Kind.SCRIPT)):
-        try:
-            pieces = _shell_words(decoding.decode(file.read_bytes()))
-        except (OSError, ValueError):  # The script is missing, or too complex to parse.
-            continue
-        for piece in pieces:
-            if (match := re.fullmatch(_ASSIGNMENT, piece)) is None or (match[3] and known.get(match[3])):
+    applied: list[Option] = []
+    unapplied = [*java_protections.missed(scripts, options), *java_protections.assigned_variables(scripts)]
+    for option in _last_of_each_name(options):
+        if java_protections.is_protection(option.key):
+            if doubt := java_protections.doubt_about(option, options, final):
+                unapplied.append(doubt)
                 continue
-            name, value = match[1] or match[3], _expand(match[2] or match[4] or "", known)
-            known[name] = " " if name in variables else value
-            if name in variables:
-                yield str(file), value
-            elif name == "ZOO_LOG4J_PROP":
-                yield str(file), f'"-D{_ROOT_LOGGER}={value}"'
-
-
-def _shell_words(text: str) -> list[str]:
-    """Split a shell script into unquoted words. A semicolon is a word of its own."""
-    lexer = shlex.shlex(re.sub(_COMMENT, r"\1", text), posix=True, punctuation_chars=";")
-    lexer.commenters = ""  # shlex would treat a # inside a word, such as a password, as a comment.
-    lexer.whitespace_split = True
-    return list(lexer)
-
-
-def _expand(text: str, known: Mapping[str, str]) -> str:
-    """Expand the variables in `text`. An unknown one without a default is kept, so that a later error shows it."""
-
-    def value(match: re.Match[str]) -> str:
-        name = match[1] or match[2]
-        if name is None:
-            return "$"
-        return known.get(name) or (known.get(name, match[0]) if match[3] is None else _expand(match[3], known))
-
-    return re.sub(_REFERENCE, value, text)
-
-
-def _log_level(directory: Path | None, options: Mapping[str, str]) -> list[RawSetting]:
-    """Return the log level from a logging configuration in `directory` or else from `options`, if either has one."""
-    for row in reversed(VARIABLES):
-        if directory is None or row.kind not in (Kind.LOGBACK, Kind.LOG4J):
+        elif note := _why_ignored(option):
+            scripts.notes.append(f"{option.setting.label}: ignored, {note}")
             continue
-        path = directory / row.name
-        try:
-            root, values = (_logback if row.kind is Kind.LOGBACK else _log4j)(decoding.decode(path.read_bytes()))
-        except (OSError, ConfigError):  # Usually the file does not exist.
-            continue
-        values.update(options)
-        if level := _level(root, values):
-            threshold = _level(values.get("zookeeper.console.threshold", ""), values) or level
-            level = max(level, threshold, key=("debug", "info", "warning", "error").index)
-            return [RawSetting(row.setting, level, f"{path}: the root logger")]
-    level = _level(options.get(_ROOT_LOGGER, ""), options)
-    return [RawSetting("zkstore.logLevel", level, _ROOT_LOGGER)] if level else []
+        if option.value:
+            applied.append(option)
+    unapplied += java_protections.of_java_itself(applied)
+
+    below_file = [option.setting for option in applied if option.key.startswith(PREFIX)]
+    above_file = [option.setting for option in applied if option.key.startswith(_ABOVE_FILE)]
+    values = {given.key: given.value for given in below_file}
+    level = java_logging.read_level(directories[-1] if directories else None, values)
+    return JavaOptions(level + below_file, above_file, unapplied, scripts.notes)
 
 
-def _logback(text: str) -> tuple[str, dict[str, str]]:
-    """Parse logback.xml. Return the root logger's unexpanded level and the properties that it may refer to."""
-    text = re.sub(r"(?s)<!--.*?-->", "", text)
-    root = re.search(_XML_ROOT, text)
-    return "" if root is None else root[1], dict(re.findall(_XML_VALUE, text))
+def _read_scripts(scripts: Scripts, directory: Path) -> None:
+    origin = Origin("ZOOCFGDIR")
+    scripts.variables.assign("ZOOCFGDIR", value_of(str(directory), origin), origin)
+    for name in names(Kind.SCRIPT):
+        before = text_of(scripts.variables.assigned["ZOOCFGDIR"])
+        scripts.read(directory / name)
+        after = text_of(scripts.variables.assigned["ZOOCFGDIR"])
+        if name == "zookeeper-env.sh" and after not in (before, str(directory)):
+            scripts.read(Path(after, "java.env"))  # ZooKeeper's start script looks for it there.
+    if directory.is_relative_to(_DEBIAN_DIRECTORY):
+        scripts.read(_DEBIAN_DEFAULTS)
 
 
-def _log4j(text: str) -> tuple[str, dict[str, str]]:
-    """Like `_logback`, for log4j.properties. Raises ConfigError."""
-    values = {each.key: each.value for each in properties.parse(text, "")}
-    return values.get("log4j.rootLogger", ""), values
+def _all_options(environ: Mapping[str, str], scripts: Scripts, variables: Sequence[str]) -> Iterator[Option]:
+    """Yield the options of the environment, and then those of each assignment, even if a later one replaces it."""
+    for name in variables:
+        if name in environ:
+            scripts.passages.append(Passage(environ[name], Origin(name)))
+            yield from options_in(value_of(environ[name], Origin(name)), scripts)
+    for name, value in list(scripts.variables.history):
+        if name in variables:
+            yield from options_in(value, scripts)
+            for other in scripts.variables.alternatives(value):
+                list(options_in(other, scripts))  # These do not apply, but the files behind them must be searched.
+        elif name == "ZOO_LOG4J_PROP" and value:
+            yield Option(java_logging.ROOT_LOGGER, text_of(value), (value[0].origin,))
 
 
-def _level(text: str, values: Mapping[str, str]) -> str:
-    """Return zkstore's name for a level, or "" for an unknown one, which should not prevent the start."""
-    named = re.sub(r"\$\{([^{}:]+)(?::-([^{}]*))?\}", lambda match: values.get(match[1]) or match[2] or "", text)
-    try:
-        return log_level(named)
-    except ValueError:
+def _last_of_each_name(options: Sequence[Option]) -> list[Option]:
+    last: dict[str, Option] = {}
+    for option in options:
+        is_bare_switch = option.key == "java.security.manager" and not option.value
+        if option.value or java_protections.is_protection(option.key):
+            last[option.key] = option._replace(value="default") if is_bare_switch else option
+    return list(last.values())
+
+
+def _why_ignored(option: Option) -> str:
+    """Return why an option that is no protection is left out although the user may expect an effect, or ""."""
+    if field_of(option.setting) is None:
         return ""
+    if protections.is_protection(option.key):
+        return f"as by Apache ZooKeeper; write {option.key} into zoo.cfg"
+    # In a plain line of java.env, the value's parser refuses it instead.
+    is_indirect = option.is_conditional or Path(option.origins[0].source).name not in names(Kind.SCRIPT)
+    return "because only a shell could compute its value" if option.expression and is_indirect else ""

@@ -12,7 +12,7 @@ from typing import Any
 
 from zkstore import limits
 from zkstore.errors import ConfigError
-from zkstore.server.config import precedence, server_lines
+from zkstore.server.config import precedence, protections, server_lines
 from zkstore.server.config.config import ALWAYS_ALLOWED_WORDS, DEFAULT_DATA_DIR, Config
 from zkstore.server.config.config_warnings import warnings_for
 from zkstore.server.config.ensemble_settings import EnsembleSettings
@@ -84,6 +84,7 @@ def load(
             f"{describe(winners['standalone_enabled'])}: no server.N line names a server, so this one"
             " runs standalone, and no other can join it"
         )
+    protections.require_applied(gathered.unapplied, config)
     warnings += warnings_for(config, winners)
     return config, warnings
 

@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import ConfigError
-from zkstore.server.config import image_variables, java_options, settings, sources
+from zkstore.server.config import image_variables, java_options, protections, settings, sources
+from zkstore.server.config.protections import Unapplied
 from zkstore.server.config.sources import RawSetting
-from zkstore.server.config.validation import is_known, misspelling_of
+from zkstore.server.config.validation import field_of, is_known, misspelling_of
 
 _TICK_TIME: Final = RawSetting("tickTime", "3000", "the default tickTime")
 """ZooKeeper's default for a zoo.cfg without tickTime. Its sample file and the images set 2000."""
@@ -33,11 +34,12 @@ class SettingsSource(NamedTuple):
 
 
 class GatheredSettings(NamedTuple):
-    """All sources by ascending rank, the configuration file that was read, and the warnings from reading them."""
+    """All sources by ascending rank, the configuration file that was read, and what the user must be told."""
 
     sources: list[SettingsSource]
     path: Path | None
     notes: list[str]
+    unapplied: list[Unapplied]
 
 
 def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[str, str]) -> GatheredSettings:
@@ -46,7 +48,7 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     Raises ConfigError if a source cannot be read.
     """
     environ = image_variables.resolve(environ)
-    zoo = image_variables.read_zoo(environ)
+    all_zoo = zoo = image_variables.read_zoo(environ)
     notes = image_variables.unknown_variable_warnings(environ)
     path = config_path or image_variables.config_file(environ, notes)
     if path is not None:
@@ -54,22 +56,39 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     is_confluent = image_variables.is_confluent(environ)
     is_zoo_cfg = path is not None and path.suffix.lower() != ".toml"
     defaults = [_TICK_TIME] if is_zoo_cfg or is_confluent else []
+    if host := environ.get(image_variables.DEFAULT_HTTP_HOST):
+        defaults.append(RawSetting("admin.serverAddress", host, "the image's admin.serverAddress"))
     # Users mount a java.env even where the image generates the zoo.cfg.
-    directory = image_variables.config_directory(environ) if path is None else path.parent
+    directories = [each for each in (image_variables.config_directory(environ), path and path.parent) if each]
     # Kafka bundles ZooKeeper, and starts it with a zookeeper.properties.
     is_kafka = is_confluent or (path is not None and path.suffix == ".properties")
-    java = java_options.read(environ, directory, is_kafka=is_kafka)
+    java = java_options.read(environ, directories, is_kafka=is_kafka)
+    in_file = sources.from_file(path) if path is not None else []
+    extra_lines = [given for given in zoo if given.label.startswith("ZOO_CFG_EXTRA")]
+    protections.require_exact_names(extra_lines + (in_file if is_zoo_cfg else []), java.below_file)
     ranked = [
         SettingsSource("options of Java", defaults + java.below_file),
         SettingsSource("ZOOKEEPER_SERVERS", image_variables.read_confluent(environ), warns_on_override=True),
         SettingsSource("ZOO_SERVERS", zoo, warns_on_override=True),
-        SettingsSource(str(path), sources.from_file(path) if path is not None else [], warns_on_override=True),
+        SettingsSource(str(path), in_file, warns_on_override=True),
         SettingsSource("options of Java", java.above_file, warns_on_override=True),
         SettingsSource("environment", sources.from_environ(environ)),
         SettingsSource("flags", sources.from_flags(flags)),
     ]
     notes += [given.note for source in ranked for given in source.given if given.note]
-    return GatheredSettings(ranked, path, notes)
+    above_java = [given for source in ranked[1:] for given in source.given]
+    disabled = [_disabled(given, path) for given in all_zoo if given not in zoo and image_variables.is_demand(given)]
+    unapplied = protections.not_overridden(java.unapplied, above_java)
+    unapplied += protections.not_overridden(disabled, java.below_file + above_java)
+    return GatheredSettings(ranked, path, notes + java.notes, unapplied)
+
+
+def _disabled(given: RawSetting, path: Path | None) -> Unapplied:
+    return Unapplied(
+        field_of(given),
+        f"{given.label}: it would protect the server, but {path} overrides the image's variables; write"
+        f" {given.key}={given.value} into that file, or remove the variable",
+    )
 
 
 def use_image_data_dir(gathered: GatheredSettings, default: Path) -> list[str]:

@@ -106,7 +106,7 @@ def from_file(named: RawSetting) -> MemberLines:
         path = value_parsers.path(named.value, "the path of a file")
     except ValueError as error:
         raise ConfigError(f"{named.label}={named.value}: give {error}") from None
-    if not path.exists():
+    if not sources.may_exist(path):
         raise ConfigError(
             f"{named.label}={path}: no such file (from {Path.cwd()}); name the file that holds the server.N lines, or"
             " write them here"

@@ -160,6 +160,15 @@ def _key_in_line(line: str) -> str:
     return key if settings.find(key) is not None or MEMBER_KEY.fullmatch(key) else ""
 
 
+def may_exist(path: Path) -> bool:
+    """Whether a file exists, or this user is not allowed to find that out."""
+    try:
+        path.lstat()
+    except (OSError, ValueError) as error:
+        return isinstance(error, PermissionError)
+    return True
+
+
 def _read(path: Path) -> str:
     try:
         with path.open("rb") as file:

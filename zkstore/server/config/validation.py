@@ -25,6 +25,7 @@ _SIMILARITY_MIN: Final = 0.75
 _ABOUT_PROTECTION: Final = "(?i)tls|ssl|sasl|auth(?!or)"
 _NEAR_SECRETS: Final = r"ssl\.|.*AuthenticationProvider\."
 _ON: Final = ("true", "yes", "on", "1", "need", "required", "enabled")
+_NO: Final = (*OFF, "off", "0", "f", "n")
 
 _DEFAULT_IF_EMPTY: Final = frozenset(
     {"ssl.clientAuth", "ssl.keyStore.passwordPath", "ssl.trustStore.passwordPath"}
@@ -78,7 +79,7 @@ def peer_auth_requirement(source: Iterable[RawSetting]) -> RawSetting | None:
     """
     last = {given.key.removeprefix("zookeeper."): given for given in source}
     demands = (last.get(f"quorum.auth.{side}RequireSasl") for side in ("server", "learner"))
-    return next((given for given in demands if given is not None and given.value.lower() == "true"), None)
+    return next((given for given in demands if given is not None and given.value.lower() not in _NO), None)
 
 
 def is_known(key: str) -> bool:

@@ -1,0 +1,214 @@
+"""A protection is applied, or it stops the start. Settings without one start, however they are written."""
+
+from __future__ import annotations
+
+import errno
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.access.same_settings.forms import EFFECTIVE, WITHOUT_EFFECT, Folder, Form
+from zkstore.control.observing import flags_from_file
+from zkstore.errors import ConfigError
+from zkstore.server.config import java_options
+from zkstore.server.config.config import Config
+from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST
+from zkstore.server.config.loading import load
+
+KEY = "sessionRequireClientSASLAuth"
+NEED = f"-Dzookeeper.{KEY}"
+MEMBERS = Form("zkstore.myId=1\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", place="zoo.cfg")
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Folder:
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n")
+    return Folder(tmp_path)
+
+
+def loaded(folder: Folder) -> Config:
+    return load(folder.path / "zoo.cfg", {}, folder.environ)[0]
+
+
+def refusal(folder: Folder) -> str:
+    with pytest.raises(ConfigError) as caught:
+        loaded(folder)
+    return str(caught.value).replace(f"{folder.path}/", "")
+
+
+@pytest.mark.parametrize("form", EFFECTIVE.values(), ids=EFFECTIVE)
+def test_a_required_login_is_applied_or_its_file_is_named(folder: Folder, form: Form) -> None:
+    folder.write(form, KEY, "true")
+    if form.is_read:
+        assert loaded(folder).require_sasl
+    else:
+        assert refusal(folder).startswith(("java.env:1: ", "java.env:2: ", "part-1.txt:1: "))
+
+
+@pytest.mark.parametrize("form", WITHOUT_EFFECT.values(), ids=WITHOUT_EFFECT)
+def test_an_option_that_java_would_not_get_leaves_acls_on(folder: Folder, form: Form) -> None:
+    folder.write(form, "skipACL", "yes")
+    if not form.is_read:
+        assert refusal(folder).endswith("move it to zoo.cfg, as skipACL=VALUE")
+        folder.write(EFFECTIVE["a line"], "skipACL", "no")
+    assert not loaded(folder).skip_acl
+
+
+@pytest.mark.parametrize("name", sorted((EFFECTIVE | WITHOUT_EFFECT).keys() - {"a program's output"}))
+def test_the_same_forms_start_if_they_hold_no_protection(folder: Folder, name: str) -> None:
+    plain = loaded(folder)
+    folder.write((EFFECTIVE | WITHOUT_EFFECT)[name], "preAllocSize", "1024")
+    assert loaded(folder) == plain
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "JVMFLAGS=\"-Xmx$(($(free -m | awk '/Mem/ {print $2}') / 2))m -Dhost=`my-name -f` $EXTRA\"",
+        'JVMFLAGS="-Dcom.sun.management.jmxremote.ssl=true -Dcom.sun.management.jmxremote.authenticate=true"',
+        'JVMFLAGS="$(java -version 2>&1 | grep -q 17 && echo -XX:+UseZGC)"',
+        'JVMFLAGS="-Dzookeeper.sasl.client=false -Dzookeeper.ssl.keyStore.password= -Djava.security.egd=file:/x"',
+        'JVMFLAGS="-Djdk.tls.server.protocols=TLSv1.3 -Dcom.sun.net.ssl.checkRevocation=false"',
+        'true && JVMFLAGS="-Dzookeeper.skipACL=no -Dzookeeper.admin.enableServer=true"',
+        '[ -f "$NOT_SET/more.env" ] && . "$NOT_SET/more.env"',
+        "[ -f /no/where ] && JVMFLAGS=@/no/where",
+        '. /no/where\n. "$ZOOCFGDIR/java.env"',
+        'PORT=$(grep ^secureClientPort= "$ZOOCFGDIR/zoo.cfg")\nulimit -n 65536',
+        'export ZOO_ENABLE_AUTH="${ZOO_ENABLE_AUTH:-no}" "${name}=$(< "${!file}")"',
+        "echo it's open",
+        '[ $# = 0 ] || ZOOCFGDIR=$1\ntest -r "$ZOOCFGDIR/java.env" && source "$ZOOCFGDIR/java.env"',
+        '[ -f $ZOOBINDIR/local.sh ] && . $ZOOBINDIR/local.sh\nJVMFLAGS="-cp $(my-jars)"',
+        'log() { logger "$1"; }\nlog "$(my-name)"\nread -r SIZE < <(my-memory)\nJVMFLAGS=-Xmx$SIZE',
+    ],
+)
+def test_a_script_without_a_protection_starts(folder: Folder, text: str) -> None:
+    plain = loaded(folder)
+    folder.write(Form(text))
+    assert loaded(folder) == plain
+
+
+@pytest.mark.parametrize(
+    ("form", "expected"),
+    [
+        (Form(f'JVMFLAGS={NEED}=true\nJVMFLAGS="{NEED}=false $JVMFLAGS"'), "java.env:2: "),
+        (Form(f"JVMFLAGS={NEED}=true\nSERVER_JVMFLAGS={NEED}=false"), "java.env:2: "),
+        (Form(f"if true; then ON=true; else ON=false; fi\nJVMFLAGS={NEED}=$ON"), "java.env:2: "),
+        (Form(f"export $(xargs < <file>)\nJVMFLAGS={NEED}=${{ON:-false}}", "ON=true"), "java.env:2: "),
+        (Form(f'\nZOOMAIN="-Dx=1\n  {NEED}=true Main"'), "java.env:3: "),
+        (Form("JVMFLAGS=-Dzookeeper.SASLAuthenticationProvider.superPassword=$SECRET"), "a part of its value is not"),
+        (Form('. "$(find-it)/more.env"'), "java.env:1: zkstore runs no script, so it cannot tell which file"),
+        (Form("export ZOO_ENABLE_AUTH=yes"), "does not take ZOO_ENABLE_AUTH from a script"),
+        (Form(f"-Dx=it's {NEED}=true -Dy=it's", place="JVMFLAGS"), f"JVMFLAGS: zookeeper.{KEY}: "),
+        (Form("@/no/where", place="JVMFLAGS"), "JVMFLAGS: there is no file /no/where"),
+        (Form("-Dcom.sun.net.ssl.checkRevocation=true", place="JVMFLAGS"), "zkstore.tlsCrlFile"),
+        (Form("-Djava.security.manager", place="JVMFLAGS"), "Java's security policy"),
+        (Form("-Djava.security.properties=<file>", "login.config.url.1=file:/j", "JVMFLAGS"), "part-1.txt:1: "),
+        (Form("on", place="ZOO_ENABLE_AUTH"), "give yes or no"),
+        (Form("zookeeper.skipACL=yes", place="zoo.cfg"), "Apache ZooKeeper ignores this name"),
+        (Form("ssl.clientauth=none", place="zoo.cfg"), "Apache ZooKeeper ignores this name"),
+        (Form(f"{KEY}=true\nzookeeper.{KEY}=false", place="zoo.cfg"), "zoo.cfg:3: "),
+        (Form("admin.forceHttp=true", place="zoo.cfg"), "did you mean admin.forceHttps?"),
+        (Form(f"{MEMBERS.text}\nquorum.auth.serverRequireSasl=yes", place="zoo.cfg"), "zkstore.ensembleSecretFile"),
+        (Form(f"{MEMBERS.text}\nquorum.auth.serverRequireSASL=true", place="zoo.cfg"), "meant to protect"),
+    ],
+)
+def test_a_protection_that_would_be_lost_stops_the_start(folder: Folder, form: Form, expected: str) -> None:
+    folder.write(form)
+    assert expected in refusal(folder)
+
+
+@pytest.mark.parametrize("name", ["an assignment", "a sourced file", "an argument file", "a printed file"])
+def test_a_file_of_another_user_stops_the_start(folder: Folder, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder.write(EFFECTIVE[name], "snapCount", "70")
+    closed = "part-1.txt" if EFFECTIVE[name].second else "java.env"
+    read_bytes = Path.read_bytes
+
+    def read_as_other_user(path: Path) -> bytes:  # Modes do not hold for root.
+        if path.name == closed:
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return read_bytes(path)
+
+    monkeypatch.setattr(Path, "read_bytes", read_as_other_user)
+    assert f"{closed}: cannot be read (Permission denied)" in refusal(folder)
+
+
+def test_a_link_to_a_missing_script_stops_the_start(folder: Folder) -> None:
+    (folder.path / "environment").mkdir()
+    (folder.path / "java.env").symlink_to("/no/where")
+    assert refusal(folder).startswith("java.env: cannot be read")
+
+
+def test_a_condition_around_other_options_leaves_a_grant_sure(folder: Folder) -> None:
+    folder.write(Form('JVMFLAGS="-Dzookeeper.superUser=old -Dzookeeper.superUser=new"\ntrue && JVMFLAGS+=" -Xmx1g"'))
+    assert loaded(folder).sasl_super_users == {"new"}
+
+
+@pytest.mark.parametrize("name", ["an array", "a sourced file", "a file if present", "an argument file", "a default"])
+def test_a_grant_applies_if_java_would_surely_get_it(folder: Folder, name: str) -> None:
+    folder.write(EFFECTIVE[name], "4lw.commands.whitelist", "ruok")
+    assert loaded(folder).four_letter_words == {"srvr", "ruok"}
+
+
+def test_javas_limits_on_tls_must_be_repeated_as_settings(folder: Folder) -> None:
+    folder.write(EFFECTIVE["a line"], "secureClientPort", "2281")
+    folder.write(Form("JVMFLAGS=-Djdk.tls.server.protocols=TLSv1.3"))
+    assert refusal(folder).endswith("set ssl.enabledProtocols in zoo.cfg")
+    folder.write(EFFECTIVE["a line"], "ssl.enabledProtocols", "TLSv1.3")
+    assert len(loaded(folder).tls_protocols) == 1
+
+
+def test_a_mounted_file_does_not_drop_the_login_that_a_variable_requires(folder: Folder) -> None:
+    folder.environ |= {"ZOO_CONF_DIR": str(folder.path), "ZOO_ENABLE_AUTH": "yes"}
+    assert f"write {KEY}=true into that file" in refusal(folder)
+    folder.write(EFFECTIVE["a line"], KEY, "true")
+    assert loaded(folder).require_sasl
+
+
+def test_every_source_overrides_the_images_open_http_port(folder: Folder) -> None:
+    folder.environ[DEFAULT_HTTP_HOST] = "0.0.0.0"
+    assert loaded(folder).admin_host == "0.0.0.0"
+    folder.write(EFFECTIVE["Java's variable"], "admin.serverAddress", "127.0.0.1")
+    assert loaded(folder).admin_host == "127.0.0.1"
+
+
+@pytest.mark.parametrize(
+    "form", [Form("<value>", place="ZOOCFGDIR"), Form("ZOOCFGDIR=<value>", "", "zookeeper-env.sh")]
+)
+def test_the_scripts_in_zoocfgdir_count_for_a_file_elsewhere(folder: Folder, form: Form) -> None:
+    other = Folder(folder.path / "conf")
+    other.path.mkdir()
+    other.write(EFFECTIVE["an assignment"], KEY, "true")
+    folder.write(form, value=str(other.path))
+    assert loaded(folder).require_sasl
+
+
+def test_debians_defaults_count_for_debians_directory(folder: Folder, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder.write(Form("JAVA_OPTS=<option>", place="defaults"), KEY, "true")
+    monkeypatch.setattr(java_options, "_DEBIAN_DEFAULTS", folder.path / "defaults")
+    assert not loaded(folder).require_sasl
+    monkeypatch.setattr(java_options, "_DEBIAN_DIRECTORY", folder.path.parent)
+    assert loaded(folder).require_sasl
+
+
+def test_an_observer_takes_the_protections_of_the_voters_scripts(folder: Folder) -> None:
+    folder.write(MEMBERS)
+    folder.write(EFFECTIVE["a sourced file"], KEY, "true")
+    assert flags_from_file(folder.path / "zoo.cfg")[2:] == ["--require-sasl", "true"]
+    folder.write(EFFECTIVE["a computed value"], "enforce.auth.enabled", "true")
+    with pytest.raises(ConfigError, match=r"java\.env:2: "):
+        flags_from_file(folder.path / "zoo.cfg")
+
+
+PIECES = [*"\"'`(){}\\;|&<=$ \n", "$(", "${", "<<", "A", "A=", ":-", "JVMFLAGS=", "if ", "for ", "read ", ". ", "eval "]
+
+
+@settings(deadline=None)
+@given(text=st.lists(st.sampled_from(PIECES), max_size=12).map("".join))
+def test_no_text_hides_the_protection_after_it(tmp_path_factory: pytest.TempPathFactory, text: str) -> None:
+    home = tmp_path_factory.mktemp("script")
+    (home / "java.env").write_text(f'{text}\nJVMFLAGS="{NEED}=true"\n')
+    with suppress(ConfigError):
+        assert load(None, {}, {"ZOOCFGDIR": str(home)})[0].require_sasl
