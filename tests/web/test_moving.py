@@ -13,7 +13,7 @@ from tests.web.users import ALICE, ALICE_AND_OPS
 from zkstore.client import OPEN_ACL, Acl, Client
 from zkstore.client.restoring import sending
 from zkstore.client.restoring.planner import SubtreeWrite
-from zkstore.errors import ClientError
+from zkstore.errors import ClientError, ConnectionLossError
 from zkstore.model import acl as acls
 from zkstore.web import values
 
@@ -129,3 +129,17 @@ async def test_a_similar_folder_is_not_taken_for_an_unfinished_move(size: int, t
             await browser.order("create", path=path, data=data, acl=values.acl_value(ALICE))
         assert (await browser.order("copy", **MOVE))["kind"] == "NodeExists"
         assert "old" in await live.client.children("/")
+
+
+async def test_a_small_move_whose_request_is_lost_is_not_made_in_part(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def take_the_target() -> None:
+        await live.client.create("/new", b"theirs")
+        raise ConnectionLossError("lost")
+
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/old", b"mine")
+        before_first(monkeypatch, "/new", take_the_target)
+        assert "Run it again, unless /old is gone" in (await live.browser().order("copy", **MOVE))["error"]
+        assert (await live.client.get("/old"))[0] == b"mine"

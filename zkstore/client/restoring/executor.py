@@ -140,6 +140,7 @@ async def execute(
     advance_max: int = ADVANCE_MAX,
     steps_max: int | None = None,
     merges: bool = False,
+    is_indivisible: bool = False,
 ) -> Outcome:
     """Execute the plan. A client without a login may get one; see `logins`.
 
@@ -149,11 +150,12 @@ async def execute(
         bytes_max: the server's request limit, as far as it is known. If it turns out lower, smaller requests are sent.
         steps_max: the most steps in a transaction, even if all would fit into one.
         merges: go on after a conflict even if nothing is written yet.
+        is_indivisible: for a plan that `fits`. If its transaction is lost, fail, as a resent one may apply in part.
     """
     schedule = await anyio.to_thread.run_sync(_schedule, plan, bytes_max, advance_max)
     if steps_max is None:
         steps_max = max(sending.STEPS_MAX, len(schedule.steps) if schedule.fits else 0)
-    run = _Run(client, plan, schedule, sending.Sender(client, bytes_max), progress)
+    run = _Run(client, plan, schedule, sending.Sender(client, bytes_max, resends=not is_indivisible), progress)
     try:
         await run.acls.open()
         await run.advance_live_queues(advance_max)

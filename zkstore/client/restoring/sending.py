@@ -30,8 +30,9 @@ _FILLER_NAME: Final = "~zkstore"
 class Sender:
     """Commits steps for one run. `bytes_max` is the server's request limit, as far as it is known."""
 
-    def __init__(self, client: Client, bytes_max: int) -> None:
+    def __init__(self, client: Client, bytes_max: int, *, resends: bool = True) -> None:
         self._client = client
+        self._resends = resends
         self._bytes_max = bytes_max
         self.has_lost_a_reply = False
 
@@ -59,6 +60,8 @@ class Sender:
                 self.has_lost_a_reply = True
                 if await self._was_applied(part):
                     return part
+                if not self._resends:
+                    raise
                 size = sum(map(bytes_of, part))
                 losses += len(part) == 1
                 if losses == _LOSSES_MAX:

@@ -179,9 +179,12 @@ class _Copy:
         return await executor.execute(client, plan, bytes_max=self.writer.bytes_max, merges=merges)
 
     async def _move_at_once(self, client: Client, creates: Plan, deletes: Plan) -> Outcome:
-        # The creates go first, because the executor splits a transaction if the connection is lost.
+        whole = _joined(creates, deletes)
         try:
-            outcome = await self._execute(client, _joined(creates, deletes))
+            outcome = await executor.execute(client, whole, bytes_max=self.writer.bytes_max, is_indivisible=True)
+        except errors.ClientError as error:
+            error.__notes__ = [f"either everything was moved, or nothing. Run it again, unless {self.top} is gone"]
+            raise
         except (errors.BadVersionError, errors.NoNodeError, errors.NotEmptyError) as error:
             raise ConflictError(
                 f"somebody has changed {error.path} meanwhile, so nothing was moved. Stop the programs that write to"
