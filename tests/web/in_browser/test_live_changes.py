@@ -49,7 +49,7 @@ def test_sessions_changes_and_what_is_deleted_come_by_themselves(
     client.delete("/news/a")
     expect(page.get_by_role("link", name="/news/a")).to_be_visible()
     client.create("/news/a")
-    expect(page.get_by_role("link", name="/news/a")).to_have_count(0)
+    expect(page.locator("article", has_text="/news/a")).to_contain_text("1 znode recreated since")
 
 
 def test_a_znode_whose_children_change_keeps_its_place(
