@@ -147,8 +147,7 @@ def _into_server(
             terminal.print_text(step_text(step))
     terminal.print_text(_summary(options, subtree.description, plan, outcome))
     note_ephemerals(subtree.ephemerals)
-    planned_writes.print_shortfall(outcome)
-    return Result("", code=code)
+    return Result(planned_writes.shortfall_line(outcome), code=code)
 
 
 def _read_subtree(

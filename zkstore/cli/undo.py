@@ -233,7 +233,8 @@ def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -
     done = "done" if options.apply else "nothing was done" if steps else "nothing to do"
     print(f"back to {back_to}: {counted(outcome.written, 'write')}: {done}")
     note_ephemerals(plan.ephemerals)
-    planned_writes.print_shortfall(outcome)
+    if shortfall := planned_writes.shortfall_line(outcome):
+        terminal.print_text(shortfall)
     if command:
         terminal.print_text(f"to make these writes: {command}")
     if options.txn and options.subtree and not steps and not outcome.omissions:

@@ -191,3 +191,39 @@ async def test_one_lost_request_does_not_split_a_transaction(live, monkeypatch):
     monkeypatch.setattr(sending, "_send", lose_the_first)
     await merge(live.client, queue(6))
     assert sizes == [7, 7]
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+async def test_no_znode_keeps_a_temporary_entry_that_it_has_inherited(tmp_path, after_each_txn, is_cut_off):
+    async def create_children():
+        after_each_txn.clear()
+        await app.transaction().create("/a/new").create("/a/new/below").commit()
+        if is_cut_off:
+            raise ClientError("the server is gone")
+
+    acl = (*APP, Acl(READ, "world", "anyone"))
+    wanted = {b"/a": znode(acl), b"/a/old": znode(acl)}
+    async with (
+        live_web_ui(tmp_path / "data", inherit_acl=True) as live,
+        connect(f"127.0.0.1:{live.port}", auth=[("digest", b"app:pw")]) as app,
+    ):
+        await live.client.add_auth("digest", b"ops:pw")
+        after_each_txn.append(create_children)
+        if is_cut_off:
+            with pytest.raises(ClientError):
+                await merge(live.client, wanted)
+        await merge(live.client, wanted)
+        assert [stored(live, path) for path in ("/a", "/a/new", "/a/new/below")] == [(b"", acl)] * 3
+
+
+async def test_a_merge_that_stopped_before_its_first_txn_still_fills_a_recreated_znode(live, other, monkeypatch):
+    async def stop(*_, **__):
+        raise ClientError("stopped")
+
+    await other.create("/db")
+    wanted = {b"/db": znode(APP, b"secret")}
+    with monkeypatch.context() as patched, pytest.raises(ClientError):
+        patched.setattr(executor._Run, "write", stop)
+        await merge(live.client, wanted)
+    assert not (await merge(live.client, wanted)).omissions
+    assert stored(live, "/db") == (b"secret", APP)

@@ -67,10 +67,10 @@ def shortfall_text(outcome: Outcome) -> str:
     return "".join(f"; {part}" for part in parts)
 
 
-def print_shortfall(outcome: Outcome) -> None:
-    """Print a last line on what is not done, if there is any such thing."""
-    if shortfall := shortfall_text(outcome):
-        terminal.print_text(f"not complete{shortfall}")
+def shortfall_line(outcome: Outcome) -> str:
+    """Return a last line on what is not done, or "" if all is."""
+    shortfall = shortfall_text(outcome)
+    return f"not complete{shortfall}" if shortfall else ""
 
 
 def effects_value(shown: Preview, outcome: Outcome) -> dict[str, Any]:

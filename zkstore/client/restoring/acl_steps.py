@@ -19,10 +19,12 @@ from zkstore import errors
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.restoring import counters, interim_acls, logins, pipelining
+from zkstore.client.restoring.inherited_acls import InheritedAcls
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
+from zkstore.model.stat import children_created
 
 _NEEDED_ON_PARENT: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
 _NEEDED_TO_ADVANCE: Final = acls.READ | acls.CREATE | acls.DELETE
@@ -51,6 +53,8 @@ class AclSteps:
         self._original: dict[str, _AclWrite] = {}
         self._narrowed: set[str] = set()
         self._created_with_entry: set[str] = set()
+        self._blank: set[str] = set()
+        self._inherited = InheritedAcls(client)
         self._has_login = False
         self.interim: set[str] = set()
         """The znodes that may have neither their old nor their new ACL."""
@@ -67,6 +71,9 @@ class AclSteps:
             return
         self._rights = await logins.rights_of(self._client)
         await self._require_admin()
+        for name, now, _ in self._plan.changes:
+            if now is not None and name.decode() in self._final:  # An interrupted run may have left it open.
+                self._inherited.on_opened(name.decode(), acl_of(now), None)
         existing = []
         for change in guarded:
             path = change.path.decode()
@@ -122,6 +129,8 @@ class AclSteps:
         acl = interim_acls.common(old_acl, new_acl)
         if acl != old_acl:
             self._narrowed.add(path)
+        if stat.version == stat.aversion == stat.data_length == 0:
+            self._blank.add(path)
         if interim_acls.withholds_create(live_acl):  # An interrupted run has left this queue unfinished.
             acl = interim_acls.without_create(acl)
         # The writer must stay able to finish or roll back. A narrower ACL may name its user with another password.
@@ -130,6 +139,7 @@ class AclSteps:
             acl = (*acl, interim_acls.WRITER_ENTRY)
         if acl not in (old_acl, new_acl):
             self.interim.add(path)
+        self._inherited.on_opened(path, acl, children_created(stat.cversion, stat.num_children))
         version = stat.aversion
         if acl != live_acl:
             version += 1
@@ -143,6 +153,7 @@ class AclSteps:
         self._final[path] = _AclWrite(new_acl, version)
         if acl == new_acl:
             del self._final[path]
+            self._inherited.on_closed(path, stat)
 
     async def adjust(self, transaction: list[SubtreeWrite]) -> list[SubtreeWrite]:
         """Return the transaction with interim ACLs for the new znodes that need one."""
@@ -164,6 +175,9 @@ class AclSteps:
         for step, adjusted in zip(planned, sent, strict=False):
             if adjusted is not step:
                 self._final[step.path] = _AclWrite(step.acl, 0)
+                self._inherited.on_opened(step.path, adjusted.acl, 0)
+            if step.verb is StepVerb.CREATE:
+                self._inherited.on_created(step.path)
 
     async def set_early(self, step: SubtreeWrite) -> None:
         """Take a SET_ACL step that was not in the plan, before its znode is written."""
@@ -183,13 +197,18 @@ class AclSteps:
         """Set every ACL to what the plan says. Return the znodes whose ACL another client has changed."""
         results = pipelining.pipelined(list(self._final), lambda path: self._set(path, self._final[path]))
         reason = "its ACL was changed meanwhile, and stays as it is"
-        return [Omission(path, reason) async for path, is_set in results if not is_set]
+        omissions = [Omission(path, reason) async for path, is_set in results if not is_set]
+        await self._inherited.clean_up()
+        return omissions
 
-    async def roll_back(self, *, has_written: bool) -> None:
+    async def roll_back(self, *, has_written: bool, is_refused: bool) -> None:
         """Give existing znodes their old ACLs back after a failure, unless that could expose a new value."""
+        staying = self._narrowed
         if not has_written:
             self.interim &= self._original.keys()
-        paths = [path for path in self._original if not (has_written and path in self._narrowed)]
+            # The merge that finishes the run would take an ACL that was set twice for somebody's choice, and keep it.
+            staying = set() if is_refused else self._narrowed & self._blank
+        paths = [path for path in self._original if path not in staying]
 
         async def put_back(path: str) -> None:
             original = self._original[path]
@@ -202,11 +221,13 @@ class AclSteps:
         with suppress(errors.ClientError):
             async for _ in pipelining.pipelined(paths, put_back):
                 pass
+            await self._inherited.clean_up()
 
     async def _set(self, path: str, write: _AclWrite) -> bool:
         """Set an ACL. Return False if it has another version."""
         try:
-            await self._client.set_acl(path, write.acl, version=-1 if write.version is None else write.version)
+            stat = await self._client.set_acl(path, write.acl, version=-1 if write.version is None else write.version)
+            self._inherited.on_closed(path, stat)
         except errors.NoNodeError:  # The plan has deleted it, or it was a container or a TTL znode.
             pass
         except errors.BadVersionError:

@@ -164,7 +164,9 @@ async def execute(
         return await run.close()
     except BaseException as error:
         with anyio.move_on_after(_ROLL_BACK_S, shield=True):
-            await run.acls.roll_back(has_written=run.may_have_written)
+            await run.acls.roll_back(
+                has_written=run.may_have_written, is_refused=isinstance(error, errors.RequestError)
+            )
         run.explain(error)
         raise
 
@@ -176,6 +178,7 @@ class _Run:
         self._client = client
         self._plan = plan
         self._steps, self._goals = schedule.steps, schedule.goals
+        self._fits = schedule.fits
         self._sender = sender
         self._progress = progress
         self._written = 0
@@ -200,6 +203,8 @@ class _Run:
         done, count_max = 0, steps_max
         while done < len(self._steps):
             steps = self._steps[done : done + count_max]
+            if count_max < steps_max and self._fits and counters.unfinished_queues(steps, self._goals):
+                steps = self._steps[done : done + steps_max]  # The preview has not said that this queue closes.
             self.may_have_written = True
             try:
                 sent = await self._sender.commit(steps, self.acls.adjust)

@@ -1,0 +1,74 @@
+"""Removes interim ACL entries from the znodes that have inherited them.
+
+With zkstore.inheritAcl, a znode that another client creates during a run gets its parent's ACL of that moment.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from zkstore import errors
+from zkstore.client.chroot import parent_of
+from zkstore.client.client import Client
+from zkstore.client.restoring import interim_acls, pipelining
+from zkstore.model.acl import Acl
+from zkstore.model.stat import Stat, children_created
+
+
+@dataclass(slots=True)
+class _Parent:
+    withholds_create: bool
+    children_before: int | None
+    own_children: set[str] = field(default_factory=set)
+
+
+class InheritedAcls:
+    """Follows the znodes that have interim entries, so that `clean_up` reads only where others have created a child."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._parents: dict[str, _Parent] = {}
+        self._to_search: list[str] = []
+
+    def on_opened(self, path: str, acl: tuple[Acl, ...], children_before: int | None) -> None:
+        """Note an ACL that may be interim. `children_before` counts the creates up to then; None is for unknown."""
+        if acl != interim_acls.lasting(acl):
+            self._parents.setdefault(path, _Parent(interim_acls.withholds_create(acl), children_before))
+
+    def on_created(self, path: str) -> None:
+        """Note a znode that the run itself has created."""
+        if self._parents and (parent := self._parents.get(parent_of(path))):
+            parent.own_children.add(path)
+
+    def on_closed(self, path: str, stat: Stat) -> None:
+        """Note that a znode has its lasting ACL again."""
+        parent = self._parents.get(path)
+        if parent is None or not stat.num_children:
+            return
+        if children_created(stat.cversion, stat.num_children) - len(parent.own_children) != parent.children_before:
+            self._to_search.append(path)
+
+    async def clean_up(self) -> None:
+        """Remove the entries below the znodes that are closed, as far as the client may list those."""
+        async for _ in pipelining.subtrees(self._to_search, self._visit, self._may_have_inherited):
+            pass
+
+    def _may_have_inherited(self, path: str) -> bool:
+        return path not in self._parents and path not in self._parents[parent_of(path)].own_children
+
+    async def _visit(self, path: str) -> tuple[None, list[str]] | None:
+        with suppress(errors.NoNodeError, errors.NoAuthError, errors.BadVersionError):
+            if path in self._parents or await self._remove_entries(path):
+                return None, await self._client.children(path)
+        return None
+
+    async def _remove_entries(self, path: str) -> bool:
+        """Return whether the znode had inherited any. A queue that another run has yet to finish stays closed."""
+        acl, stat = await self._client.get_acl(path)
+        is_like_parent = interim_acls.withholds_create(acl) == self._parents[parent_of(path)].withholds_create
+        if stat.aversion or acl == interim_acls.lasting(acl) or not is_like_parent:
+            return False
+        await self._client.set_acl(path, interim_acls.lasting(acl), version=0)
+        self.on_opened(path, acl, None)
+        return True
