@@ -40,6 +40,14 @@ stage_releases() { prepare; test_part releases; }
 # the test suites of kazoo and tooz, and Curator's recipes
 stage_suites() { prepare; test_part suites; }
 
+# every command beside running programs, on three servers with Curator, and 500 fresh seeds on one server
+stage_in-use() {
+    prepare
+    export TESTS_IN_USE_SEEDS=$first_seed:$((first_seed + 500))
+    test_part in-use-ensembles
+    test_part in-use
+}
+
 # the web UI in Chromium
 stage_browsers() { prepare; test_part browsers; }
 

@@ -7,6 +7,7 @@ clients/      protocol-level clients that record every request and reply
 checkers/     validates such a recorded history
 plans/        generates a test case and its faults from a seed, and shrinks a failing case
 real_runs/    runs those clients and checkers against real servers
+in_use/       programs that run beside a command, and the laws that the command must obey
 fake_apache/  an in-memory imitation of an Apache ensemble
 habits        how the client libraries ping, give up and reconnect
 load          plain sockets that prepare and measure a load; `load_requests` builds its requests

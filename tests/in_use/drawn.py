@@ -1,0 +1,162 @@
+"""Draws the conditions of a write of many znodes, and plays the user who follows the printed way to go on."""
+
+from __future__ import annotations
+
+import random
+import re
+import shlex
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final, NamedTuple
+
+from tests.in_use.ensemble import EnsembleInUse, Layout
+from tools.harness.in_use.bystanders import CONFIG, QUEUE
+from tools.harness.in_use.laws import Law, Violation
+from tools.harness.in_use.stepping import Interruption
+from tools.harness.in_use.task import Outcome
+from tools.harness.in_use.users import ALICE, ANYONE, BOB, CLERK, SUPER, User
+
+_USERS_BY_TOP: Final = {
+    "/shop": (SUPER, SUPER, ALICE, CLERK),
+    CONFIG: (SUPER, ALICE, CLERK),
+    QUEUE: (SUPER, ALICE, CLERK),
+    "/blog": (SUPER, BOB, ANYONE),
+    "/": (SUPER, SUPER, ALICE, ANYONE),
+}
+_TOPS: Final = ("/shop",) * 4 + (CONFIG, CONFIG, QUEUE, "/blog", "/")
+_SIZES: Final = (Layout(3),) * 3 + (Layout(40),) * 2 + (Layout(9, 250_000),) * 6 + (Layout(1100),)
+_TURNS: Final = ("produce", "consume", "report", "recreate", "lock", "watch")
+_BUSY_WRITES: Final = 25
+"""The programs act before this many of a command's writes, and then only before some, which keeps a seed quick."""
+
+_PRINTED_COMMAND: Final = re.compile(r"(?:run|make these writes): zkstore (.+)")
+_AGAIN: Final = re.compile(r"(?:run it|open the undo) again(?: with (-.+?) to finish)?", re.IGNORECASE)
+_NEEDS_MORE_RIGHTS: Final = re.compile("First remove that cause|with logins that have")
+_STALE_COPY: Final = re.compile(r"delete the copy (\S+),")
+_MOVE_BY_HAND: Final = re.compile(
+    r"export it, import that file to (?P<target>\S+), and only then delete (?P<top>[\w/]+)"
+)
+
+Action = Callable[[], Outcome]
+
+
+class Conditions(NamedTuple):
+    """What a seed draws.
+
+    Attributes:
+        top: the subtree to work on.
+        turns: the programs that may act between two writes of a command.
+        interrupted_write: the number of the write at which the interruption comes.
+    """
+
+    seed: int = 0
+    user: User = SUPER
+    top: str = "/shop"
+    layout: Layout = Layout()
+    turns: Sequence[str] = ()
+    interruption: Interruption | None = None
+    interrupted_write: int = 1
+
+
+def draw(seed: int) -> Conditions:
+    rng = random.Random(f"conditions {seed}")
+    top = rng.choice(_TOPS)
+    return Conditions(
+        seed,
+        rng.choice(_USERS_BY_TOP[top]),
+        top,
+        rng.choice(_SIZES)._replace(inherits_acls=rng.random() < 0.5, has_foreign_child=rng.random() < 0.2),
+        rng.sample(_TURNS, rng.randint(1, len(_TURNS))),
+        rng.choice([None, None, None, Interruption.SESSION_ENDED, *Interruption]),
+        rng.choice([1, 1, 1, 2, 2, 3, 4, 8]),
+    )
+
+
+def printed_command(outcome: Outcome) -> list[str] | None:
+    """Return the arguments of the command that the last line advises."""
+    found = _PRINTED_COMMAND.search(outcome.last_line)
+    return shlex.split(found[1]) if found else None
+
+
+class Operator:
+    """A user at work under drawn conditions. `rng` is for the user's own choices."""
+
+    def __init__(self, ensemble: EnsembleInUse, conditions: Conditions) -> None:
+        self.ensemble = ensemble
+        self.conditions = conditions
+        self.user, self.top = conditions.user, conditions.top
+        self.rng = random.Random(f"operator {conditions.seed}")
+        self._turns_rng = random.Random(f"turns {conditions.seed}")
+        self._writes = 0
+        ensemble.transcript.append(str(conditions))
+
+    def run(self, *arguments: str) -> Outcome:
+        """Run a command, and then what its last line advises."""
+
+        def advised_by(outcome: Outcome) -> Action | None:
+            again = _AGAIN.search(outcome.last_line)
+            advised = [*arguments, *shlex.split(again[1] or "")] if again else printed_command(outcome)
+            return advised and partial(self.ensemble.run, *advised)
+
+        first = self._disturbed(partial(self.ensemble.run, *arguments), self.conditions.interruption)
+        return self._go_on(first, advised_by)
+
+    def send(self, action: Action) -> Outcome:
+        """Do something over HTTP, and then what the reply advises."""
+
+        def advised_by(outcome: Outcome) -> Action | None:
+            if by_hand := _MOVE_BY_HAND.search(outcome.last_line):
+                return partial(self._move_by_hand, **by_hand.groupdict())
+            return action if _AGAIN.search(outcome.last_line) else None
+
+        interruption = self.conditions.interruption
+        if interruption is Interruption.CTRL_C:
+            interruption = Interruption.SESSION_ENDED
+        return self._go_on(self._disturbed(action, interruption), advised_by)
+
+    def let_programs_act(self) -> None:
+        self.ensemble.bystanders.act(*(turn for turn in self.conditions.turns if self._turns_rng.random() < 0.6))
+
+    def _go_on(self, outcome: Outcome, advised_by: Callable[[Outcome], Action | None]) -> Outcome:
+        """Follow advice, a while later. It has to finish the task, apart from znodes that it names as left out."""
+        if outcome.is_success or advised_by(outcome) is None:
+            return outcome
+        self.let_programs_act()
+        # What the programs have just done may call for a second piece of advice.
+        for _ in range(2):
+            if not outcome.is_success and (action := advised_by(outcome)):
+                self._prepare(outcome)
+                outcome = action()
+        if not (outcome.is_success or outcome.has_omissions):
+            self.ensemble.require_none([Violation(Law.TRUTH, "the printed way to go on does not work")])
+        return outcome
+
+    def _prepare(self, outcome: Outcome) -> None:
+        """Do what the advice says to do first."""
+        task = self.ensemble.task
+        if _NEEDS_MORE_RIGHTS.search(outcome.last_line):
+            self.user = SUPER
+            task.asked = replace(task.asked, user=SUPER)
+        if stale := _STALE_COPY.search(outcome.last_line):
+            self.ensemble.run("shell", "deleteall", stale[1])
+
+    def _move_by_hand(self, top: str, target: str) -> Outcome:
+        file = self.ensemble.request("GET", f"/api/export?path={top}").body
+        self.ensemble.preview_request("POST", f"/api/preview/import?path={target}", file)
+        imported = self.ensemble.request("POST", f"/api/import?path={target}", file)
+        return self.ensemble.run("shell", "deleteall", top) if imported.is_success else imported
+
+    def _disturbed(self, action: Action, interruption: Interruption | None) -> Outcome:
+        def before_write() -> Interruption | None:
+            self._writes += 1
+            if self._writes <= _BUSY_WRITES or self._turns_rng.random() < 0.02:
+                self.let_programs_act()
+            return interruption if self._writes == self.conditions.interrupted_write else None
+
+        self._writes = 0
+        self.ensemble.before_write = before_write
+        try:
+            return action()
+        finally:
+            self.ensemble.before_write = lambda: None

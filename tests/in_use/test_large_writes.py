@@ -1,0 +1,73 @@
+"""Writes of many znodes obey the laws.
+
+`TESTS_IN_USE_SEEDS=1000:1500 pytest tests/in_use -m long -k drawn` runs the seeds from 1000 to 1499.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+
+import pytest
+
+from tests.in_use.drawn import Conditions, Operator, draw
+from tests.in_use.ensemble import LEAKED, WITH_QUOTA, EnsembleInUse, Layout
+from tests.in_use.large_writes import LARGE_WRITES
+from tools.harness.in_use import laws
+from tools.harness.in_use.replay import SYSTEM
+
+Start = Callable[[Layout], EnsembleInUse]
+
+NAMES = list(LARGE_WRITES)
+FIXED_SEEDS = (37, 71, 104, 117, 130, 170)
+SEEDS = range(*map(int, os.environ.get("TESTS_IN_USE_SEEDS", "0:100").split(":")))
+
+
+def name_of(seed: int) -> str:
+    return NAMES[seed % len(NAMES)]
+
+
+def id_of(seed: int) -> str:
+    return f"{seed}-{name_of(seed)}"
+
+
+def carry_out(start: Start, name: str, conditions: Conditions) -> EnsembleInUse:
+    ensemble = start(conditions.layout)
+    ensemble.conclude(LARGE_WRITES[name].do(Operator(ensemble, conditions)))
+    return ensemble
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", NAMES)
+def test_if_nothing_disturbs_it_super_gets_all_but_a_forgotten_value(start: Start, name: str) -> None:
+    """Without this, a command could obey the laws by refusing everything."""
+    ensemble = carry_out(start, name, Conditions())
+    task = ensemble.task
+    assert task.own_changes(task.began_zxid), "\n".join(ensemble.transcript)
+    assert all(task.asked.wanted[path].data == LEAKED for path in laws.left_undone(task))
+    assert ensemble.ran.issuperset(LARGE_WRITES[name].runs)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", FIXED_SEEDS, ids=id_of)
+def test_the_laws_hold_with_a_few_fixed_seeds(start: Start, seed: int) -> None:
+    carry_out(start, name_of(seed), draw(seed))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", SEEDS, ids=id_of)
+def test_the_laws_hold_under_drawn_conditions(start: Start, seed: int) -> None:
+    carry_out(start, name_of(seed), draw(seed))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("top", ["/", SYSTEM, WITH_QUOTA])
+@pytest.mark.parametrize("name", NAMES)
+def test_the_laws_hold_at_the_root_and_where_the_operators_rules_are(start: Start, name: str, top: str) -> None:
+    carry_out(start, name, Conditions(top=top))
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("seed", SEEDS[: len(NAMES)], ids=id_of)
+def test_the_laws_hold_on_three_servers(start: Start, seed: int) -> None:
+    carry_out(start, name_of(seed), draw(seed))
