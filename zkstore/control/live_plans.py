@@ -30,7 +30,7 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
     if not merges:
         planner.check_childless(plan.changes)
         await _require_parents(client, plan.changes)
-    return plan
+    return await _with_live_ephemerals(client, plan)
 
 
 async def for_deletion(client: Client, deleted: DeletedRecords, progress: Callable[[str], None]) -> Plan:
@@ -74,10 +74,31 @@ async def for_merge(client: Client, wanted: dict[bytes, bytes], progress: Callab
     changes = await subtrees.changes(client, now, wanted)
     if unreadable:
         changes = [each for each in changes if unreadable.isdisjoint((each.path, *paths.ancestors(each.path)))]
-    plan = planner.merge(changes)
+    plan = await _with_live_ephemerals(client, planner.merge(changes))
     await _require_parents(client, plan.changes)
     reason = "you may not read it, so it and the znodes below it are neither compared nor written"
     return plan._replace(omissions=[*plan.omissions, *(Omission(path.decode(), reason) for path in sorted(unreadable))])
+
+
+async def _with_live_ephemerals(client: Client, plan: Plan) -> Plan:
+    """Add the ephemerals whose parents get another ACL, for the preview. A plan from history does not know them."""
+
+    async def children_of(parent: str) -> list[str]:
+        with suppress(NoAuthError, NoNodeError):
+            return [f"{parent.rstrip('/')}/{name}" for name in await client.children(parent)]
+        return []
+
+    async def is_ephemeral(path: str) -> bool:
+        with suppress(NoAuthError):
+            stat = await client.exists(path)
+            return stat is not None and bool(stat.ephemeral_owner)
+        return False
+
+    with_new_acl = {step.path for step in plan.steps if step.verb is StepVerb.SET_ACL}
+    listings = pipelining.pipelined(sorted(with_new_acl), children_of)
+    children = [child async for _, listed in listings for child in listed if child not in with_new_acl]
+    found = [path.encode() async for path, is_live in pipelining.pipelined(children, is_ephemeral) if is_live]
+    return plan._replace(live_ephemerals=list(dict.fromkeys([*plan.live_ephemerals, *found])))
 
 
 async def _is_missing(client: Client, path: str) -> bool:

@@ -8,7 +8,7 @@ import trio
 from tests.client.restoring.records import APP, OPS, znode
 from tests.web.in_process import live_web_ui
 from zkstore.client import connect
-from zkstore.client.restoring import executor, planner, sending, subtrees
+from zkstore.client.restoring import executor, planner, preview, sending, subtrees
 from zkstore.client.restoring.planner import RecordChange
 from zkstore.control import live_plans
 from zkstore.errors import BadVersionError, ClientError, ConnectionLossError, NoAuthError, NoNodeError
@@ -161,6 +161,17 @@ async def test_a_consumer_does_not_stop_the_deletes(live, other, after_each_txn)
     after_each_txn.append(consume)
     outcome = await executor.execute(live.client, planner.plan(changes), steps_max=2)
     assert (len(outcome.already_gone), outcome.omissions, await other.exists("/q")) == (2, [], None)
+
+
+async def test_the_preview_names_a_lock_whose_parent_gets_a_stricter_acl(live, other):
+    await other.transaction().create("/locks").create("/locks/held", ephemeral=True).commit()
+    undo = planner.plan([RecordChange(b"/locks", await subtrees.record(other, "/locks"), znode(APP))])
+    for plan in (
+        await live_plans.for_undo(live.client, undo),
+        await live_plans.for_merge(live.client, {b"/locks": znode(APP)}, lambda _: None),
+    ):
+        [sentence] = preview.of(plan).ephemerals
+        assert sentence.endswith("may be unable to release them: /locks/held")
 
 
 async def test_no_acl_is_set_if_one_may_not_be(live):
