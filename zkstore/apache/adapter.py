@@ -29,7 +29,7 @@ from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.apache import packets, translation, txns
-from zkstore.apache.forwarded_requests import ForwardedRequests
+from zkstore.apache.forwarded_requests import PROBE_SESSION, ForwardedRequests
 from zkstore.apache.packets import Packet, PacketStream
 from zkstore.apache.session_ephemerals import SessionEphemerals
 from zkstore.apache.snapshot_stream import SnapshotStream
@@ -74,6 +74,7 @@ class LeaderAdapter:
         is_exact: Whether each txn gets its own segment.
         members: The leader's ensemble as in /zookeeper/config, or b"" if it is not sent (ZooKeeper 3.4).
         barrier_zxid: The end of the log when the reply to `send_barrier` arrived, or None before that.
+        probe_replies: The number of replies to `send_probe`, which the caller takes.
     """
 
     def __init__(
@@ -107,6 +108,7 @@ class LeaderAdapter:
         self._keeps_zxid = keeps_zxid
         self.is_exact = False
         self.barrier_zxid: int | None = None
+        self.probe_replies = 0
         self._packets = PacketStream(PACKET_BYTES_MAX)
         self._snapshot: SnapshotStream | None = None
         self._held: deque[Packet] | None = None
@@ -144,6 +146,15 @@ class LeaderAdapter:
         self.barrier_zxid = None
         self.to_leader.append(self._requests.barrier().encode())
 
+    @property
+    def may_probe(self) -> bool:
+        """Whether the leader accepts requests, which it does once NEWLEADER is acknowledged."""
+        return self._uncommitted.may_confirm
+
+    def send_probe(self) -> None:
+        """Send a no-op request for `lag`. Its reply has no bearing on a barrier."""
+        self._send(packets.REVALIDATE, -1, packets.revalidation(PROBE_SESSION, 0))
+
     # --- from the leader --------------------------------------------------------------------------
 
     def feed(self, data: bytes) -> None:
@@ -171,6 +182,8 @@ class LeaderAdapter:
     def _receive(self, packet: Packet) -> None:
         if packet.kind == packets.PING:
             self._ping(packet.zxid)
+        elif packet.kind == packets.REVALIDATE and _answers_probe(packet):
+            self.probe_replies += 1
         elif self._held is not None:
             self._held.append(packet)
             if packet.kind == packets.PROPOSAL:
@@ -427,6 +440,11 @@ class LeaderAdapter:
         sessions = self._replica.tree.sessions
         touched = [(each, sessions[each].timeout_ms) for each in message.touched if each in sessions]
         self._send(packets.PING, zxid, packets.touched_sessions(touched))
+
+
+def _answers_probe(packet: Packet) -> bool:
+    session_id, _ = packets.validity(packet.data or b"")
+    return session_id == PROBE_SESSION
 
 
 class CommitTracker:

@@ -34,6 +34,8 @@ from zkstore.replica.state import ReplicaState
 
 _SYNC_ROOT: Final = b"\0\0\0\1/"
 _NO_SESSION: Final = 0
+PROBE_SESSION: Final = 1
+"""The session that the probes of `lag` revalidate. No real one has this id, because ids contain the time."""
 
 
 _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
@@ -136,7 +138,7 @@ class ForwardedRequests:
 
     def revalidate(self, request: Revalidate) -> Packet | Revalidated:
         """Return the packet that revalidates a session, or an immediate refusal if the password is wrong."""
-        if request.password != password_of(request.session_id):
+        if request.session_id == PROBE_SESSION or request.password != password_of(request.session_id):
             return Revalidated(REVALIDATED, request.ticket, 0)
         self._revalidating.append(request)
         return Packet(packets.REVALIDATE, -1, packets.revalidation(request.session_id, request.timeout_ms))

@@ -55,7 +55,7 @@ class ApacheService(Service):
             return super()._make_peers(ensemble)
         from zkstore.server.cluster.apache_peers import ApachePeers  # No start after the takeover needs it.
 
-        return ApachePeers(
+        peers = ApachePeers(
             self.member,
             self._store,
             self.checkpoints,
@@ -66,6 +66,8 @@ class ApacheService(Service):
             events=self.view.events,
             takeover=self.takeover if ensemble.successor is not None else None,
         )
+        self.view.own_facts.add_peers = peers.add_facts
+        return peers
 
     async def _run_peers(self, *, task_status: trio.TaskStatus[None]) -> None:
         """Communicate with the peers until cancelled, and switch to the new ones if a takeover happens."""

@@ -13,11 +13,13 @@ import pytest
 from tools.harness.fake_apache.ensemble import Ensemble
 from tools.harness.fake_apache.leader import Leader
 from tools.harness.fake_apache.server import copy_tree
-from zkstore.apache import conversion
+from zkstore.apache import conversion, packets
+from zkstore.apache.packets import Packet
 from zkstore.server.service import Service
 from zkstore.testing.servers.server import Server
 
 _PING_EVERY_S = 0.5
+_FILLER = Packet(packets.DIFF, 0, bytes(1 << 12)).encode()  # An observer ignores it.
 
 
 class Voter:
@@ -29,6 +31,7 @@ class Voter:
         kept: txns that the leader can still send one by one.
         hangs_up: the connection is about to end.
         turns_away: no observer is brought in step.
+        is_backlogged: data keeps flowing, but no reply arrives, as if the replies were at the end of a long queue.
     """
 
     def __init__(self, ensemble: Ensemble) -> None:
@@ -38,7 +41,7 @@ class Voter:
         self.are_stopped = False
         self.calls = 0
         self.kept = 1
-        self.hangs_up = self.turns_away = False
+        self.hangs_up = self.turns_away = self.is_backlogged = False
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
         self._thread = threading.Thread(target=self._serve)
@@ -63,7 +66,10 @@ class Voter:
                 data = connection.recv(1 << 16)
                 if not data:
                     return
-                leader.receive(data)
+                if not self.is_backlogged:
+                    leader.receive(data)
+            if self.is_backlogged:
+                connection.sendall(_FILLER)
             with self.lock:
                 if self.turns_away and leader.sync_kind:
                     return

@@ -15,10 +15,12 @@ from tests.server.cluster.apache_voter import Voter, forget_stat, is_same, recor
 from tests.waiting import wait_until
 from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.ensemble import Ensemble
+from zkstore.cli.main import main
 from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.errors import DiskFullError
 from zkstore.protocol.segment import Segment
 from zkstore.server.cluster import apache_peers
+from zkstore.server.metrics.reading import for_mntr
 from zkstore.storage.store import Store
 from zkstore.testing.servers.server import Server
 
@@ -118,6 +120,36 @@ def test_a_difference_that_is_found_while_catching_up_is_healed_too(
             voter.ensemble.run(100)
         wait_until(lambda: "and were repaired" in caplog.text)
         wait_until(lambda: is_same(server, voter.ensemble))
+
+
+def test_an_observer_that_cannot_keep_up_stays_away_and_says_so(
+    voter: Voter, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(apache_peers, "next_pause_ms", lambda *_: 3_600_000)
+    with Server(tmp_path, observe=voter.address, tick_ms=400, init_limit=5) as server:
+        voter.is_backlogged = True
+        wait_until(lambda: server.run(lambda service: service.view.facts().rejoins_in_ms))
+        calls = voter.calls
+        wait_until(lambda: main(["status", server.address]) == 1 and "could not keep up" in capsys.readouterr().out)
+        figures = server.run(lambda service: for_mntr(service.view))
+        assert figures["lag_zkstore_faults"] == 1 and figures["zkstore_apache_lag_seconds"] >= 1
+        assert voter.calls == calls
+
+
+def test_an_observer_that_was_too_slow_returns_by_a_snapshot_and_keeps_its_history(
+    voter: Voter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def recover(*_: int) -> int:
+        voter.is_backlogged = False
+        with voter.lock:
+            voter.ensemble.run(5)
+        return 0
+
+    monkeypatch.setattr(apache_peers, "next_pause_ms", recover)
+    voter.kept = 20
+    with Server(tmp_path, observe=voter.address, tick_ms=400, init_limit=5) as server:
+        voter.is_backlogged = True
+        wait_until(lambda: list(tmp_path.glob("past-*")) and is_same(server, voter.ensemble))
 
 
 def test_a_server_with_a_voters_number_observes_under_another_one(voter: Voter, tmp_path: Path) -> None:

@@ -50,6 +50,12 @@ def without_third(why: str) -> dict[int, Any]:
     return {1: {"learners": [Learner(2)], "unreachable": {3: why}}, 3: "cannot be reached"}
 
 
+def test_a_new_server_that_the_leader_does_not_list_yet_is_told_so() -> None:
+    new = healthy(members_of(4))[4]._replace(**LOOKING, waits_to_join=True)
+    (fault,) = judge([*healthy().values(), new]).faults
+    assert fault.cause == "it has no leader: server 1 leads, but this one is no member of that ensemble"
+
+
 def test_any_one_of_three_healthy_servers_may_stop() -> None:
     health = judged({})
     assert (health.faults, health.unready, stoppable(health)) == ([], {}, {1, 2, 3})

@@ -28,6 +28,7 @@ from zkstore.apache.adapter import (
 )
 from zkstore.apache.converted_snapshot import ConvertedSnapshot
 from zkstore.apache.digest_check import Difference, DigestCheck
+from zkstore.apache.lag import LagMeter, next_pause_ms
 from zkstore.apache.same_ensemble import check_same_ensemble, has_user_znodes
 from zkstore.consensus.dialling.gossip import Backoff
 from zkstore.consensus.effects import CloseLink, Dial, Follow, Gossip, Lead, LogLine, Look, Send, SendSnapshot
@@ -44,6 +45,7 @@ from zkstore.server.cluster.leader_search import LeaderSearch
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.config.observed_ensemble import unused_id
 from zkstore.server.events import Events
+from zkstore.server.health.facts import LATE_MS, Facts
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.disk_tasks import Task
 from zkstore.server.host.role_metrics import RoleMetrics
@@ -145,6 +147,11 @@ class ApachePeers:
         self._next_repair_s = 0.0
         self._differs = False
         self._compared_at_snapshot = -1
+        self._was_too_slow = False
+        self._lag = self._new_lag_meter()
+        self._behind_since_ms = self._replica.now_ms  # It counts while this server has no leader.
+        self._pause_ms = 0
+        self._rejoins_at_ms = 0
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             Gossip: lambda effect: None,
             Dial: self._dial,
@@ -166,6 +173,16 @@ class ApachePeers:
         """True while this server serves as an observer, because observers receive only committed txns."""
         return self._takeover is None and self._replica.role.is_serving
 
+    def add_facts(self, facts: Facts) -> Facts:
+        """Add the lag behind Apache's leader to the facts of this server's health."""
+        now_ms = self._replica.now_ms
+        if facts.has_leader:
+            lag_ms = self._lag.lag_ms
+            return facts._replace(apache_lag_ms=lag_ms, lag_ms=lag_ms if lag_ms >= LATE_MS else 0)
+        return facts._replace(
+            apache_lag_ms=now_ms - self._behind_since_ms, rejoins_in_ms=max(0, self._rejoins_at_ms - now_ms)
+        )
+
     # --- lifecycle --------------------------------------------------------------------------------
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -181,6 +198,8 @@ class ApachePeers:
                     await trio.aclose_forcefully(link.stream)
                 if trio.current_time() - self._in_sync_since_s > _STABLE_LINK_S:
                     pause.reset()
+                if self._lag.is_far_behind and not self._is_taking_over(link.interpreter):
+                    await self._stay_away()
             if self._snapshot_failed:
                 self._snapshot_failed = False
                 logger.info(
@@ -189,6 +208,32 @@ class ApachePeers:
                 )
                 await trio.sleep(_SNAPSHOT_RETRY_S)
             await trio.sleep(pause.next_s())
+
+    async def _stay_away(self) -> None:
+        """Spare the leader, because this server was too slow for it. `apache.lag` has the rule."""
+        now_ms = self._replica.now_ms
+        self._pause_ms = next_pause_ms(self._pause_ms, now_ms - self._rejoins_at_ms)
+        self._rejoins_at_ms = now_ms + self._pause_ms
+        self._wants_snapshot = self._was_too_slow = True
+        logger.warning(
+            "this server was %.0f s behind %s, which holds the backlog in its heap. It stays away for %.0f s, and then"
+            " fetches the whole tree. Check its disk, its processor and its link to the leader",
+            self._lag.lag_ms / 1000,
+            self._leader,
+            self._pause_ms / 1000,
+        )
+        await trio.sleep(self._pause_ms / 1000)
+
+    def _is_taking_over(self, interpreter: LeaderAdapter) -> bool:
+        """Return whether a takeover is under way or in doubt. It needs both the link and the log."""
+        return interpreter.is_exact or bool(self._keeps_zxid(interpreter.epoch))
+
+    def _new_lag_meter(self) -> LagMeter:
+        settings = self._member.peer.state.settings
+        znodes = len(self._replica.tree.records) if self._was_too_slow else None
+        return LagMeter(
+            self._replica.now_ms, sync_ms=settings.sync_ms, init_ms=settings.init_ms, refetched_znodes=znodes
+        )
 
     def _new_interpreter(self) -> LeaderAdapter:
         return LeaderAdapter(
@@ -210,6 +255,7 @@ class ApachePeers:
         self._is_sending = False
         self._in_sync_since_s = math.inf
         self._leader = link.name
+        self._lag = self._new_lag_meter()
         self._is_installing = False
         try:
             async with trio.open_nursery() as nursery:
@@ -283,7 +329,18 @@ class ApachePeers:
             self._is_sending = False
 
     def tick(self) -> None:
-        """Do nothing: the link has its own timers."""
+        """Measure the lag, and hang up if it is too large."""
+        interpreter = self._interpreter
+        if interpreter is None:
+            return
+        self._lag.set_clock(self._replica.now_ms)
+        if self._replica.role.is_serving:
+            self._behind_since_ms = self._replica.now_ms - self._lag.lag_ms
+        if self._lag.must_hang_up and not self._is_taking_over(interpreter):
+            self._end("this server cannot keep up with the leader, so it hangs up")
+        elif interpreter.may_probe and self._lag.take_probe():
+            interpreter.send_probe()
+            self._flush()
 
     async def resign(self) -> None:
         """No server depends on an observer, so there is nothing to hand over."""
@@ -299,6 +356,8 @@ class ApachePeers:
             interpreter.feed(data)
         except ProtocolError as error:
             self._fail(error)
+        replies, interpreter.probe_replies = interpreter.probe_replies, 0
+        self._lag.on_data(len(data), replies=replies, is_serving=self._replica.role.is_serving)
         self._deliver()
         if self._differs:
             self._repair()
@@ -420,6 +479,7 @@ class ApachePeers:
         if self._takeover is not None:
             self._takeover.on_synced(self._leader, effect.epoch)
         self._is_installing = False
+        self._was_too_slow = False
         self._wants_snapshot &= self._differs  # A mismatch may have been found during the sync.
         epoch = effect.epoch if self._takeover is None else _NEVER_SETTLED
         self._record(partial(self._store.log.set_committed_epoch, epoch))

@@ -75,12 +75,15 @@ class Facts(NamedTuple):
         access_differences: only of the server that has asked the others; see `access_rules.differences`.
         member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
             are empty unless it is a member of a zkstore ensemble.
+        members_crc: the checksum of the committed members. Releases before 0.9.0 do not state it.
         omitted_ids: the members that an operator has removed from its server.N lines.
         heard_ids: the voters among those that call or answer, even if they are refused.
         is_enrolled, waits_to_join: see `consensus.enrolment`.
         sync_ms: syncLimit.
         disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how long it has been far behind, and
             how long it has committed nothing as a leader.
+        apache_lag_ms: how far it is behind Apache's leader, if it observes one; see `apache.lag`.
+        rejoins_in_ms: how long it still stays away from that leader, for which it was too slow.
         commit_age_ms: how long ago it has last committed a txn, if it leads.
         disk_error, disk_error_age_ms: why its last write has failed, and how long ago.
         full_disk: a sentence about a disk on which the next writes may fail.
@@ -110,6 +113,7 @@ class Facts(NamedTuple):
     epoch: int = 0
     leader_id: int | None = None
     member_ids: Sequence[int] = ()
+    members_crc: int = 0
     omitted_ids: Sequence[int] = ()
     heard_ids: Sequence[int] = ()
     votings: Sequence[Voting] = ()
@@ -121,6 +125,8 @@ class Facts(NamedTuple):
     disk_wait_ms: int = 0
     lag_ms: int = 0
     commit_wait_ms: int = 0
+    apache_lag_ms: int | None = None
+    rejoins_in_ms: int = 0
     commit_age_ms: int | None = None
     disk_error: str = ""
     disk_error_age_ms: int = 0

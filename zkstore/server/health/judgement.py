@@ -297,6 +297,9 @@ class _Judge:
             cure = "Its log says what it has found at each address"
         elif self._leader_id in facts.unreachable:
             why, cure = f"it cannot reach server {self._leader_id}, which leads", "Restore that connection"
+        elif self._best.has_leader and facts.server_id not in self._best.member_ids:
+            why = f"server {self._leader_id} leads, but this one is no member of that ensemble"
+            cure = "To add it, restart the others with its server.N line. With `zkstore init`, run deploy.sh again"
         elif facts.waits_to_join and self._leader_id is None:
             missing = f", but cannot reach {servers_text(facts.unreachable)}" if facts.unreachable else ""
             why, cure = WAITS_TO_JOIN + missing, HOW_TO_JOIN
@@ -400,6 +403,9 @@ def _of_progress(facts: Facts) -> _Finding | None:
         return FaultKind.DISK, f"its disk has stored nothing for {_seconds(facts.disk_wait_ms)}", _REPLACE_DISK
     if _lacks_quorum(facts) and not facts.has_leader:
         return None  # That explains the rest.
+    if facts.rejoins_in_ms:
+        cause = f"it could not keep up with Apache's leader, and joins again in {_seconds(facts.rejoins_in_ms)}"
+        return FaultKind.LAG, cause, "Check its disk, its processor and its link: `zkstore manual observe`"
     if facts.commit_wait_ms:
         cause = f"it has committed nothing for {_seconds(facts.commit_wait_ms)}, and has stepped down as the leader"
         return FaultKind.NO_COMMITS, cause, f"{_CHECK_LINK}. Check the followers' disks too"

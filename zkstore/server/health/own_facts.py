@@ -81,7 +81,7 @@ class OwnFacts:
             if state.config.voters == {facts.server_id} or (not facts.has_leader and age_ms < _RETRY_MS_MAX):
                 facts = facts._replace(disk_error=failure[0], disk_error_age_ms=age_ms)
         if ensemble is None or ensemble.is_apaches:
-            return facts
+            return self.add_peers(facts)
         expiry = self._warnings.expiries().get("quorum")
         configs = [each for each in (state.config, state.pending_config) if each is not None]
         if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
@@ -92,6 +92,7 @@ class OwnFacts:
         return self.add_peers(
             facts._replace(
                 member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
+                members_crc=self._member.members.members_crc,
                 omitted_ids=sorted(state.config.by_id.keys() - (state.local_members or state.config).by_id.keys()),
                 heard_ids=sorted(state.heard_omitted_voters),
                 votings=[Voting.of(each) for each in configs],

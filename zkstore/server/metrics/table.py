@@ -187,6 +187,8 @@ _OWN: Final = (
     Metric("zkstore_leader", GAUGE, "1 on the leader, and on a standalone server", lambda server: int(server.leads)),
     Metric("zkstore_observes_apache", GAUGE, "1 while the server observes an ensemble of Apache ZooKeeper",
            lambda server: int(server.observes_apache)),
+    Metric("zkstore_apache_lag_seconds", GAUGE, "how far an observer is behind Apache ZooKeeper's leader",
+           lambda server: None if server.facts.apache_lag_ms is None else server.facts.apache_lag_ms / 1000),
     Metric("zkstore_old_servers", GAUGE, "Apache servers that still run after `zkstore takeover`; stop them",
            lambda server: server.requests.old_servers),
     Metric("zkstore_learner_lag_txns", GAUGE, "txns that each learner is behind; only the leader reports it",

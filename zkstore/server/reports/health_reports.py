@@ -1,7 +1,7 @@
 """Gathers the health reports of all members. That needs no leader, no session and no HTTP port.
 
 A report has a member's `facts`, or else the `trouble` that kept it from answering. On request, it also has the
-`figures`, `warnings` and `recent_events` that `zkstore status` shows.
+`figures`, `member_lines`, `warnings` and `recent_events` that `zkstore status` shows.
 """
 
 from __future__ import annotations
@@ -69,6 +69,7 @@ async def report(view: ServerView, rights: HttpRights, parameters: Mapping[str, 
     if _RULES in parameters:
         fields[_RULES] = view.own_facts.access_rules()
     if _FIGURES in parameters:
+        fields["member_lines"] = list(view.member.members.lines()) if facts.member_ids else []
         fields["recent_events"] = list(view.events.recent)
         fields["warnings"] = load_report.warnings(view, rights)
         if view.is_serving():

@@ -1,0 +1,100 @@
+"""Measures how far this server is behind Apache's leader, which queues everything unsent in its heap, without a limit.
+
+The lag is the age of the oldest unanswered probe, because a reply waits in that queue like a txn. If data keeps
+arriving while the lag exceeds syncLimit, or initLimit just after joining, this server hangs up. It then waits, twice as
+long each time, and asks for a snapshot, because the leader would load all the missed txns into its heap at once.
+
+This is pure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+PAUSE_MS_MIN: Final = 30_000
+PAUSE_MS_MAX: Final = 16 * 60_000
+
+_PROBE_INTERVAL_MS: Final = 500
+_ZNODES_PER_MS: Final = 20  # Even a busy machine parses a snapshot faster.
+_QUEUE_BYTES_MIN: Final = 1 << 16
+"""If less than this arrives ahead of a late reply, there was no queue: the leader or the network stood still."""
+
+
+class _Moment(NamedTuple):
+    age_ms: int
+    received_bytes: int
+
+
+class LagMeter:
+    """The lag of one connection. Until the leader accepts probes, the request to join stands in for one.
+
+    Attributes:
+        age_ms: how long this server has run since it connected.
+    """
+
+    def __init__(self, now_ms: int, *, sync_ms: int, init_ms: int, refetched_znodes: int | None = None) -> None:
+        """`refetched_znodes` is the size of the tree, if this server fetches it because it was too slow."""
+        self.age_ms = 0
+        self._now_ms = now_ms
+        self._sync_ms = sync_ms
+        self._limit_ms = max(sync_ms, init_ms)
+        self._refetched_znodes = refetched_znodes
+        self._received_bytes = 0
+        self._unanswered = deque([_Moment(0, 0)])
+        self._has_probed = False
+        self._next_probe_ms = 0
+        self._queue_ms = 0
+
+    @property
+    def lag_ms(self) -> int:
+        """How long this server has waited for what the leader may have queued."""
+        return self.age_ms - self._unanswered[0].age_ms if self._unanswered else 0
+
+    @property
+    def must_hang_up(self) -> bool:
+        """Whether the lag exceeds its limit. Catching up has one only for a server that has proved too slow."""
+        if self._has_probed:
+            return self._queue_ms > self._limit_ms
+        if self._refetched_znodes is None:
+            return False
+        return self._queue_ms > self._limit_ms + self._refetched_znodes // _ZNODES_PER_MS
+
+    @property
+    def is_far_behind(self) -> bool:
+        """Whether the lag would explain the end of the connection. The leader may be the first to hang up."""
+        return self._queue_ms > self._limit_ms // 2
+
+    def set_clock(self, now_ms: int) -> None:
+        """Note the time. A long pause of this process says nothing about its speed, so it counts only in part."""
+        self.age_ms += min(now_ms - self._now_ms, self._sync_ms // 4)
+        self._now_ms = now_ms
+
+    def take_probe(self) -> bool:
+        """Return whether a probe is due. The caller must then send one."""
+        if self.age_ms < self._next_probe_ms:
+            return False
+        if not self._has_probed:
+            self._has_probed = True
+            self._unanswered.clear()
+            self._queue_ms = 0
+        self._next_probe_ms = self.age_ms + _PROBE_INTERVAL_MS
+        self._unanswered.append(_Moment(self.age_ms, self._received_bytes))
+        return True
+
+    def on_data(self, size_bytes: int, *, replies: int, is_serving: bool) -> None:
+        """Note data from the leader, which has contained this many replies to probes."""
+        self._received_bytes += size_bytes
+        if replies and is_serving and self.lag_ms < self._sync_ms // 2:
+            self._limit_ms = self._sync_ms
+        for _ in range(min(replies, len(self._unanswered))):
+            self._unanswered.popleft()
+        ahead_bytes = self._received_bytes - self._unanswered[0].received_bytes if self._unanswered else 0
+        self._queue_ms = self.lag_ms if ahead_bytes >= _QUEUE_BYTES_MIN else 0
+
+
+def next_pause_ms(last_pause_ms: int, since_last_ms: int) -> int:
+    """Return how long a server that was too slow stays away. Its last such pause ended `since_last_ms` ago."""
+    if since_last_ms > PAUSE_MS_MAX:
+        return PAUSE_MS_MIN
+    return max(PAUSE_MS_MIN, min(2 * last_pause_ms, PAUSE_MS_MAX))
