@@ -226,6 +226,14 @@ def test_nothing_is_claimed_about_the_leader_if_no_server_answers() -> None:
     assert texts(compare([*silent, MemberStatus("c:3", NOT_SERVING)]))[-1] == "none of these servers leads"
 
 
+@pytest.mark.parametrize(("lag_ms", "shown"), [(0, "0"), (7_200, "7.2s"), (None, "-")])
+def test_an_observer_without_its_leader_shows_only_the_lag_that_it_has_measured(lag_ms: int | None, shown: str) -> None:
+    server = read("a:1", answers("observer", 0x200000009))
+    server.apache_lag_ms = lag_ms
+    headings, row, *_ = program.as_text(Survey([server], compare([server]))).splitlines()
+    assert row.split()[headings.split().index("LAG")] == shown
+
+
 def test_an_observer_of_apache_is_healthy_without_its_leader() -> None:
     said = answers("observer", 0x200000009)
     stats = {"observes_apache": 1, "digests_compared": 7, "digests_differing": 0, "ensemble_version": 5}

@@ -54,6 +54,13 @@ def test_one_member_shows_all_and_names_those_that_are_down(tmp_path: Path, run_
         assert run_at(here, "status", "--ok-to-stop", other.address, "--wait", "2m")[0] == 0
         assert [run_at(here, "status", "--ok-to-stop", name)[0] for name in ("9", "127.0.0.1", "")] == [2, 2, 2]
 
+        lines = leader.run(lambda service: list(service.member.members.lines()))
+        (tmp_path / "all.cfg").write_text("\n".join(lines))
+        (tmp_path / "two.cfg").write_text("\n".join(lines[:2]))
+        code, text = run_at(here, "status", "--members", f"{tmp_path}/all.cfg", "--wait", "2m")
+        assert (code, text.splitlines()) == (0, [*lines, "yes: the ensemble has committed the file's members"])
+        assert run_at(here, "status", "--members", f"{tmp_path}/two.cfg", "--timeout-ms", "60000")[0] == 1
+
         gone = id_of(other)
         other.crash()
         wait_until(lambda: "-> Start it." in run_at(here, "status")[1])
@@ -66,6 +73,8 @@ def test_one_member_shows_all_and_names_those_that_are_down(tmp_path: Path, run_
 
         leader.crash()
         wait_until(lambda: "there is no quorum without servers" in run_at(here, "status")[1])
+        code, text = run_at(here, "status", "--members", f"{tmp_path}/all.cfg", "--json")
+        assert (code, json.loads(text)["committed"]) == (3, "unknown")
 
 
 def test_a_disk_that_hangs_on_an_idle_ensemble_forbids_the_next_stop(

@@ -11,8 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.waiting import DEADLINE_S
+from zkstore.cli import status
 from zkstore.cli.init import main
 from zkstore.consensus import membership
+from zkstore.control.status.member_status import MemberStatus
+from zkstore.control.status.survey import Survey
 from zkstore.provisioning.inventory import PROGRAM
 from zkstore.server.health.facts import Facts, Voting
 from zkstore.server.health.judgement import judge
@@ -22,7 +25,8 @@ STAND_INS = {
     "ssh": """shift $(($# - 2)); cd "$HOSTS/$1" || exit 255
         exec sh -c "$(printf %s "$2" | sed 's,/etc/,,g; s,/run/systemd/units/,,')" """,
     "scp": 'shift $(($# - 2)); cp -r "$1" "$HOSTS/${2%:*}/${2#*:}"',
-    "sudo": """touch zkstore; tail -n 1 "${2%/*}/key-changes" > zkstore-change; shift 2; echo "installed ${PWD##*/} $*"
+    "sudo": """[ "$3" != --check ] || { echo "checked ${PWD##*/}"; exec test ! -e unfit; }
+        touch zkstore; tail -n 1 "${2%/*}/key-changes" > zkstore-change; shift 2; echo "installed ${PWD##*/} $*"
         [ ! -s next-exit-code ] || exit $(head -n 1 next-exit-code; sed -i 1d next-exit-code)""",
 }
 
@@ -188,7 +192,7 @@ def test_a_replaced_server_stops_also_if_its_successor_has_had_a_server_before()
 
 def test_an_installer_recognises_its_lines_in_the_spelling_of_the_ensemble() -> None:
     script = Path("ensemble/server-zk1/install.sh").read_text()
-    functions = script[script.index("server_lines()") : script.index("read_members()")]
+    functions = script[script.index("server_lines()") : script.index("members_of_older_release()")]
 
     def spelled(text: str) -> str:
         command = ["sh", "-c", f"cd ensemble/server-zk1; id=1\n{functions}as_members"]
@@ -203,21 +207,54 @@ def test_an_installer_recognises_its_lines_in_the_spelling_of_the_ensemble() -> 
     assert len({*own}) == len(own)
 
 
-@pytest.mark.parametrize("lost", [9, 13])
-@pytest.mark.parametrize("own", [1, 2, 10, 11, 12])
-def test_an_installer_explains_why_an_empty_server_cannot_vote_if_its_lines_omit_a_lost_one(
-    own: int, lost: int
-) -> None:
-    left = (10, 11, 12)
-    members = membership.parse_lines([f"server.{n}=zk{n}:1:2" for n in (*left, lost)], "test")
-    shared = {"member_ids": [*members.by_id], "votings": [Voting.of(members)], "omitted_ids": [lost]}
-    facts = [Facts(n, "looking", is_enrolled=n != 10, unreachable={lost: ""}, **shared) for n in left]
-    Path("status").write_text("".join(f"{each.cause}\n  -> {each.cure}.\n" for each in judge(facts, {}).faults))
-    script = Path("ensemble/server-zk1/install.sh").read_text()
-    functions = script[script.index("omits_a_missing_server()") : script.index("secrets_in()")]
-    stand_ins = f"env() {{ cat status; }}; say() {{ echo $1; }}; id={own} patience=0 conf=none after_loss=explained"
-    ran = subprocess.run(["sh", "-c", f"{stand_ins}\n{functions}await_members"], capture_output=True, text=True)
-    assert (ran.returncode, ran.stdout) == (1, "explained\n" if own in left else "")
+def run_installer_functions(script: str) -> str:
+    """Run a script after the functions of install.sh, with the members of the folder."""
+    installer = Path("ensemble/server-zk1/install.sh").read_text()
+    functions = installer[installer.index("server_lines()") : installer.index("secrets_in()")]
+    start = "say() { echo $1; }; is_serving() { true; }; conf=ensemble/server-zk1 wanted=$(server_lines $conf/zoo.cfg)"
+    ran = subprocess.run(["sh", "-ec", f"{functions}{start}\n{script}"], capture_output=True, text=True, check=True)
+    return ran.stdout
+
+
+@pytest.mark.parametrize("lost", [3, 4, 13])
+def test_an_installer_explains_why_an_empty_server_cannot_vote_if_its_lines_omit_a_lost_one(lost: int) -> None:
+    members = membership.parse_lines([f"server.{n}=zk{n}:1:2" for n in (1, 2, lost)], "test")
+    shared = {"member_ids": [*members.by_id], "votings": [Voting.of(members)]}
+    facts = [Facts(n, "looking", is_enrolled=n != 1, unreachable={lost: ""}, **shared) for n in (1, 2)]
+    Path("status").write_text(status.as_json(Survey([MemberStatus("zk1:2281")], [], judge(facts))))
+    said = run_installer_functions("env() { cat status; return 3; }; patience=0 after_loss=explained; ! await_members")
+    assert "this server has no leader" in said
+    assert ("explained" in said) == (lost != 3)
+
+
+def test_a_server_that_cannot_be_asked_is_not_taken_for_one_without_a_leader() -> None:
+    change("--remove zk2 zk3")
+    said = run_installer_functions("env() { echo unknown: it hangs; return 3; }; patience=0; ! await_members")
+    assert said == "it is not known whether the members are committed: it hangs\n"
+
+
+def test_a_replaced_server_keeps_running_if_the_new_host_fails_its_checks() -> None:
+    deploy()
+    Path("zk1", RUNS).symlink_to("its id")
+    change("--replace zk1 zk4")
+    Path("sudo").write_text(f'#!/bin/sh\n[ "$2" != -c ] || exec rm {RUNS}\n{STAND_INS["sudo"]}\n')
+    Path("zk4/unfit").touch()
+    assert deploy(says="stopped at zk4") == (1, "")
+    assert Path("zk1", RUNS).is_symlink()
+    Path("zk4/unfit").unlink()
+    assert deploy(says="checked zk4\nzk1: stopped") == (0, "zk4 zk2 zk3")
+
+
+def test_removed_servers_are_named_until_the_first_restart_after_their_removal_has_committed() -> None:
+    def are_named_after(what: str) -> bool:
+        change(what)
+        return "zkstore.removedServers=" in Path("ensemble/server-zk1/zoo.cfg").read_text()
+
+    assert are_named_after("--remove zk2 zk3")
+    assert are_named_after("--rotate password")
+    deploy()
+    assert are_named_after("--renew")
+    assert not are_named_after("--rotate password")
 
 
 def test_the_former_password_is_kept_and_named_until_all_servers_have_the_new_one() -> None:

@@ -1,8 +1,9 @@
 """An operator's steps, drawn at random, on machines with real systemd, ssh and sudo, while clients write.
 
-A seed begins an ensemble, and draws ten steps: changes by `zkstore init`, hosts that are down or dead, and a deploy
-that is interrupted. The operator then does what the commands print. No acknowledged write may be lost, writes may pause
-only if a message says so, and deploy.sh may exit with 0 only if the hosts and the committed members match the folder.
+A seed begins an ensemble with drawn settings, and draws ten steps: changes by `zkstore init`, hosts that are down or
+dead, and a deploy that is interrupted. The operator then does what the commands print. No acknowledged write may be
+lost, writes may pause only if a message says so, and deploy.sh may exit with 0 only if the hosts and the committed
+members match the folder.
 
 TESTS_DEPLOY_SEED is the first seed (by default, a fresh one), and TESTS_DEPLOY_STEPS the number of steps in all.
 """
@@ -42,6 +43,15 @@ rm -rf /etc/zkstore* /var/lib/zkstore* /etc/systemd/system/zkstore* /opt/zkstore
 systemctl daemon-reload"""
 GIVE_UP = r"Only if you give up those writes, run `(.*?)` on ([\w ]+), and then"
 OWN_PROGRAM = "/opt/.venv/bin/zkstore"
+SHELL = "zkstore shell --auth sasl:bob:builder --auth-file ensemble/private/super.auth"
+SETTINGS = (
+    "secureClientPortAddress={address}",
+    "sessionRequireClientSASLAuth=true",
+    "clientPort=2181\nclientPortAddress={address}",
+    "4lw.commands.whitelist=ruok",
+    "localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true",
+    "maxClientCnxns=10",
+)
 
 # Each host has a client of its own, so that writes also reach servers that are no members any more.
 WRITERS = """
@@ -51,6 +61,7 @@ from zkstore.errors import ZkStoreError
 
 def write(host):
     numbers, settings = itertools.count(), read_profile("writer") | {"servers": f"{host}:2281"}
+    settings["auth"] = [("sasl", b"bob:builder")]
     while True:
         with contextlib.suppress(ZkStoreError, OSError), connect_blocking(**settings) as client:
             for number in numbers:
@@ -68,6 +79,10 @@ os._exit(0)
 """
 
 
+def address_of(host: str) -> str:
+    return f"10.0.0.{HOSTS.index(host) + 2}"
+
+
 class Life:
     """One ensemble, and its operator.
 
@@ -82,6 +97,7 @@ class Life:
         self.down: set[str] = set()
         self.dead: set[str] = set()
         self.said = ""
+        self.settings: list[str] = []
 
     def note(self, text: str) -> None:
         with self.log.open("a") as file:
@@ -107,11 +123,22 @@ class Life:
     def spare(self) -> list[str]:
         return [host for host in HOSTS if not (self.home / f"ensemble/server-{host}").exists()]
 
+    def edit_settings(self) -> None:
+        """Give each server the drawn settings. A new one has copied those of the first, with the wrong address."""
+        for host in self.servers:
+            file = self.home / f"ensemble/server-{host}/zoo.cfg"
+            text = file.read_text()
+            for line in "\n".join(self.settings).format(address=address_of(host)).splitlines():
+                key = line.partition("=")[0]
+                text, count = re.subn(rf"(?m)^{re.escape(key)}=.*", line, text)
+                text += "" if count else f"{line}\n"
+            file.write_text(text)
+
     # --- the hosts
 
     def route_to(self, host: str, change: str) -> None:
         """Spare the operator's commands their timeouts while a host is off."""
-        self.machines["laptop"].run(f"ip route {change} unreachable 10.0.0.{HOSTS.index(host) + 2}", "root")
+        self.machines["laptop"].run(f"ip route {change} unreachable {address_of(host)}", "root")
 
     def switch_off(self, host: str) -> None:
         self.note(f"{host} goes off")
@@ -157,7 +184,12 @@ class Life:
         hosts = " ".join(HOSTS[: chance.choice([1, 2, 3, 3, 3, 4, 5, 5, 6])])
         program = chance.choice(["", "--wheels last", *[f"--program {OWN_PROGRAM}"] * 2])
         self.run(f"rm -rf ensemble writer; zkstore init {hosts} --client load {program}")
-        self.run("sh ensemble/deploy.sh; zkstore status --wait 2m; zkstore shell create /load '' x509:CN=load:cdrwa")
+        self.run("for folder in ensemble/server-*; do echo 'bob = builder' > $folder/users; done")
+        self.settings = [each for each in SETTINGS if chance.random() < 0.4]
+        self.settings.append("java.security.auth.login.config=/etc/zkstore/users")
+        self.note(f"settings: {self.settings}")
+        self.edit_settings()
+        self.run(f"sh ensemble/deploy.sh; zkstore status --wait 2m; {SHELL} create /load '' x509:CN=load:cdrwa")
         self.run("cp -r ensemble/client-load writer; : > acknowledged")
         command = self.machines["laptop"].command(f".venv/bin/python -c {quote(WRITERS)} {' '.join(HOSTS)}")
         with subprocess.Popen(command, stdin=subprocess.PIPE):
@@ -225,7 +257,7 @@ class Life:
             story.append(interruption.strip())
         self.note(f"STEP from {' '.join(before)}: {'; '.join(story)}")
         self.deploy(chance, interruption, before, serves=has_quorum)
-        members = re.findall(r"server\.(\d+)=(\w+)", self.attempt("zkstore shell --timeout 1m config")[1])
+        members = re.findall(r"server\.(\d+)=(\w+)", self.attempt(f"{SHELL} --timeout 1m config")[1])
 
         retired = [host for host in HOSTS if host not in self.servers and host not in self.spare]
         for host in sorted(self.down - self.dead):
@@ -251,6 +283,7 @@ class Life:
         """Deploy, and follow the advice, until deploy.sh succeeds. Each failure must have a cause that was drawn."""
         was_killed, last_wheel = False, next(self.home.glob("last/zkstore-*")).name
         while True:
+            self.edit_settings()
             code, output = self.attempt(f"{interruption}sh ensemble/deploy.sh")
             if code == 0:
                 break
@@ -295,7 +328,7 @@ class Life:
     def check_that_no_write_is_lost(self) -> None:
         acknowledged = self.acknowledged()
         for host in self.servers:
-            listed = self.run(f"printf 'sync /load\\nls /load\\n' | zkstore shell --server {host} > listed")
+            listed = self.run(f"printf 'sync /load\\nls /load\\n' | {SHELL} --server {host} > listed")
             lost = acknowledged.keys() - {*re.findall(r"zk\d-\d+", (self.home / "listed").read_text())}
             assert not lost, f"{host} lacks {len(lost)} of {len(acknowledged)} acknowledged writes. {listed}"
 

@@ -439,6 +439,24 @@ def test_a_host_returns_after_the_others_have_moved_to_a_new_authority(
 
 
 @pytest.mark.long
+def test_a_host_with_wrong_settings_stops_no_server_and_a_deploy_needs_no_port_on_localhost(
+    machines: dict[str, Machine], operator: Operator
+) -> None:
+    operator.follow("Start the ensemble", hosts="zk1 zk2")
+    operator.run("zkstore init --replace zk2 zk3; echo initLimit=soon >> ensemble/server-zk3/zoo.cfg")
+    code, output = operator.attempt(DEPLOY)
+    assert code == 1 and "initLimit=soon" in output, output
+    machines["zk2"].run("systemctl is-active zkstore", "root")
+    machines["zk3"].run("test ! -e /etc/zkstore")
+    operator.run(f"sed -i '$d' ensemble/server-zk3/zoo.cfg; {DEPLOY}")
+
+    operator.run("echo secureClientPortAddress=10.0.0.2 >> ensemble/server-zk1/zoo.cfg")
+    operator.run(f"zkstore init --remove zk3; {DEPLOY}")
+    await_voters(operator, "zk1")
+    operator.run(f"echo admin.enableServer=false >> ensemble/server-zk1/zoo.cfg; {DEPLOY}")
+
+
+@pytest.mark.long
 def test_a_server_is_added_before_the_dead_one_is_removed(machines: dict[str, Machine], operator: Operator) -> None:
     operator.follow("Start the ensemble")
     with load(operator):

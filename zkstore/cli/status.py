@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
 from itertools import groupby
+from pathlib import Path
 from shlex import quote
 from textwrap import wrap
 from typing import Any, Final
@@ -44,7 +45,7 @@ fault with its cause and its remedy, and says how many more servers may fail. Th
 and catch-ups; --json has more of them.
 
 columns:
-  LAG      how many txns the server is behind the leader
+  LAG      how many txns the server is behind the leader; in seconds for an observer of Apache ZooKeeper
   DIGEST   whether its tree equals the leader's, at the last zxid for which both have a digest
   HISTORY  how far back its history reaches, and how much of its disk budget that takes
 
@@ -58,10 +59,14 @@ accepts; see `zkstore manual monitoring`.
 Between the restarts of a rollout, wait with --ok-to-stop. Without that option, the exit code is 1 as long as the
 members differ in their passwords, secrets or revoked certificates.
 
+After a change of the members, wait with --members. It prints the committed server lines, and then yes, no or unknown
+with the reason. It needs no session.
+
 exit codes:
   0  one server leads, all members are in sync with it, and writes succeed; with --ok-to-stop, the others keep a quorum
   1  something is wrong, and the output says what; with --ok-to-stop, the others could lose their quorum
   2  wrong usage
+  3  with --members, the answer is unknown; 0 then means yes, and 1 means no
 
 examples:
   zkstore status
@@ -87,6 +92,8 @@ def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
     try:
         named = connect_string.parse(options.server).addresses if options.servers else ()
+        if options.members is not None:
+            return _check_members(named, options)
         surveys, verdict = _wait(named, options)
     except ConfigError as error:
         terminal.print_error(f"zkstore status: {error}")
@@ -115,6 +122,34 @@ def main(arguments: list[str]) -> int:
     return 1 if _objection(surveys, verdict) else 0
 
 
+def _check_members(named: Sequence[Address], options: argparse.Namespace) -> int:
+    """Answer --members, and return the exit code. Raises ConfigError."""
+    # Only this option needs the parser of a server's settings.
+    from zkstore.control.status.committed_members import Committed, answer, read_members
+
+    if options.ok_to_stop is not None:
+        raise ConfigError("--members and --ok-to-stop each decide the exit code; give one of them")
+    access, wanted = _access(options), read_members(options.members)
+    deadline_s = time.monotonic() + options.wait_s
+    while True:
+        found = answer(survey_all(named, access), wanted)
+        left_s = deadline_s - time.monotonic()
+        if found.committed is Committed.YES or left_s <= 0:
+            break
+        time.sleep(min(left_s, _WAIT_PAUSE_S))
+    if options.json:
+        terminal.print_text(json.dumps(found._asdict(), indent=2), is_json=True)
+    else:
+        terminal.print_text("\n".join(_wrapped([*found.lines, f"{found.committed}: {found.reason}"], None)))
+    return {Committed.YES: 0, Committed.NO: 1, Committed.UNKNOWN: 3}[found.committed]
+
+
+def _access(options: argparse.Namespace) -> Access:
+    tls = tls_context(options)
+    login = admin_options.client(options, tls) if len(options.auth) else None
+    return Access(tls, options.timeout_ms / 1000, options.ok_to_stop is not None, login)
+
+
 def _objection(surveys: Sequence[Survey], verdict: Verdict | None) -> str:
     """Return the first reason to exit with 1, or ""."""
     if verdict is not None:
@@ -124,11 +159,10 @@ def _objection(surveys: Sequence[Survey], verdict: Verdict | None) -> str:
 
 def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[Survey], Verdict | None]:
     """Survey the servers until nothing is wrong, or the time of --wait is over. Raises ConfigError."""
-    tls, wanted = tls_context(options), options.ok_to_stop
-    login = admin_options.client(options, tls) if len(options.auth) else None
+    access, wanted = _access(options), options.ok_to_stop
     deadline_s = time.monotonic() + options.wait_s
     while True:
-        surveys, verdict = survey_all(named, Access(tls, options.timeout_ms / 1000, wanted is not None, login)), None
+        surveys, verdict = survey_all(named, access), None
         left_s = deadline_s - time.monotonic()
         if wanted is not None and len(surveys) == 1:
             verdict = ok_to_stop.verdict(surveys[0], wanted)
@@ -249,7 +283,7 @@ def _row(server: MemberStatus) -> tuple[str, ...]:
         server.mode or "-",
         _text(server.epoch),
         "-" if server.zxid is None else zxids.text(server.zxid),
-        _text(server.lag),
+        _lag(server),
         _AGREEMENT[server.agrees],
         _text(server.sessions),
         _text(None if server.connections is None else server.connections - 1),  # not counting this command's own
@@ -258,6 +292,12 @@ def _row(server: MemberStatus) -> tuple[str, ...]:
         _text(server.server_id),
         _text(server.pid),
     )
+
+
+def _lag(server: MemberStatus) -> str:
+    if server.lag is None and server.apache_lag_ms is not None:
+        return f"{server.apache_lag_ms / 1000:.1f}s"
+    return _text(server.lag)
 
 
 def _history(server: MemberStatus) -> str:
@@ -411,6 +451,12 @@ def _parser() -> Parser:
         metavar="SERVER",
         help="exit with 0 only if the others would accept writes without this server: its id, host or client address,"
         " or several with commas",
+    )
+    parser.add_argument(
+        "--members",
+        metavar="FILE",
+        type=Path,
+        help="exit with 0 only if the ensemble has committed the server lines of this zoo.cfg",
     )
     parser.add_argument(
         "--wait",

@@ -95,8 +95,11 @@ class ServerFolders:
                 files.put_if_missing(f"{folder}/{name}", text)
             for name, text in {**self.new_units, INSTALLER: installer}.items():
                 self._refresh(folder, name, text)
+            settings = files.read(f"{folder}/zoo.cfg")
             self._keep_former_keys(folder)
             self._put_server(folder, [host])
+            if self.new_units or settings != files.read(f"{folder}/zoo.cfg"):  # The server restarts anyway.
+                self._forget_committed_removal(folder)
             if program:
                 wheels.put(files, f"{folder}/{WHEELS}", program)
                 for name, content in unpacker.items():
@@ -104,6 +107,13 @@ class ServerFolders:
         for name, text in {**self.new_units, INSTALLER: installer}.items():
             inventory.templates[name] = server_files.checksum(text, inventory)
         self._put_deployer()
+
+    def _forget_committed_removal(self, folder: str) -> None:
+        """A removal revokes certificates, and deploy.sh deletes the former list only once the members are committed."""
+        files, name = self._files, f"{folder}/zoo.cfg"
+        is_removing = bool(self._former.servers.keys() - self._inventory.servers.keys())
+        if not is_removing and files.read(f"{folder}/{_FORMER_LIST}") is None:
+            files.put(name, re.sub(rf"(?m)^{re.escape(_REMOVED)}=.*\n", "", files.text(name)))
 
     def _keep_former_keys(self, folder: str) -> None:
         files = self._files

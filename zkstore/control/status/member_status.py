@@ -24,6 +24,8 @@ NOT_SERVING: Final = Finding(
 _ZKSTORE_ONLY: Final = ("version_", "downgrade_", "ensemble_version", "can_go_back")
 """Metrics about a zkstore ensemble. They do not apply to an observer of an Apache ensemble."""
 
+_IN_SYNC_MS_MAX: Final = 250  # Even an observer that has every txn measures a round trip.
+
 _RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")
 
 
@@ -56,6 +58,7 @@ class MemberStatus:
         mode: leader, follower, observer, standalone or read-only.
         zxid: the last zxid that it has applied.
         lag: how many txns it was behind the leader, or None if that cannot be computed.
+        apache_lag_ms: how far it is behind Apache's leader, if it observes one.
         history_bytes, history_bytes_max: the disk space that its history uses, and the budget for it.
         history_zxid, history_s: the oldest zxid in its history, and that zxid's age.
         digests: its tree's digests, by zxid.
@@ -106,6 +109,7 @@ class MemberStatus:
     warnings: list[Fields] | None = None
     server_id: int | None = None
     pid: int | None = None
+    apache_lag_ms: int | None = None
     symptoms: list[Finding] = field(default_factory=list, repr=False)
     digests: dict[int, int] = field(default_factory=dict, repr=False)
 
@@ -246,7 +250,10 @@ def _compare(server: MemberStatus, reference: MemberStatus) -> None:
         server.agrees = server.digests[max(common)] == reference.digests[max(common)]
     if server.zxid is None or reference.zxid is None or reference.mode == "standalone":
         return
-    if server.zxid == reference.zxid:
+    if reference.mode != "leader":  # It may be just as far behind.
+        if server.apache_lag_ms is not None and server.apache_lag_ms <= _IN_SYNC_MS_MAX:
+            server.lag = 0
+    elif server.zxid == reference.zxid:
         server.lag = 0
     elif zxids.epoch_of(server.zxid) == zxids.epoch_of(reference.zxid):
         server.lag = max(0, reference.zxid - server.zxid)

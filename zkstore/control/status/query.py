@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import ssl
+from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 import trio
@@ -44,6 +46,7 @@ class Query:
     """Asks one server. It has `http` if it runs on this machine. `is_closed` means that its client port cannot be used.
 
     Attributes:
+        tls_files: a local server's own files, by option. They open its TLS port if its HTTP port gives no report.
         port_trouble: why its client port has not answered.
         old_members: what a local server of release 0.4.0 knows of the other members.
     """
@@ -51,6 +54,7 @@ class Query:
     def __init__(self, at: Address, access: Access, http: AdminPort | None = None, is_closed: bool = False) -> None:
         self.address, self.access, self.http, self.is_closed = at, access, http, is_closed
         self.server = MemberStatus(str(at), ONLY_TLS)
+        self.tls_files: Mapping[str, Path] = {}
         self.reports: list[Fields] = []
         self.old_members: list[Fields] = []
         self.port_trouble: Finding | None = None
@@ -68,10 +72,12 @@ class Query:
             await self.ask_words(*WORDS)
         if self.http is not None:
             await self._ask_http(self.http)
+        if self.is_closed and not self.reports and (own_tls := _own_tls(self.tls_files)):
+            await self._ask_health_word(own_tls)
         is_current = self.server.release not in (None, *_OLD_RELEASES)
         is_idle = self.server.trouble is not None and self.server.trouble.kind is Kind.NOT_SERVING
         if not self.reports and not self.is_closed and (is_current or is_idle):
-            await self._ask_health_word()
+            await self._ask_health_word(self.access.tls)
             if is_current and not self.reports:
                 self.server.symptoms.append(Finding(Kind.SILENT, _NO_REPORT))
             if self.reports and self.access.login is not None:
@@ -80,6 +86,7 @@ class Query:
             if self.server.trouble or "warnings" in own:
                 self.server = from_report(str(self.address), own)
             self.server.server_id = own["server_id"] if "votings" in own["facts"] else None
+            self.server.apache_lag_ms = own["facts"].get("apache_lag_ms")
             self.server.symptoms.clear()
 
     async def ask_words(self, *words: str) -> None:
@@ -128,11 +135,11 @@ class Query:
             members = (await ask("top?servers=all&minute=0"))["servers"]
             self.server.server_id, self.old_members = own_id, [each for each in members if "name" in each]
 
-    async def _ask_health_word(self) -> None:
+    async def _ask_health_word(self, tls: ssl.SSLContext | None) -> None:
         tokens = local_servers.tokens_at(*self.address)[:4] if is_local(self.address) else []
         line = " ".join([WORD, *tokens, *[PROBE] * self.access.probes])
         with trio.move_on_after(self._report_timeout_s), suppress(*_FAILURES):
-            self.reports = _checked(json.loads(await _send_word(self.address, self.access.tls, f"{line}\n"))["servers"])
+            self.reports = _checked(json.loads(await _send_word(self.address, tls, f"{line}\n"))["servers"])
 
     def _ask_details(self, login: AdminClient) -> None:
         """Take what the server tells the user at its HTTP port, unless another server answers there."""
@@ -152,6 +159,18 @@ class Query:
                         if each["server_id"] in first
                     ] + [*first.values()]
                 self.reports = detailed
+
+
+def _own_tls(files: Mapping[str, Path]) -> ssl.SSLContext | None:
+    """Return a context with a local server's own certificate, if that is a readable PEM file without a password."""
+    # The kernel has said who listens there, which proves more than a certificate.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        context.load_cert_chain(files["cert"], files.get("key"), password="")
+    except (KeyError, OSError):
+        return None
+    return context
 
 
 def _checked(reports: list[Fields]) -> list[Fields]:

@@ -82,6 +82,8 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
         Query(at, access, port_of(here), not access.tls and _is_tls_port(here, at.port)) if here else Query(at, access)
         for at, here in group.items()
     ]
+    for query, here in zip(queries, group.values(), strict=True):
+        query.tls_files = dict(here.addresses.tls_files) if here else {}
     if shows_all and group == {DEFAULT_TLS_ADDRESS: None} and access.tls is None:
         # The HTTP port tells anybody on this machine the servers' states, but proposes no txn for them.
         http = None if access.probes else AdminPort(Address("localhost", DEFAULT_PORT), is_secure=True, is_public=True)
@@ -102,7 +104,7 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
         reports = reports or {key: old_members.get(key, {}) | each for key, each in of_upgraded.items()}
     found = Survey(servers, [], judge_reports(list(reports.values())) if reports else None, reports)
     found.findings.extend(_findings(found, queries, may_lack_leader=shows_all))
-    if all(each.mode != "leader" for each in servers):  # Then the rows have only been compared with each other.
+    if all(each.mode != "leader" for each in servers):  # Then only the reports know the lags.
         lags = lags_of(reports.values())
         for server in servers:
             server.lag = server.lag if server.server_id is None else lags.get(server.server_id, server.lag)

@@ -120,14 +120,21 @@ remove_copy() {
 
 # Returns install.sh's exit code, or 255 if the host cannot be reached.
 install_on() {
+    ! is_in "$host" "$down" || return 255
+    # While an old server is missing, new ones must not become a majority: up to 0.6.0, they begin with an empty tree.
+    if [ -n "$missed$postponed$has_new_authority" ] && is_in "$host" "$late" && is_in "$host" "$empty"; then return 255; fi
+    if is_in "$host" "$successors" && ! is_in "$host" "$reached"; then
+        run_installer --check $options || return
+        stop_replaced
+    fi
+    run_installer "$@"
+}
+
+run_installer() {
     case $host in
     *:*) target="[$host]" ;;
     *) target=$host ;;
     esac
-    ! is_in "$host" "$down" || return 255
-    # While an old server is missing, new ones must not become a majority: up to 0.6.0, they begin with an empty tree.
-    if [ -n "$missed$postponed$has_new_authority" ] && is_in "$host" "$late" && is_in "$host" "$empty"; then return 255; fi
-    ! is_in "$host" "$successors" || is_in "$host" "$reached" || stop_replaced
     # scp 9 cannot create its target on RHEL 8, and a minimal RHEL has no tar.
     ssh -n $patience "$host" "rm -rf $copy && mkdir -m 700 $copy $copy/server-$host" || return
     if ! scp -qrp $patience "./server-$host" "$target:$copy"; then
@@ -182,8 +189,8 @@ await_members() {
         *) short_wait=--short-wait ;;
         esac
     done
-    [ -n "$committed" ] || fail "the ensemble has no leader, or has not committed this folder's members${missed:+ (skipped:$missed)}." \
-        "No server was revoked: stop none. Correct what \`zkstore status\` reports, and run this again for all hosts"
+    [ -n "$committed" ] || fail "no host has shown that this folder's members are committed${missed:+ (skipped:$missed)}." \
+        "No server was revoked: stop none. Correct what the hosts have reported above, and run this again for all hosts"
 }
 
 first_round() {

@@ -11,7 +11,8 @@
 #                    hosts trust a new authority) or 5 (until the quorum allows it). If the server would go on without
 #                    the consent of removed servers, install nothing, and exit with 7
 #   --removed-stopped  do not exit with 7, because no removed server runs
-#   --members        install nothing, wait until the members are committed, and exit with 6 if they are not
+#   --check          install nothing, and exit with 0 if this host can run the folder's program with its settings
+#   --members        install nothing, wait until the members are committed, and exit with 6 unless they are known to be
 #   --committed      another host has shown that the members are committed
 #   --second         the second round, once every host has had its folder
 #   --short-wait     wait five seconds for the other servers, instead of a minute
@@ -32,8 +33,8 @@ last_change=/etc/zkstore-change # deploy.sh reads it without sudo.
 originals=$conf/.installed
 new=$conf/.new
 former=$conf/.former
-after_loss="an empty server cannot vote while a removed one is missing. If that host is gone for good, remove the empty \
-servers too with \`zkstore init --remove\`, deploy, and then add hosts"
+after_loss="if you have also added hosts: an empty server cannot vote while a removed one is missing. If that host is gone \
+for good, remove the empty servers too with \`zkstore init --remove\`, deploy, and then add hosts"
 after_reconfig="If you have used reconfig, make the same change with \`zkstore init\`, or in each zoo.cfg of this folder"
 nl='
 '
@@ -85,6 +86,20 @@ server_lines() { cat "$1" | tr -d ' \t\r' | grep '^server\.[0-9]' || true; }
 
 ids() { sed 's/^server\.\([0-9]*\).*/\1/'; }
 
+installed_setting() { tr -d " \t\r\"'" < $conf/zoo.cfg | sed -n "s/^$1[=:]\([^#]*\).*/\1/p" | tail -n 1; }
+
+# status_field NAME prints each value of that field in $status, which is the output of `zkstore status --json`.
+status_field() { printf '%s\n' "$status" | sed -n "s/^ *\"$1\": //p" | tr -d '",'; }
+
+read_status() { status=$(env -i "$ask" status --json 2> /dev/null) || true; }
+
+shows_a_leader() { status_field mode | grep -qxE 'leader|follower|observer|standalone'; }
+
+# A server that cannot be asked may well have a leader.
+shows_no_leader() { [ -n "$(status_field members_in_sync)" ] && ! shows_a_leader; }
+
+shows_a_removed_server() { status_field server_id | grep -vx null | grep -qvxF "$(echo "$wanted" | ids)"; }
+
 # Spells server lines alike, whether they come from a zoo.cfg or from the ensemble, which sorts a server's addresses and
 # writes those of IPv6 in full. Each address gets a line. A wildcard stands for any address.
 as_members() {
@@ -100,38 +115,64 @@ as_members() {
         }' | sort
 }
 
-# Sets $members to those that the ensemble has committed. Fails unless this server has a leader.
-read_members() {
-    port=$(tr -d ' \t\r' < $conf/zoo.cfg | sed -n 's/^secureClientPort=\([0-9]*\).*/\1/p' | tail -n 1)
-    is_serving && members=$(env -i $program shell --server "localhost:$port" --ca $conf/ca.pem --cert $conf/server.pem \
-        --timeout 5s config 2> /dev/null || env -i $program shell --timeout 5s config 2> /dev/null) || return 1
-    members=$(echo "$members" | as_members)
+# Releases up to 0.8.0 lack `status --members`. They show their members to a client, or else in their files.
+members_of_older_release() {
+    env -i $program shell --server "localhost:$(installed_setting secureClientPort)" --ca $conf/ca.pem --cert $conf/server.pem \
+        --timeout 5s config && return
+    shows_a_leader || return 1
+    data_dir=$(installed_setting dataDir) log_dir=$(installed_setting dataLogDir)
+    as_server $program inspect "$data_dir" get /zookeeper/config ${log_dir:+"--log-directory=$log_dir"} || return
+    # The files may end with a change that is only proposed. The wording of these releases is final.
+    read_status
+    shows_a_leader && ! status_field summary | grep -q 'the members are changing'
 }
 
-# A standalone server stores no members.
+# Sets $answer to yes, no or unknown, $report to the reason, and $members to those that are committed, if they are shown.
+ask_for_members() {
+    answer=unknown members= report="this server has not served clients since its start"
+    is_serving || return 0
+    report=$(env -i "$ask" status --members zoo.cfg 2> /dev/null) && answer=yes || [ $? != 1 ] || answer=no
+    members=$(echo "$report" | as_members)
+    [ $answer = unknown ] || return 0
+    read_status
+    if shows_no_leader; then
+        report="this server has no leader"
+    elif [ -z "$report" ] || status_field release | grep -q '^0\.[0-8]\.'; then
+        report=$(members_of_older_release 2>&1) || return 0
+        members=$(echo "$report" | as_members)
+        report=$members
+        [ "${members:-$wanted}" = "$wanted" ] && answer=yes || answer=no # A standalone server stores no members.
+    fi
+}
+
 are_committed() {
-    members=
-    read_members && [ "${members:-$wanted}" = "$wanted" ]
+    ask_for_members
+    [ $answer = yes ]
 }
 
 # Only a leader with the new lines proposes them.
-take_lead() { env -i $program lead "$id" > /dev/null 2>&1 || true; }
+take_lead() { if lead_error=$(env -i $program lead "$id" 2>&1); then lead_error=; fi; }
 
-omits_a_missing_server() {
-    printf '%s\n' "$said" | grep -qE "lines of servers? ([0-9, and]* )?$id[, ][0-9, and]*leave it out"
+explain_answer() {
+    env -i "$ask" status >&2 || true
+    if [ $answer = no ]; then
+        say "this folder has the members$nl$wanted${nl}but the ensemble has not committed them:$nl$report$nl$after_reconfig"
+        [ -z "$lead_error" ] || say "only a leader with the new lines proposes them, and this server cannot take the lead: $lead_error"
+        return
+    fi
+    say "it is not known whether the members are committed: ${report#unknown: }"
+    read_status
+    if shows_no_leader && shows_a_removed_server; then say "$after_loss"; fi
 }
 
 await_members() {
     deadline=$(($(date +%s) + patience))
-    until [ -e $conf/zoo.cfg ] && are_committed; do
+    until are_committed; do
         if [ "$(date +%s)" -ge $deadline ]; then
-            said=$(env -i $program status 2>&1) || true
-            printf '%s\n' "$said" >&2
-            case $said in *"without a vote"*) ! omits_a_missing_server || say "$after_loss" ;; esac
-            [ -z "$members" ] || say "the ensemble has the members$nl$members${nl}but this folder has$nl$wanted$nl$after_reconfig"
+            explain_answer
             return 1
         fi
-        [ -z "$members" ] || take_lead
+        [ $answer = unknown ] || take_lead
         sleep 1
     done
 }
@@ -282,6 +323,19 @@ check_settings() {
     fi
 }
 
+# deploy.sh takes a host with $conf for one that has had a server, so an empty one is removed again.
+check_only() {
+    trap 'rm -rf $new; rmdir $conf 2> /dev/null || true' EXIT
+    trap 'exit 1' HUP TERM
+    rm -rf $new
+    mkdir $new
+    unpack_program
+    stage_files
+    check_files
+    action=start
+    check_settings
+}
+
 # Installs only the files that a running server reloads, so that no renewal or revocation waits for the restart.
 postpone_restart() {
     postponed=$1 reloadable=
@@ -299,7 +353,8 @@ postpone_restart() {
 
 # Then a restart stops nothing, and the server may not serve before the next hosts have their folders.
 has_no_leader() {
-    env -i "$ask" status --ok-to-stop "$id" 2>&1 | grep -q 'no server is known to lead' || return 1
+    read_status
+    shows_no_leader || return 1
     say "this server has no leader, so a restart stops nothing"
     was_serving=
 }
@@ -308,11 +363,15 @@ has_no_leader() {
 # silent, the others go on without them, and lose the writes that only they have.
 check_removal() {
     [ -e $conf/zoo.cfg ] && [ -n "$(server_lines $conf/zoo.cfg | ids | grep -vxF "$(echo "$wanted" | ids)")" ] || return 0
-    is_removing=yes has_leader=yes
-    read_members || has_leader= members=$(as_members < $conf/zoo.cfg)
+    is_removing=yes
+    ask_for_members
+    [ -n "$members" ] || members=$(as_members < $conf/zoo.cfg)
     voters=$(echo "$members" | grep -v :observer | ids | uniq)
     [ $((2 * $(echo "$voters" | grep -cxF "$(echo "$wanted" | ids)"))) -le "$(echo "$voters" | wc -l)" ] || return 0
-    if [ -z "$has_leader" ]; then
+    if [ $answer = unknown ]; then
+        [ -z "$was_serving" ] || shows_no_leader ||
+            refuse "this folder removes half of the voters, but it is not known whether this server has a leader:" \
+                "${report#unknown: }. Run this again when \`zkstore status\` on this host shows the ensemble"
         [ "$round" != --first ] || [ -n "$removed_are_stopped" ] || exit 7
         say "this server has no leader, so it goes on without the removed servers. Writes that only they have are lost"
         patience=5 # No leader will come.
@@ -329,13 +388,12 @@ check_majority() {
         postpone_restart 4 "until all hosts trust the same authorities"
         return 0
     fi
-    runs $program && ask=$program || ask=$new_program
     lines=$(server_lines zoo.cfg)
     moved=$(server_lines $conf/zoo.cfg | grep -vxF "$lines" | ids | grep -xF "$(echo "$lines" | ids)" || true)
     # Each of two servers with one id could complete a quorum. One that has just died counts until a call to it has failed.
     deadline=$(($(date +%s) + 15))
-    while [ -n "$moved" ] && said=$(env -i "$ask" status 2>&1 | grep 'two servers have the id'); do
-        [ "$(date +%s)" -lt $deadline ] || refuse "${said%%"$nl"*}: a replaced server still runs. Stop it once" \
+    while [ -n "$moved" ] && read_status && status_field kind | grep -qx duplicate_id; do
+        [ "$(date +%s)" -lt $deadline ] || refuse "two servers have one id: a replaced server still runs. Stop it once" \
             "\`zkstore status --ok-to-stop\` allows that, and run this again"
         sleep 1
     done
@@ -347,8 +405,9 @@ check_majority() {
     staying=$(server_lines $conf/zoo.cfg | grep -xF "$lines" | ids)
     leaving=$(server_lines $conf/zoo.cfg | ids | grep -vxF "$(echo "$lines" | ids)" | paste -sd, -)
     # Servers with the old lines cannot dial a host that has replaced another, so they could not follow it in an election.
-    if [ -n "$moved" ] && ! said=$(env -i "$ask" status --ok-to-stop "$id" 2>&1); then
-        case $said in *"no server is known to lead"*) patience=5 ;; esac # It may need the new lines to find a quorum.
+    if [ -n "$moved" ] && ! env -i "$ask" status --ok-to-stop "$id" > /dev/null 2>&1; then
+        read_status
+        ! shows_no_leader || patience=5 # It may need the new lines to find a quorum.
         for each in $(echo "$staying" | grep -vx "$id" | head -n 1); do env -i "$ask" lead "$each" || true; done
     fi
     if said=$(env -i "$ask" status --ok-to-stop "$id" --wait ${patience}s); then
@@ -451,10 +510,10 @@ tidy_programs() {
 }
 
 round= force= accepts_older= was_active= was_serving= is_unfinished= action= changed= remark= postponed= patience=60
-is_committed= is_removing= removed_are_stopped= members=
+is_committed= is_removing= removed_are_stopped= status= lead_error= ask=$program
 for option; do
     case $option in
-    --first | --second | --members) round=$option ;;
+    --first | --second | --members | --check) round=$option ;;
     --short-wait) patience=5 ;;
     --committed) is_committed=yes ;;
     --removed-stopped) removed_are_stopped=yes ;;
@@ -480,10 +539,14 @@ if [ "$round" = --members ]; then
     exit 0
 fi
 [ "$round" != --second ] || [ -n "$is_committed" ] || await_members ||
-    refuse "the ensemble has not committed this folder's members, so nothing may be revoked or stopped yet. Run install.sh" \
+    refuse "this folder's members are not known to be committed, so nothing may be revoked or stopped yet. Run install.sh" \
         "without --second on all hosts, and then this again"
 id zkstore > /dev/null 2>&1 || add_user
 make_directory 750 root:zkstore $conf
+if [ "$round" = --check ]; then
+    check_only
+    exit 0
+fi
 if [ -e $former/list ]; then # An earlier run was cut off, so the server may run with either set of files.
     restore_files
     action=restart
@@ -495,6 +558,7 @@ mkdir -p $originals $new
 if systemctl is-active -q zkstore; then was_active=yes; fi
 if is_serving; then was_serving=yes; fi
 unpack_program
+runs $program || ask=$new_program
 stage_files
 stage_former_keys
 check_files
