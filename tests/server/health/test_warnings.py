@@ -180,7 +180,7 @@ def test_a_certificate_is_named_at_all_its_ports_until_it_is_renewed(
         assert "client" not in status_of(server, capsys).partition("renew it for")[2]
 
 
-def test_status_says_at_once_that_a_local_port_speaks_only_tls(
+def test_status_opens_a_local_tls_port_with_the_servers_certificate_or_says_that_it_needs_one(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     authority = Authority(tmp_path / "tls")
@@ -188,6 +188,8 @@ def test_status_says_at_once_that_a_local_port_speaks_only_tls(
     with Server(
         tmp_path / "data", client_port=-1, secure_client_host="127.0.0.1", secure_client_port=0, **tls
     ) as server:
+        assert "runs standalone" in status_of(server, capsys)
+        authority.server_file.unlink()
         shown = status_of(server, capsys, code=1)
     assert ONLY_TLS.text in shown
 
