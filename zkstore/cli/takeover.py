@@ -209,7 +209,7 @@ async def _require_commits(servers: NewServers, timeout_s: float) -> None:
 
 
 async def _status(_: argparse.Namespace, servers: NewServers) -> int:
-    new_servers = await plan.fetch_reports(servers.addresses, servers.tls)
+    new_servers = await servers.fresh_reports()
     running: dict[str, Age] = {}
     for each in new_servers:
         terminal.print_text(f"{each.address}  {each.trouble or _status_text(each)}")
@@ -226,7 +226,9 @@ async def _status(_: argparse.Namespace, servers: NewServers) -> int:
     await _require_commits(servers, _COMMIT_S_MAX)
     if running:
         raise ZkStoreError("the new ensemble commits, but old servers run too")
-    terminal.print_text("the new ensemble commits")
+    if any(each.trouble for each in new_servers):
+        raise ZkStoreError("the new ensemble commits, but not all servers have said whether old ones run; try again")
+    terminal.print_text("the new ensemble commits, and finds no old server")
     return 0
 
 

@@ -34,8 +34,8 @@ from zkstore.protocol.segment import Segment
 from zkstore.server import apache_service
 from zkstore.server.access import authentication
 from zkstore.server.host import boot
+from zkstore.server.takeover import apache_epochs, participant, rpc
 from zkstore.server.takeover import first_segment as foundings
-from zkstore.server.takeover import participant, rpc
 from zkstore.server.takeover.participant_state import Founding, Place, TakeoverRequest
 from zkstore.storage.store import Store
 from zkstore.testing.ports import free_ports
@@ -260,6 +260,10 @@ def test_status_succeeds_only_while_the_new_ensemble_commits(
     new_servers.take_over()
     monkeypatch.setattr(command, "_COMMIT_S_MAX", DEADLINE_S)
     assert main(status) == 0
+    with socket.create_server(new_servers.order.held[0]):
+        monkeypatch.setattr(apache_epochs, "_REPLY_TIMEOUT_S", 0.1)
+        assert main(status) == 1
+    assert "it is not known which side is newer" in capsys.readouterr().err
 
     first, *others = new_servers.servers
     for server in others:

@@ -145,7 +145,8 @@ def settings(files: Mapping[OldServer, OldFiles], new: Mapping[Address, Values])
         for server, values in old.items():
             differing = {at: own[key] for at, own in new.items() if key in values and not agrees(values[key], own[key])}
             if differing:
-                checks.append(Check(key, Outcome.FAILED, _difference(key, server, values[key], differing), True))
+                text = _difference(key, server, values[key], differing)
+                checks.append(Check(key, Outcome.FAILED, text, may_accept=True))
                 break
     return checks or [Check("settings", Outcome.PASSED, "limits, timeouts, logins, buffers and local sessions agree")]
 

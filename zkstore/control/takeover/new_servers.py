@@ -21,6 +21,7 @@ from zkstore.server.takeover.coordinator import (
 from zkstore.server.takeover.participant_state import TakeoverStage
 
 _COMMAND_TIMEOUT_S: Final = 5.0
+_LOOK_TIMEOUT_S: Final = 20.0
 _PROBE_TIMEOUT_S: Final = 2.0
 _PROBE_INTERVAL_S: Final = 0.1
 
@@ -53,6 +54,22 @@ class NewServers:
                 if report.reason == rpc.NOT_AUTHORISED:
                     lines.append(f"{address}: it refuses takeover commands; {report.reason}")
         return lines
+
+    async def fresh_reports(self) -> list[plan.NewServer]:
+        """Return the reports, once each server that has taken over has looked for old servers again."""
+        servers = []
+        for server in await plan.fetch_reports(self.addresses, self.tls):
+            looks_begun = server.report.get("looks_begun")  # Releases before 0.9.0 do not count them.
+            servers.append(server if looks_begun is None else await self._after_look(server, looks_begun))
+        return servers
+
+    async def _after_look(self, server: plan.NewServer, looks_begun: int) -> plan.NewServer:
+        with trio.move_on_after(_LOOK_TIMEOUT_S):
+            while server.stage is TakeoverStage.SUCCEEDED and server.report["looks_finished"] <= looks_begun:
+                await trio.sleep(_PROBE_INTERVAL_S)
+                (server,) = await plan.fetch_reports([server.address], self.tls)
+            return server
+        return plan.NewServer(server.address, server.report, "it has taken over, but has not looked for old servers")
 
     async def committing(self, timeout_s: float) -> set[Address]:
         """Return the servers that have taken over, and are seen to commit a further txn in that time."""

@@ -33,7 +33,7 @@ logger = logging.getLogger("zkstore.server.takeover.participant")  # Released co
 RETURNED_FILE: Final = "returned-to-zookeeper"
 """Holds the name of the takeover that was undone, so it says nothing about later data in the same directory."""
 
-_WATCH_EVERY_S: Final = 10.0
+_WATCH_EVERY_S: Final = 3.0
 _WATCH_CLOSELY_EVERY_S: Final = 1.0
 _WATCH_CLOSELY_FOR_S: Final = 300.0  # After a power cut, Apache's servers may start a little later than this one.
 _TO_FOLLOW_AGAIN: Final = "set this server's data aside with `zkstore reset`, and start it with zkstore.observe"
@@ -80,10 +80,12 @@ class OldEnsemble:
 
     Attributes:
         running: those that run again, by their election ports.
+        looks_begun, looks_finished: let a caller wait for a result that is newer than its question.
     """
 
     def __init__(self, record: TakeoverRecord, reader: EpochReader, data_dir: Path) -> None:
         self.running: dict[Place, Age] = {}
+        self.looks_begun = self.looks_finished = 0
         self._order = record.order
         self._first_epoch = epoch_of(record.founding.zxid)
         self._reader = reader
@@ -129,8 +131,10 @@ class OldEnsemble:
 
     async def look(self) -> None:
         """Update `running`. Raises ConfigError if the old servers have replaced this ensemble."""
+        self.looks_begun += 1
         answers = await ask_all(self._reader.ask_voter, (*self._order.held, *self._order.left))
         self.running = {place: age_of(answer.epoch, self._first_epoch) for place, answer in answers.items()}
+        self.looks_finished += 1
         newer = [place for place in self._order.voters if self.running.get(place) is Age.NEWER]
         if are_quorum(len(newer), voters=1 + len(self._order.held)):
             self._give_way(newer)

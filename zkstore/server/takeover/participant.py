@@ -205,7 +205,8 @@ class TakeoverParticipant:
         state, tree = self.state, self._replica.tree
         config = tree.records.get(CONFIG)
         digest = tree.digest - (0 if config is None else crc32(config, crc32(CONFIG)))
-        running = {} if self._old_ensemble is None else self._old_ensemble.running
+        old = self._old_ensemble
+        running = {} if old is None else old.running
         ages = {host_and_port(*place): age.value for place, age in running.items()}
         return {
             "stage": state.stage.value,
@@ -228,6 +229,8 @@ class TakeoverParticipant:
             "sees": state.reachable_count,
             "old_servers": sorted(ages),
             "old_server_ages": ages,
+            "looks_begun": 0 if old is None else old.looks_begun,
+            "looks_finished": 0 if old is None else old.looks_finished,
             "first_zxid": 0 if state.founding is None else state.founding.zxid,
         }
 
