@@ -179,7 +179,7 @@ class Attempt:
         has_taken_over: whether zkstore serves afterwards. Otherwise Apache does.
         standstill_s: the longest time in which no client's write was acknowledged.
         reconnections: how often each client reconnected.
-        took_s: how long the command ran.
+        took_s: how long the command ran after its checks.
     """
 
     fault: str = ""
@@ -265,12 +265,16 @@ async def _attempt(context: _RoundContext, fault: TakeoverFault | None) -> Attem
     command = TakeoverCommand(context.home, context.old, context.new, context.fork_server)
     command.start()
     with trio.move_on_after(_TIMEOUT_S):
+        # The checks take longer than the takeover, so most faults would miss it if their time counted.
+        while command.is_running and _BEGINS.encode() not in command.log():
+            await trio.sleep(POLL_INTERVAL_S)
+        checked_s = trio.current_time()
         async with trio.open_nursery() as both:
             if fault is not None:
                 both.start_soon(fault.inject, command)
             while command.is_running:
                 await trio.sleep(POLL_INTERVAL_S)
-            attempt.took_s = trio.current_time() - began_s
+            attempt.took_s = trio.current_time() - checked_s
         if fault is not None and command.is_called_off:
             await fault.revive()
         since_s = trio.current_time()
