@@ -70,6 +70,10 @@ class Realm:
         self._run("kadmin.local", "ktadd", "-k", str(path), principal)
         return path
 
+    def delete(self, principal: str) -> None:
+        """Delete a principal. Its tickets stay valid."""
+        self._run("kadmin.local", "delprinc", "-force", principal)
+
     def kinit(self, principal: str, keytab: Path) -> None:
         """Get Kerberos tickets, as `kinit` does for a user."""
         self._run("kinit", "-k", "-t", str(keytab), principal)

@@ -113,8 +113,10 @@ def test_a_refusal_does_not_show_a_password_that_came_without_a_user() -> None:
     client.create(b"/closed", acl=(Acl(ALL, "ip", "10.9.9.9"),))
     client.add_auth("digest", b"secret")
     client.set_data(b"/closed")
-    (line,) = world.replica.client_log.take_lines()
-    assert "as digest:(not user:password) gets NoAuth" in line and "secret" not in line
+    at_login, refusal = world.replica.client_log.take_lines()
+    assert "the credential is not user:password" in at_login
+    assert "as digest:(no user) gets NoAuth" in refusal
+    assert "secret" not in at_login + refusal
 
 
 def test_an_invalid_path_and_a_full_tree_name_their_cause() -> None:

@@ -204,7 +204,7 @@ def test_a_failed_login_is_logged_and_released_if_the_client_does_not_wait_for_t
     fail_by_sasl(client := world.client())
     client.disconnect()
     assert not world.replica.failed_logins
-    assert "authentication by sasl failed: the user, password" in world.replica.client_log.take_lines()[-1]
+    assert "authentication by sasl failed: the password of" in world.replica.client_log.take_lines()[-1]
 
 
 def test_a_client_may_continue_after_a_failed_login_if_that_is_allowed() -> None:

@@ -59,7 +59,7 @@ async def told_at_once(stream: ChangeStream) -> list[object]:
             looking.cancel()
 
     with trio.CancelScope() as looking:
-        await stream.feed(give)
+        await stream.feed(give, is_allowed=lambda: True, is_serving=lambda: True)
     return [json.loads(event.data) for event in events[:-1]]
 
 

@@ -226,7 +226,7 @@ async def test_a_session_stays_until_a_long_order_is_done(tmp_path: Path, monkey
     async with live_web_ui(tmp_path / "data") as live:
         page = live.web_ui.app
         assert live.web_ui.sessions is not None
-        client = await live.web_ui.sessions.client(page.users.create(), ("127.0.0.1", 1))
+        client = await live.web_ui.sessions.client(page.users.create(), ("127.0.0.1", 1), "127.0.0.1")
         with page.keep_session_open(client):
             await trio.sleep(0.5)
             assert await client.exists("/") is not None

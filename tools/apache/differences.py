@@ -205,6 +205,20 @@ CONFIGURATION: Final = (
         "The HTTP port reveals sessions and paths.",
     ),
     KnownDifference(
+        "The HTTP port reads and writes znodes as far as their ACLs allow, also for callers that cannot reach the "
+        "client port. zkstore.adminZnodesNeedLogin=true reserves that for known users.",
+        "The web UI and the storage API need znodes. The server warns if strangers on other machines get them.",
+    ),
+    KnownDifference(
+        "Without a leader, the admin commands snapshot, restore and shed answer with the status 503.",
+        "With 200, a script would take the error for a backup.",
+    ),
+    KnownDifference(
+        "If a digest login had no user or no password, getACL shows its entry as `(no user):x` to clients without the "
+        "admin permission. Apache's server shows the name.",
+        "That name is all that it takes to log in.",
+    ),
+    KnownDifference(
         "Once an ACL protects /, admin commands that show more than statistics need a login. While / is open, they "
         "need no login, but omit paths below protected znodes. Apache's server requires a login only for snapshot and "
         "restore.",

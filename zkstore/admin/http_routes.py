@@ -25,6 +25,7 @@ from zkstore.net.http.routes import Route, Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import ClientAuth, Listener
 from zkstore.net.tls.certificates import Certificates
+from zkstore.server import http_logins
 from zkstore.server.access import authentication
 from zkstore.server.commands import limiting, moves
 from zkstore.server.config.config import Config
@@ -116,6 +117,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
             """Switch to the routes of the recovered server."""
             server.routes, server.token = _routes(service.view), service.token
             server.before_routing = partial(_add_web_ui, server, service, nursery)
+            server.after_handling = partial(http_logins.review, service.view)
             service.view.reporters |= REPORTERS
             server.lender = service.replica.memory
             service.view.warnings.add_port("admin", certificates)

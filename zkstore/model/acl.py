@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.errors import AuthFailedError, InvalidAclError, MarshallingError
 from zkstore.model.distinguished_name import is_uri
+from zkstore.model.identity_names import shown_name
 from zkstore.native import compiled, i64, use_compiled
 
 READ: Final = 1
@@ -311,9 +312,16 @@ def inherited(
 
 
 def redact(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
-    """Return `acl` with digests replaced by `x`, for a caller that may read the znode but not administer it."""
+    """Return `acl` with digests replaced by `x`, for a caller that may read the znode but not administer it.
+
+    Unlike ZooKeeper, this also hides a user name that is a bare password.
+    """
+    return _without_digests(acl, shown_name)
+
+
+def _without_digests(acl: tuple[Acl, ...], name_of: Callable[[Identity], str]) -> tuple[Acl, ...]:
     return tuple(
-        Acl(entry.perms, "digest", entry.id.partition(":")[0] + ":x") if entry.scheme == "digest" else entry
+        Acl(entry.perms, "digest", name_of(Identity("digest", entry.id)) + ":x") if entry.scheme == "digest" else entry
         for entry in acl
     )
 
@@ -323,7 +331,8 @@ def may_be_redacted(shown: tuple[Acl, ...], acl: tuple[Acl, ...]) -> bool:
 
     A client that may administer the znode sees the full ACL, so an `x` that it sees was really stored.
     """
-    return shown == redact(acl) and not allows(shown, ADMIN, ())
+    as_in_zookeeper = _without_digests(acl, user_name)
+    return shown in (as_in_zookeeper, redact(acl)) and not allows(shown, ADMIN, ())
 
 
 # --- identities -----------------------------------------------------------------------------------
@@ -387,7 +396,10 @@ def ip_identity(address: str) -> Identity:
 
 
 def user_name(identity: Identity) -> str:
-    """Return the name that whoAmI shows: a digest id up to its colon, "" for an unknown scheme, else the id."""
+    """Return the name that whoAmI shows: a digest id up to its colon, "" for an unknown scheme, else the id.
+
+    It may be a password, so use `identity_names` for output.
+    """
     if identity.scheme == "digest":
         return identity.id.partition(":")[0]
     return identity.id if identity.scheme in _PROVIDERS else ""

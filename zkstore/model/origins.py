@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from zkstore.model.acl import Identity
+from zkstore.model.identity_names import NO_USER, has_bare_password
 from zkstore.native import compiled, use_compiled
 
 AS_BEFORE: Final = 0
@@ -18,6 +19,7 @@ AS_BEFORE: Final = 0
 
 _IDENTITIES_MAX: Final = 8
 _ID_LETTERS_MAX: Final = 200
+_HASH_LETTERS_MAX: Final = 88
 
 
 class Origin(NamedTuple):
@@ -45,10 +47,24 @@ def make(identities: Sequence[Identity], port: int) -> Origin:
     proved: dict[tuple[str, str], None] = {}
     for scheme, name in identities:
         if scheme != "ip":
-            proved[scheme, name[:_ID_LETTERS_MAX]] = None
+            proved[scheme, _stored_id(scheme, name)] = None
         elif not address:
             address = f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
     return Origin(address, tuple(proved)[:_IDENTITIES_MAX])
+
+
+def without_passwords(origin: Origin) -> Origin:
+    """Return a stored origin without the bare passwords that releases up to 0.8.0 have put into it."""
+    return Origin(origin.address, tuple([(scheme, _stored_id(scheme, name)) for scheme, name in origin.identities]))
+
+
+def _stored_id(scheme: str, name: str) -> str:
+    kept = name[:_ID_LETTERS_MAX]
+    # Without its whole hash, nobody could tell whether an id begins with a password.
+    may_lack_hash = len(kept) == _ID_LETTERS_MAX and len(kept.partition(":")[2]) <= _HASH_LETTERS_MAX
+    if scheme == "digest" and (may_lack_hash or has_bare_password(kept)):
+        return f"{NO_USER}:x"
+    return kept
 
 
 use_compiled(__name__)

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
+from zkstore.model.identity_names import shown_id
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import ROOT, parent_of, text_of
 from zkstore.model.sessions import without_tombstones
@@ -152,4 +153,6 @@ def _data(data: bytes | None) -> str | bytes | None:
 
 
 def _acl(acl: tuple[tuple[int, str, str], ...] | None) -> str | None:
-    return None if acl is None else ",".join(f"{scheme}:{name}:{perms}" for perms, scheme, name in acl)
+    if acl is None:
+        return None
+    return ",".join(f"{scheme}:{shown_id(scheme, name)}:{perms}" for perms, scheme, name in acl)

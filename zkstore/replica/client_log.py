@@ -17,11 +17,13 @@ from typing import Final, Protocol, TypeAlias
 from zkstore import errors, limits
 from zkstore.common.log_throttle import LogThrottle
 from zkstore.model import client_limits, origins
-from zkstore.model.acl import Identity, digest_id, user_name
+from zkstore.model.acl import Identity
 from zkstore.model.escaping import shorten
+from zkstore.model.identity_names import has_bare_password, identity_text
 from zkstore.model.integers import hex_text, parse_long
-from zkstore.model.paths import text_of
+from zkstore.model.paths import ROOT, text_of
 from zkstore.model.tree import Tree
+from zkstore.replica import login_failures
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.leases.keep_alive import KeepAlive
 from zkstore.replica.load.sampling import operation_name
@@ -95,24 +97,44 @@ class ClientLog:
             self.expiring = {key: each for key, each in self.expiring.items() if key in sessions}
         return lines
 
-    def on_refused(self, connection: ClientConnection, what: str, cause: str) -> None:
+    def on_refused(self, connection: ClientConnection, what: str, cause: str, closed_path: str | None = None) -> None:
         """Note that a client does not get `what` it has asked for. Only that may be the client's own text."""
-        if self.admits(f"requests got {cause}", (connection.peer[0], what)):
-            logins = ", ".join(map(self._login_text, connection.identities[1 : _PATHS_MAX + 1]))
+        if self.admits(f"requests got {cause}", (connection.peer[0], connection.identities[-1], what)):
+            identities = connection.identities[1 : _PATHS_MAX + 1]
+            logins = ", ".join(map(identity_text, identities))
             who = f"{name_of(connection)} {f'as {shorten(logins)}' if logins else 'without a login'}"
-            self._lines.append(f"{what} from {who} gets {cause}")
+            hints = self._wrong_passwords(identities, closed_path.encode(errors="replace")) if closed_path else []
+            self._lines.append("; ".join([f"{what} from {who} gets {cause}", *hints]))
 
-    def _login_text(self, identity: Identity) -> str:
-        name = user_name(identity)
-        if identity.scheme == "digest" and identity.id == digest_id(
-            name.encode(), self._replica.settings.digest_algorithm
-        ):
-            name = "(not user:password)"  # Without a colon, the name is the whole secret.
-        return f"{identity.scheme}:{name}"
+    def _wrong_passwords(self, identities: Collection[Identity], path: bytes) -> list[str]:
+        """The scheme digest accepts any password, so a wrong one shows only at an ACL that names the user."""
+        tree = self._replica.tree
+        parent = path.rpartition(b"/")[0] or ROOT  # The path is as the client has sent it, so it may be invalid.
+        known_ids = login_failures.digest_ids([tree.acl(path), tree.acl(parent)], None)
+        mistyped = [each for each in identities if login_failures.has_wrong_password(each, known_ids)]
+        return [login_failures.wrong_password(each).cause for each in mistyped]
 
     def on_failed(self, connection: ClientConnection, opcode: int, code: int, path: str | None = None) -> None:
         """Note a request that has failed for one of the `CAUSES`."""
-        self.on_refused(connection, f"{operation_name(opcode)} {shorten(path or '')}".rstrip(), CAUSES[code])
+        what = f"{operation_name(opcode)} {shorten(path or '')}".rstrip()
+        self.on_refused(connection, what, CAUSES[code], path if code == errors.NoAuthError.code else None)
+
+    def on_digest_login(self, connection: ClientConnection, identity: Identity) -> None:
+        """Note a digest login that was accepted, like any, but is probably mistyped."""
+        super_digest = self._replica.settings.super_digest
+        if has_bare_password(identity.id):
+            cause = "the credential is not user:password, so an ACL that is made from this login holds it in clear text"
+        elif super_digest is not None and login_failures.has_wrong_password(identity, [super_digest]):
+            cause = f"{login_failures.wrong_password(identity).cause} (superDigest)"
+        else:
+            return
+        if self.admits(f"clients logged in by digest, but {cause}", connection.peer[0]):
+            self._lines.append(f"{name_of(connection)} logs in by digest, but {cause}")
+
+    def on_failed_http_login(self, address: str, cause: str) -> None:
+        """Note a failed login at the HTTP port."""
+        if self.admits(f"logins over HTTP failed: {cause}", address):
+            self._lines.append(f"a login over HTTP from {address} failed: {cause}")
 
     def on_hung_up(self, connection: ClientConnection) -> None:
         """Note a client that has left without closing its session. Java's does so if a reply is too large for it."""

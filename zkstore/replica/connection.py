@@ -216,6 +216,7 @@ class ClientConnection:
         resumed_zxid: the txn that marks the move of its session here, until that is applied; otherwise 0.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
+        http_address: the address of the HTTP caller that it acts for, or "". `peer` hides that of a possible proxy.
     """
 
     __slots__ = (
@@ -231,6 +232,7 @@ class ClientConnection:
         "frozen_zxid",
         "has_keeper_flags",
         "has_size_limit",
+        "http_address",
         "identities",
         "identities_bytes",
         "inbox",
@@ -297,6 +299,7 @@ class ClientConnection:
         self.session_id = 0
         self.is_local: bool = False
         self.is_preauthenticated = False
+        self.http_address = ""
         self.timeout_ms = 0
         self.lease_ms: i64 = NEVER_MS
         self.left_ms: int | None = None

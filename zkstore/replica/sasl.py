@@ -19,6 +19,7 @@ from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.protocol.digest_md5 import DIGEST_URI, REALM, directives, proof_of, secrets_of
+from zkstore.replica.login_failures import LoginError, of_sasl_user
 
 _RESPONSE_BYTES_MAX: Final = 4096  # RFC 2831 requires a response to be shorter than this.
 _DUMMY_PASSWORD: Final = "nobody"
@@ -67,7 +68,7 @@ class SaslSettings:
         """Check a plain password, as sent over HTTP, and return the user's identities. Raises AuthFailedError."""
         known = self.passwords.get(user)
         if not hmac.compare_digest((known or "").encode(), password.encode()) or known is None:
-            raise AuthFailedError
+            raise LoginError(of_sasl_user(user, self.passwords))
         return acls.sasl_identities(user, self.super_users)
 
 
@@ -112,7 +113,7 @@ class DigestMd5Login:
             if hmac.compare_digest(proof, fields.get(b"response", b"")) and user in self._passwords:
                 self.user = user
                 return proof_of(secret, b":", fields)
-        raise AuthFailedError
+        raise LoginError(of_sasl_user(user, self._passwords))
 
 
 def _text(name: bytes) -> str:

@@ -10,7 +10,7 @@ Start with `service`, then read `host.host`, which takes a write to the disk and
     takeover/          replaces a running Apache ensemble without downtime
     client_ports       the listening sockets for clients
     access/            authentication of clients, peers and the owner; `http_rights` authorises HTTP callers
-    history/, audit/   history requests; the audit log
+    history/, audit/   history requests; the audit log, to which `http_logins` and `http_audit` add HTTP calls
     view, stats        what a server reports about itself; `metrics/` turns that into metrics
     health/, load/     what is wrong, and who causes load; `reports/` gathers that from all members
     commands/          an operator's orders over HTTP: moving the leader and the clients, limits and scrubs

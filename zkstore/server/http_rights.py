@@ -1,6 +1,6 @@
 """Authorisation of HTTP callers, shared by the web UI, the storage API, the admin commands and metrics.
 
-    znodes                  their ACLs decide, as on the client port
+    znodes                  their ACLs decide, as on the client port; zkstore.adminZnodesNeedLogin demands a known user
     writes                  anyone may try while `/` is open; otherwise only a local or authenticated caller
     admin commands          a local caller, or one with all permissions on `/` (so anyone while `/` is open)
     sessions and history    a local caller, or a known user
@@ -24,11 +24,15 @@ import trio
 from zkstore.errors import AuthFailedError, ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model.acl import SUPER, Acl, Identity
+from zkstore.model.escaping import shorten
+from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import ROOT, is_reserved, parent_of
 from zkstore.model.tree import ACLS_HELD_MAX
 from zkstore.net.http.messages import HttpError, Request
-from zkstore.net.listeners import ClientAuth
-from zkstore.replica.clients.authentication import verify_login
+from zkstore.replica import login_failures
+from zkstore.replica.clients.authentication import BAD_CREDENTIAL, verify_login
+from zkstore.replica.login_failures import LoginFailure
+from zkstore.server.access.http_exposure import clients_need_certificate
 from zkstore.server.view import ServerView
 
 PathFilter = Callable[[Collection[bytes]], Collection[bytes]]
@@ -44,7 +48,7 @@ class HttpRights:
 
     Attributes:
         authenticated: the identities from its login and its certificate, without its IP address.
-        auth_failed: its `Authorization` header or its certificate was rejected, and is ignored.
+        login_failure: why its `Authorization` header or its certificate was rejected, and is ignored.
         identities: all of the caller's identities, for ACL checks.
     """
 
@@ -53,7 +57,7 @@ class HttpRights:
         self._config = view.config()
         self._settings, self._tree = view.member.replica.settings, view.member.replica.tree
         self._listable: dict[bytes, bool] = {}
-        self.auth_failed = False
+        self.login_failure: LoginFailure | None = None
         address = acls.ip_identity(request.acl_address)
         identities = [address, *(logged_in or self._presented_identities())]
         if request.certificate is not None:
@@ -74,11 +78,24 @@ class HttpRights:
             return verify_login(
                 self._settings, scheme, credential, self._request.acl_address, self._request.certificate
             )
-        except (AuthFailedError, ValueError, ProtocolError):  # The last two mean a certificate without a name.
-            self.auth_failed = True
-            return ()
+        except AuthFailedError as error:
+            self.login_failure = login_failures.of_error(error, BAD_CREDENTIAL)
+        except (ValueError, ProtocolError):
+            self.login_failure = LoginFailure("the certificate has no name that can be read")
+        return ()
 
     # --- who the caller is ------------------------------------------------------------------------
+
+    @property
+    def auth_failed(self) -> bool:
+        """Whether there is a `login_failure`."""
+        return self.login_failure is not None
+
+    @property
+    def user(self) -> str:
+        """The caller's logins, for a log."""
+        names = [identity_text(each) for each in self.authenticated if each.scheme != SUPER.scheme]
+        return shorten(",".join(names)) or ("owner" if self.is_super else "anonymous")
 
     @property
     def is_admitted(self) -> bool:
@@ -105,8 +122,7 @@ class HttpRights:
     @property
     def _lacks_certificate(self) -> bool:
         """Whether clients need a certificate, and the caller has neither one nor a known user's login."""
-        is_needed = self._config.client_port is None and self._config.tls_client_auth is ClientAuth.NEED
-        return is_needed and not self._is_known_by([self._tree.acl(ROOT)])
+        return clients_need_certificate(self._config) and not self._is_known_by([self._tree.acl(ROOT)])
 
     def _is_known_by(self, some_acls: Iterable[tuple[Acl, ...]]) -> bool:
         """Return whether the caller has an identity that cannot be made up. A digest user must appear in an ACL."""
@@ -119,9 +135,16 @@ class HttpRights:
     # --- what the caller may do -------------------------------------------------------------------
 
     @property
+    def may_use_znodes(self) -> bool:
+        """Whether the caller gets to znodes at all, or to their names. ACLs still apply to each one."""
+        if not self._config.admin_znodes_need_login:
+            return self.is_admitted
+        return self.is_admitted and (self.is_local or self._is_known_by([self._tree.acl(ROOT)]))
+
+    @property
     def may_write(self) -> bool:
         """Whether the caller may attempt writes at all. ACLs still apply to each write."""
-        return self.is_admitted and (self.is_local or bool(self.authenticated) or self.has_all_rights_on_root)
+        return self.may_use_znodes and (self.is_local or bool(self.authenticated) or self.has_all_rights_on_root)
 
     @property
     def may_run_commands(self) -> bool:
@@ -147,9 +170,9 @@ class HttpRights:
         return self._settings.skip_acl or acls.allows(acl, permission, self.identities, self._settings.sasl_any_user)
 
     def _may_read_under(self, held: Collection[tuple[Acl, ...]]) -> bool:
-        if self.is_super or (self.is_admitted and self._settings.skip_acl):
+        if self.is_super or (self.may_use_znodes and self._settings.skip_acl):
             return True
-        return self.is_admitted and len(held) <= ACLS_HELD_MAX and all(self._may(acls.READ, acl) for acl in held)
+        return self.may_use_znodes and len(held) <= ACLS_HELD_MAX and all(self._may(acls.READ, acl) for acl in held)
 
     def may_copy(self, acl: tuple[Acl, ...]) -> bool:
         """Return whether the caller may read all of a znode with this ACL, including the digests in the ACL."""
@@ -179,6 +202,8 @@ class HttpRights:
 
     def path_filter(self) -> PathFilter:
         """Return a filter for the paths of ephemerals and watches. It keeps those that listing would reveal."""
+        if not self._view.is_serving() or not (self.is_local or self.may_use_znodes):
+            return lambda _: []
         if self.is_local or self.is_admin:
             return lambda paths: paths
         return lambda paths: list(filter(self._is_visible, list(paths)))

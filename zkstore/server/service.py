@@ -209,9 +209,10 @@ class Service:
 
     def reload(self) -> None:
         """Reload the TLS files and the users file, even if they look unchanged."""
-        if not self._files:
+        of_all_ports = dict.fromkeys([*self._files, *self.view.warnings.certificates.values()])
+        if not of_all_ports:
             logger.info("there is nothing to reload: TLS is off, and there is no users file")
-        for files in self._files:
+        for files in of_all_ports:
             files.refresh(even_if_unchanged=True)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:

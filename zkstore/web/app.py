@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
@@ -32,12 +32,13 @@ from zkstore.history.live_undo import LiveUndo
 from zkstore.history.trees import TreeHistory
 from zkstore.history.undo import Undo
 from zkstore.limits import ACL_ENTRIES_MAX, FRAME_BYTES_MAX
-from zkstore.model.acl import ADMIN, SUPER, Acl, Identity
+from zkstore.model.acl import ADMIN, SUPER, Acl
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.model.record import acl_of
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Handler, Request, Response
 from zkstore.net.locality import HOW_TO_PROVE
+from zkstore.replica.login_failures import LoginError
 from zkstore.replica.replica import Replica
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import report_thread
@@ -80,6 +81,7 @@ _MESSAGES: Final[dict[type[RequestError], str]] = {
     BadVersionError: "somebody has changed {} meanwhile",
     NoAuthError: "you have no permission for this at {}; log in as a user that the ACL allows",
     AuthFailedError: "the server did not accept this login",
+    LoginError: "the server did not accept this login",
     InvalidAclError: (
         "the ACL for {} has an invalid entry: digest needs user:password, ip needs an address or a network, and "
         "auth needs you to be logged in; or the server does not know its scheme; "
@@ -89,6 +91,10 @@ _MESSAGES: Final[dict[type[RequestError], str]] = {
 }
 _NOT_ALLOWED: Final = "You are not logged in as a user who may do this."
 AS_OWNER: Final = f"To act as the owner {HOW_TO_PROVE}."
+
+
+class NotServingError(ClientError):
+    """The server serves no clients at the moment, so it must not show its tree."""
 
 
 class LiveServer(NamedTuple):
@@ -143,7 +149,16 @@ class WebApp:
         return HttpRights(self.live.view, request, () if user is None else user.identities)
 
     def reader(self, request: Request) -> UserView:
-        """Return a reader with the caller's rights. Offline files are visible only to the owner. Raises NoAuthError."""
+        """Return a reader of znodes with the caller's rights. Raises NoAuthError and NotServingError."""
+        if self.live is not None and not self.live.view.is_serving():
+            raise NotServingError("this server has no leader, so its znodes may be old; try again, or ask another")
+        return self.status_reader(request)
+
+    def status_reader(self, request: Request) -> UserView:
+        """Like `reader`, for the server's state, which matters most while it does not serve. Raises NoAuthError.
+
+        Offline files are visible only to the owner.
+        """
         if self.live is None:
             if not request.is_from_owner:
                 raise NoAuthError
@@ -151,7 +166,7 @@ class WebApp:
         rights = self.rights(request)
         is_trusted = rights.is_trusted
         reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
-        if not rights.is_admitted or (reads_history and not is_trusted and not self.live.history_enabled):
+        if not rights.may_use_znodes or (reads_history and not is_trusted and not self.live.history_enabled):
             raise NoAuthError
         settings = self.live.replica.settings
         access = HistoryAccess(rights.identities, settings.skip_acl, settings.sasl_any_user)
@@ -160,7 +175,7 @@ class WebApp:
     def sees_history(self, request: Request) -> bool:
         """Return whether the caller may read history."""
         try:
-            return self.reader(request).sees_sessions or (self.live is not None and self.live.history_enabled)
+            return self.status_reader(request).sees_sessions or (self.live is not None and self.live.history_enabled)
         except NoAuthError:
             return False
 
@@ -170,18 +185,7 @@ class WebApp:
 
     def demands_log_in(self, request: Request) -> bool:
         """Return whether the caller must log in before the server serves it."""
-        return self.live is not None and not self.rights(request).is_admitted
-
-    def require_sufficient_identities(self, request: Request, identities: Sequence[Identity]) -> None:
-        """Raise AuthFailedError if these identities do not satisfy the server's authentication requirements."""
-        if self.live is not None and not HttpRights(self.live.view, request, identities).is_admitted:
-            settings, error = self.live.replica.settings, AuthFailedError(identities[0].scheme)
-            if settings.is_authenticated(identities):
-                error.add_note("the password is wrong, or the user is neither super nor named in the ACL of /")
-            else:
-                others = f"all users but super have to log in by {' or '.join(sorted(settings.required_schemes))}"
-                error.add_note(f"the password is wrong, or the method: {others}")
-            raise error
+        return self.live is not None and not self.rights(request).may_use_znodes
 
     async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, WebUser | None]:
         """Return the caller's client, and its `WebUser` if the cookie must be set. Raises NoAuthError or HttpError.
@@ -194,15 +198,15 @@ class WebApp:
         if user is None and sets_cookie and not rights.authenticated:
             user = new = self.users.create()
         elif user is None or (rights.authenticated and not user.identities):
-            user = self.users.shared(request.acl_address, rights.authenticated)
-        return await sessions.client(user, (request.acl_address, request.port or 1)), new
+            user = self.users.shared(request, rights.authenticated)
+        return await sessions.client(user, (request.acl_address, request.port or 1), request.address), new
 
     @asynccontextmanager
     async def temporary_client(self, request: Request) -> AsyncIterator[Client]:
         """Yield a client without a login, whose session ends with the block. Raises like `client`."""
         sessions, user = await self._sessions_for(request), WebUser("", seen_s=trio.current_time())
         try:
-            yield await sessions.client(user, (request.acl_address, request.port or 1))
+            yield await sessions.client(user, (request.acl_address, request.port or 1), request.address)
         finally:
             sessions.close(user)
 

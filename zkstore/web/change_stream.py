@@ -79,20 +79,25 @@ class ChangeStream:
                 self._pending[path] = _difference(known, now)
         self._records = records
 
-    async def feed(self, emit: Emit) -> None:
-        """Send changes until the user logs out, or until cancelled."""
+    async def feed(self, emit: Emit, is_allowed: Callable[[], bool], is_serving: Callable[[], bool]) -> None:
+        """Send changes until the user logs out or loses the login, or until cancelled."""
         now = self._reader.trees.current
         zxid, sent_s = -1, -1
         while self.user is None or not self.user.has_left:
+            events = []
             tree = now()  # fetched each time, because a follower that syncs by snapshot replaces its tree
-            if tree.zxid != zxid or self._pending:
+            if is_serving() and (tree.zxid != zxid or self._pending):
                 zxid = tree.zxid
                 for path, what in self._changes():
-                    await emit(ServerSentEvent(json.dumps({"path": values.text(path), "what": what}), "change"))
+                    events.append(ServerSentEvent(json.dumps({"path": values.text(path), "what": what}), "change"))
             poll = int(trio.current_time() * _POLLS_PER_SECOND)
             if poll // _POLLS_PER_SECOND != sent_s:
                 sent_s = poll // _POLLS_PER_SECOND
-                await emit(ServerSentEvent(self._facts(), "facts"))
+                events.append(ServerSentEvent(self._facts(), "facts"))
+            if events and not is_allowed():
+                return
+            for event in events:
+                await emit(event)
             await trio.sleep_until((poll + 1) / _POLLS_PER_SECOND)
 
     def _changes(self) -> list[tuple[bytes, str]]:

@@ -11,6 +11,7 @@ from zkstore.client.restoring import planner
 from zkstore.errors import StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
+from zkstore.model.identity_names import NO_USER, shown_id
 from zkstore.web import parameters
 
 
@@ -21,11 +22,22 @@ def parse(given: Mapping[str, Any], path: str, shown: tuple[Acl, ...], algorithm
     not edited, so it is never taken for a password.
     """
     unedited = {entry.id for entry in shown if entry.scheme == "digest"}
+    stored_ids = {shown_id("digest", each): each for each in unedited}
     acl = []
-    for entry, fields in zip(parameters.acl_of(given), given["acl"], strict=True):
+    for entered, fields in zip(parameters.acl_of(given), given["acl"], strict=True):
+        entry = _as_stored(entered, parameters.text(fields, "password"), stored_ids)
         credential = _credential(path, entry, parameters.text(fields, "password"), unedited, algorithm)
         acl.append(entry._replace(id=acls.digest_id(credential.encode(), algorithm)) if credential else entry)
     return tuple(acl)
+
+
+def _as_stored(entry: Acl, password: str, stored_ids: Mapping[str, str]) -> Acl:
+    """Put back the bare password that the page was not shown. Raises ValueError."""
+    if entry.scheme != "digest" or not entry.id.startswith(NO_USER):
+        return entry
+    if password or entry.id not in stored_ids:
+        raise ValueError(f"{NO_USER} is no user's name; enter a user and a password, or remove the entry")
+    return entry._replace(id=stored_ids[entry.id])
 
 
 def _credential(path: str, entry: Acl, password: str, unedited: set[str], algorithm: str) -> str | None:

@@ -15,6 +15,7 @@ import trio
 from zkstore import version
 from zkstore.model import acl as acls
 from zkstore.model import zxid as zxids
+from zkstore.model.identity_names import identity_text
 from zkstore.net.http import events, json_text, memory, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response, Send
 from zkstore.net.http.routes import Route
@@ -28,7 +29,6 @@ from zkstore.web import (
     server_status,
     session_table,
     undo_review,
-    values,
 )
 from zkstore.web.app import AS_OWNER, WebApp, json_handler
 from zkstore.web.change_stream import ChangeStream
@@ -106,7 +106,7 @@ class ReadApi:
             "demands_log_in": app.demands_log_in(request),
             "may_be_owner": app.live is not None and request.is_from_owner,
             "is_super": app.live is None or acls.has_super(identities),
-            "who": [values.identity_text(each) for each in identities],
+            "who": [identity_text(each) for each in identities],
             "light": next((light for light in request.cookies("light") if light in ("light", "dark")), ""),
             "import_bytes_max": importing.IMPORTED_BYTES_MAX,
             "inherits_acl": app.inherits_acl,
@@ -230,7 +230,7 @@ class ReadApi:
     async def _overview(self, request: Request) -> Any:
         live = self._app.live
         assert live is not None
-        self._app.reader(request)
+        self._app.status_reader(request)
         return await server_status.overview(live.view, self._app.rights(request), request.query.get("minute", ""))
 
     async def _server(self, request: Request) -> Any:
@@ -245,7 +245,7 @@ class ReadApi:
         return await session_table.table(live.view, self._app.rights(request), request)
 
     def _require_trusted(self, request: Request) -> None:
-        if not self._app.reader(request).sees_sessions:
+        if not self._app.status_reader(request).sees_sessions:
             raise HttpError(403, f"To see sessions and servers, log in as a user that the ACL of / names. {AS_OWNER}")
 
     def _facts(self) -> str:
@@ -260,14 +260,20 @@ class ReadApi:
         app, number = self._app, parameters.required(request, "id")
         assert app.live is not None
         user = app.users.of(request)
-        stream = app.streams[number] = ChangeStream(app.reader(request), self._facts)
+        stream = app.streams[number] = ChangeStream(app.status_reader(request), self._facts)
         while len(app.streams) > _STREAMS_MAX:
             del app.streams[next(iter(app.streams))]
+
+        view, identities = app.live.view, app.rights(request).identities
+
+        def is_allowed() -> bool:
+            rights = app.rights(request)
+            return rights.may_use_znodes and rights.identities == identities
 
         async def feed(emit: events.Emit) -> None:
             stream.belong_to(user)
             try:
-                await stream.feed(emit)
+                await stream.feed(emit, is_allowed, view.is_serving)
             finally:
                 if app.streams.get(number) is stream:
                     del app.streams[number]

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.consensus.membership import host_and_port
+from zkstore.model.identity_names import identity_text
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.net.http.messages import Request
 from zkstore.replica.replica import Replica
@@ -153,7 +154,7 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
                         stats.session_id,
                         details.host,
                         details.port,
-                        tuple(values.identity_text(each) for each in connection.identities[1:]),
+                        tuple(identity_text(each) for each in connection.identities[1:]),
                         stats.established_ms,
                         stats.latency_avg_ms,
                         replica.limiter.is_delaying(connection, replica.now_ms),

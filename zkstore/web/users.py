@@ -20,7 +20,9 @@ from zkstore.model.acl import SUPER, Identity
 from zkstore.net.http.messages import Request
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.replica.clients import authentication
+from zkstore.replica.login_failures import LoginError
 from zkstore.replica.settings import ReplicaSettings
+from zkstore.server.http_logins import WRONG_TOKEN
 
 _IDLE_TIMEOUT_S: Final = 12 * 3600.0
 _USERS_MAX: Final = 1000
@@ -34,6 +36,7 @@ class WebUser:
         identities: the authenticated identities, besides the address.
         streams: how many of the user's tabs are receiving live updates.
         has_left: the user has logged out, so the live updates stop.
+        sasl_login: is checked again at each request, because the users file may have changed.
     """
 
     token: str
@@ -41,6 +44,7 @@ class WebUser:
     seen_s: float = 0.0
     streams: int = field(default=0)
     has_left: bool = False
+    sasl_login: LogIn | None = field(default=None, repr=False)
 
 
 class LogIn(NamedTuple):
@@ -64,14 +68,14 @@ class WebUsers:
         self.cookie = cookie
         self._settings = settings
         self._known: dict[str, WebUser] = {}
-        self._shared: WeakValueDictionary[tuple[str, tuple[Identity, ...]], WebUser] = WeakValueDictionary()
+        self._shared: WeakValueDictionary[tuple[str, str, tuple[Identity, ...]], WebUser] = WeakValueDictionary()
         self._owner = WebUser("", (SUPER,))
 
     def of(self, request: Request) -> WebUser | None:
         """Return the user that sent a request, or None for a new caller that is not the owner."""
         now_s = trio.current_time()
         user = next(filter(None, map(self._known.get, request.cookies(self.cookie))), None)
-        if user is not None and now_s - user.seen_s > _IDLE_TIMEOUT_S:
+        if user is not None and (now_s - user.seen_s > _IDLE_TIMEOUT_S or self._is_revoked(user)):
             self.remove(user)
             user = None
         if request.is_from_owner and (user is None or not user.identities):
@@ -79,6 +83,15 @@ class WebUsers:
         if user is not None:
             user.seen_s = now_s
         return user
+
+    def _is_revoked(self, user: WebUser) -> bool:
+        if user.sasl_login is None or self._settings is None:
+            return False
+        try:
+            authentication.verify_sasl_password(self._settings, user.sasl_login.user, user.sasl_login.password)
+        except AuthFailedError:
+            return True
+        return False
 
     def create(self) -> WebUser:
         """Create a user. If there are too many, evict the least recently seen one."""
@@ -88,12 +101,12 @@ class WebUsers:
             self.remove(min(self._known.values(), key=lambda each: each.seen_s))
         return user
 
-    def shared(self, address: str, identities: tuple[Identity, ...]) -> WebUser:
-        """Return the user shared by all callers with this address and these identities.
+    def shared(self, request: Request, identities: tuple[Identity, ...]) -> WebUser:
+        """Return the user shared by all callers with this request's address and these identities.
 
         It lives as long as its session.
         """
-        user = self._shared.setdefault((address, identities), WebUser("", identities))
+        user = self._shared.setdefault((request.address, request.acl_address, identities), WebUser("", identities))
         user.seen_s = trio.current_time()
         return user
 
@@ -113,10 +126,9 @@ class WebUsers:
         settings = self._settings
         if settings is None:
             raise AuthFailedError
-        log_in = log_in.unpacked()
         if log_in.scheme == "owner":
             if not request.is_from_owner:
-                error = AuthFailedError("owner")
+                error = LoginError(WRONG_TOKEN)
                 error.add_note(HOW_TO_PROVE)
                 raise error
             return [SUPER]

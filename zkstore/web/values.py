@@ -5,10 +5,10 @@ from __future__ import annotations
 import base64
 from typing import Any, Final
 
-from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import Acl, Identity
+from zkstore.model.acl import Acl
+from zkstore.model.identity_names import identity_text, shown_id
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import Origin
 from zkstore.model.record import acl_of
@@ -78,17 +78,15 @@ def _beginning(data: bytes, bytes_max: int) -> bytes:
 
 
 def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, Any]]:
-    """Return an ACL as JSON, keeping its order."""
+    """Return an ACL as JSON, keeping its order. It has no bare password; `entered_acls` puts that back."""
     return [
-        {"scheme": entry.scheme, "id": entry.id, "may": [name for name, bit in PERMISSIONS if entry.perms & bit]}
+        {
+            "scheme": entry.scheme,
+            "id": shown_id(entry.scheme, entry.id),
+            "may": [name for name, bit in PERMISSIONS if entry.perms & bit],
+        }
         for entry in acl
     ]
-
-
-def identity_text(identity: Identity) -> str:
-    """Return an identity's scheme and user name, without the password hash."""
-    name = acls.user_name(identity)
-    return f"{identity.scheme}:{name}" if name else identity.scheme
 
 
 def origin_value(origin: Origin | None) -> dict[str, Any] | None:
@@ -97,7 +95,7 @@ def origin_value(origin: Origin | None) -> dict[str, Any] | None:
         return None
     return {
         "address": origin.address,
-        "names": [":".join(filter(None, (scheme, name.partition(":")[0]))) for scheme, name in origin.identities],
+        "names": [identity_text(each) for each in origin.identities],
     }
 
 

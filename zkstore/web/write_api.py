@@ -16,7 +16,7 @@ from zkstore.model.record import TTL_MS_MAX
 from zkstore.net.http import json_text, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.web import parameters
+from zkstore.web import login_form, parameters
 from zkstore.web.app import WebApp, json_handler
 from zkstore.web.users import LogIn, WebUser
 from zkstore.web.writing import single
@@ -49,10 +49,9 @@ class WriteApi:
 
     async def _log_in(self, request: Request) -> Response:
         app, given = self._app, await parameters.body(request)
-        log_in = LogIn(*(parameters.text(given, name) for name in LogIn._fields))
+        log_in = LogIn(*(parameters.text(given, name) for name in LogIn._fields)).unpacked()
         try:
-            identities = app.users.authenticate(request, log_in)
-            app.require_sufficient_identities(request, identities)
+            identities = await login_form.verify(app, request, log_in)
         except AuthFailedError:
             await trio.sleep(_WRONG_PASSWORD_S)
             raise
@@ -61,6 +60,7 @@ class WriteApi:
             app.users.remove(user)
         user = app.users.create()
         user.identities = tuple(dict.fromkeys(identities))
+        user.sasl_login = log_in if log_in.scheme == "sasl" else None
         headers = app.users.headers(request, user)
         return Response(content=b"{}", content_type=json_text.JSON, headers=headers)
 

@@ -15,6 +15,7 @@ import secrets
 import shutil
 import subprocess
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from http import HTTPStatus
 from itertools import chain, starmap
 from pathlib import Path
 from typing import Any, Final
@@ -22,7 +23,8 @@ from typing import Any, Final
 import trio
 
 from zkstore import errors
-from zkstore.admin.commands.responses import access_denied, command_response, not_serving
+from zkstore.admin.commands.responses import access_denied, command_response
+from zkstore.admin.server_info import NOT_SERVING
 from zkstore.apache import conversion
 from zkstore.client.client import connect
 from zkstore.client.restoring import executor, planner, preview, subtrees
@@ -39,6 +41,7 @@ from zkstore.net.http.messages import Handler, Request, Response, Send
 from zkstore.net.locality import HOW_TO_PROVE
 from zkstore.offline.apache import snapshot_reader
 from zkstore.offline.inspection.report import Kind
+from zkstore.server import http_audit
 from zkstore.server.host import boot
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import memory
@@ -76,10 +79,18 @@ Transfer = Callable[[Request, HttpRights], Awaitable[Response]]
 def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
     async def handle(request: Request) -> Response:
         if not view.is_serving():
-            return not_serving(name, view)
-        rights = HttpRights(view, request)
+            return command_response(name, {}, NOT_SERVING, 503)  # With 200, a script would save this as its backup.
+        rights, has_failed = HttpRights(view, request), True
+        try:
+            response = await run_if_allowed(request, rights)
+            has_failed = response.status != HTTPStatus.OK
+            return response
+        finally:
+            http_audit.record(view, request, _operation(name, request), rights.user, has_failed=has_failed)
+
+    async def run_if_allowed(request: Request, rights: HttpRights) -> Response:
         has_credentials = not rights.auth_failed and (rights.authenticated or "authorization" in request.headers)
-        if not (has_credentials and rights.is_admitted and rights.has_all_rights_on_root):
+        if not (has_credentials and rights.may_use_znodes and rights.has_all_rights_on_root):
             return access_denied(name, request, rights)
         await rights.check_host_name()
         begin_s = trio.current_time()
@@ -96,6 +107,15 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
         return response
 
     return handle
+
+
+def _operation(name: str, request: Request) -> str:
+    """Return a command's name in the audit log."""
+    return "restoreDryRun" if name == "restore" and _is_dry_run(request) else name
+
+
+def _is_dry_run(request: Request) -> bool:
+    return request.query.get("dry_run", "false").lower() != "false"
 
 
 async def _require_readable(rights: HttpRights, acls: Iterable[tuple[Acl, ...]]) -> None:
@@ -165,6 +185,7 @@ class _Snapshots:
             return command_response("snapshot", {}, headers=headers)
 
         async def produce(send: Send) -> None:
+            logger.info("%s at %s downloads a snapshot over HTTP", rights.user, http_audit.address_text(request))
             async with file:
                 while chunk := await file.read(_CHUNK_BYTES):
                     await send(chunk)
@@ -289,7 +310,7 @@ class RestoreCommand:
                 plan = await self._plan_upload(request, rights, temp_path)
                 is_unfinished = True
                 shown = await trio.to_thread.run_sync(preview.of, plan, config.frame_bytes_max)
-                if request.query.get("dry_run", "false").lower() != "false":
+                if _is_dry_run(request):
                     warnings = executor.Outcome(0, plan.omissions).messages
                     value = {"writes": len(plan.steps), "preview": shown._asdict(), "warnings": warnings}
                     return command_response("restore", value)
@@ -325,7 +346,7 @@ class RestoreCommand:
         """Make the writes. Return the outcome, and the zxid after the last of them."""
         logger.warning("%s is restoring a snapshot over HTTP: %d writes", request.address, len(plan.steps))
         peer, identities = (request.acl_address, request.port or 1), _restore_identities(rights)
-        dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities))
+        dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities, request.address))
         async with connect(_SERVER, dial=dial) as client:
             outcome = await executor.execute(client, plan, bytes_max=self._view.config().frame_bytes_max, merges=True)
             return outcome, self._view.overview().zxid
@@ -338,9 +359,10 @@ def _restore_identities(rights: HttpRights) -> tuple[Identity, ...]:
     the meantime. The restore briefly grants its own identities access to the snapshot's protected znodes. A random
     password ensures that this grants nobody else access.
     """
+    own = Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode()))
     if rights.is_admin:
-        return (SUPER,)
-    return (*rights.authenticated, Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode())))
+        return (SUPER, *(rights.authenticated or (own,)))  # The audit log takes super without a name for the owner.
+    return (*rights.authenticated, own)
 
 
 async def _receive(request: Request, temp_path: Path) -> None:

@@ -15,6 +15,7 @@ from zkstore.cli.common.progress import VERIFY_STEPS, ProgressMeter
 from zkstore.common.sizes import size_text as size_text
 from zkstore.model import escaping
 from zkstore.model.escaping import escape_line
+from zkstore.model.identity_names import identity_text
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
 from zkstore.offline.inspection.time_parsing import time_text as time_text
@@ -191,7 +192,7 @@ def origin_text(origin: Origin | None) -> str:
     if origin is None:
         return "from an unknown address"
     where = f"from {origin.address or 'an unknown address'}"
-    who = ", ".join(f"{scheme}:{name}".rstrip(":") for scheme, name in origin.identities)
+    who = ", ".join(map(identity_text, origin.identities))
     return f"{where} as {escape_line(who)}" if who else where
 
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from functools import cache
 from typing import Any
 
+from zkstore.cli.common.acl_format import shown_acl
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.program import print_next_page_hint
@@ -144,7 +145,8 @@ def _details(fields: dict[str, Any]) -> str:
     if "version" in fields:
         words.append(f"version {fields['version']}")
     if fields.get("acl") is not None:
-        words.append("acl " + escape_line(",".join(f"{scheme}:{id_}:{perms}" for perms, scheme, id_ in fields["acl"])))
+        entries = [f"{entry.scheme}:{entry.id}:{entry.perms}" for entry in shown_acl(fields["acl"])]
+        words.append("acl " + escape_line(",".join(entries)))
     if owner := fields.get("owner"):
         words.append(f"owner {hex_text(owner)}")
         if (ttl_ms := ttl_ms_of(owner)) is not None:
@@ -196,7 +198,7 @@ def _plain(fields: dict[str, Any]) -> dict[str, Any]:
         elif name in ("changes", "failed"):
             plain[name] = list(map(_plain, value))
         elif name == "acl" and value is not None:
-            plain[name] = [{"perms": perms, "scheme": scheme, "id": id_} for perms, scheme, id_ in value]
+            plain[name] = [entry._asdict() for entry in shown_acl(value)]
         else:
             plain[name] = value
     return plain

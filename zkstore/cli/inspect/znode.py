@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from zkstore.cli.common.acl_format import acl_value, perm_letters
+from zkstore.cli.common.acl_format import acl_value, perm_letters, shown_acl
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, hex_lines, path_text, time_text
 from zkstore.cli.inspect.arguments import path_of, record_of, view_of
@@ -84,7 +84,7 @@ def kind_of(record: bytes, stat: Stat) -> str:
 
 
 def _acl(path: bytes, record: bytes, screen: Screen) -> None:
-    acl = records_.acl_of(record)
+    acl = shown_acl(records_.acl_of(record))
     if screen.is_json:
         screen.value({"path": path_text(path), "acl": acl_value(acl)})
         return

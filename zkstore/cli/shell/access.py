@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from zkstore.cli.common.acl_format import acl_value
+from zkstore.cli.common.acl_format import exact_acl_value
 from zkstore.cli.common.terminal import on_a_line
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult
@@ -13,6 +13,7 @@ from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_pat
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
+from zkstore.model.identity_names import NO_USER, identity_text
 
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
@@ -23,7 +24,7 @@ async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
     shown = formatting.acl_lines(acl)
     if "-s" in line.flags:
         shown += "\n" + formatting.stat_block(stat)
-    return CommandResult(shown, {"acl": acl_value(acl), "stat": formatting.stat_value(stat)})
+    return CommandResult(shown, {"acl": exact_acl_value(acl), "stat": formatting.stat_value(stat)})
 
 
 async def _set_acl(shell: LiveShell, line: CommandLine) -> CommandResult:
@@ -41,13 +42,27 @@ async def _set_acl(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 
 async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:
-    await shell.client.add_auth(line.word(0), data_of(line.words[1]) if len(line.words) > 1 else None)
-    shell.has_added_login = True
+    scheme, credential = line.word(0), data_of(line.words[1]) if len(line.words) > 1 else None
+    await shell.client.add_auth(scheme, credential)
+    shell.added_logins.append((scheme, credential or b""))
     return CommandResult()
 
 
+def _without_own_password(shell: Shell, scheme: str, full_id: str) -> str:
+    """Hide a user name that is one of this shell's credentials. whoAmI has no hash by which to recognise that."""
+    user, colon, digest = full_id.partition(":")
+    logins = [*shell.settings.auth, *shell.added_logins]
+    credentials = {credential.decode(errors="replace").removesuffix(":") for _, credential in logins}
+    return NO_USER + colon + digest if scheme == _DIGEST and user in credentials else full_id
+
+
+async def _own_identities(shell: Shell) -> list[Identity]:
+    reported = [(scheme or "", user or "") for scheme, user in await shell.client.who_am_i()]
+    return [Identity(scheme, _without_own_password(shell, scheme, user)) for scheme, user in reported]
+
+
 async def _whoami(shell: Shell, line: CommandLine) -> CommandResult:
-    identities = await shell.client.who_am_i()
+    identities = await _own_identities(shell)
     lines = ["Auth scheme: User", *(on_a_line(f"{scheme}: {user}") for scheme, user in identities)]
     # The list is zkCli.sh's, in which a wrong password looks like a login: the digest scheme accepts any.
     if any(scheme == _SUPER for scheme, _ in identities):
@@ -96,7 +111,7 @@ class MatchedAcl(NamedTuple):
 
 async def _access(shell: Shell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0))
-    identities = [Identity(scheme or "", user or "") for scheme, user in await shell.client.who_am_i()]
+    identities = await _own_identities(shell)
     names = [f"{identity.scheme}:{identity.id}" for identity in identities]
     shown = [f"you are {on_a_line(', '.join(names)) or 'nobody'}"]
     value: dict[str, object] = {"path": path, "identities": names}
@@ -158,9 +173,11 @@ def _line(name: str, where: str, matched: MatchedAcl, permission: int, use: str)
 async def _match_at(shell: Shell, path: str, identities: list[Identity]) -> MatchedAcl | None:
     """Match a znode's ACL against this client, or return None if it may not read the ACL. Raises NoNodeError."""
     try:
-        return match_acl((await shell.client.get_acl(path))[0], identities)
+        acl, _ = await shell.client.get_acl(path)
     except NoAuthError:
         return None
+    shown = tuple(entry._replace(id=_without_own_password(shell, entry.scheme, entry.id)) for entry in acl)
+    return match_acl(shown, identities)
 
 
 def match_acl(acl: tuple[Acl, ...], identities: list[Identity]) -> MatchedAcl:
@@ -202,9 +219,7 @@ def _names(entries: list[Acl], permission: int) -> list[str]:
 def _name(entry: Acl) -> str:
     if not entry.scheme:
         return "an empty ACL"
-    if entry.scheme == _SUPER:
-        return _SUPER
-    return f"{entry.scheme}:{_user_of(entry) if entry.scheme == _DIGEST else entry.id}"
+    return identity_text((entry.scheme, entry.id))
 
 
 COMMANDS = (

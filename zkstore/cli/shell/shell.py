@@ -59,7 +59,7 @@ class Shell:
         self.history: list[str] = []
         self.prints_watches = True
         self.quitting = False
-        self.has_added_login = False
+        self.added_logins: list[tuple[str, bytes]] = []
         self.watch: Watch | None = None
         self._client = client
 

@@ -10,6 +10,7 @@ from zkstore.client.client import Client
 from zkstore.errors import UnimplementedError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
+from zkstore.model.identity_names import NO_USER
 from zkstore.model.record import acl_of
 
 UNUSED_VERSION: Final = 2**31 - 1
@@ -36,6 +37,8 @@ class Rights:
         if self._identities is None:
             return acls.allows_all(acl, perms, users)
         own_users = [user for user in users if (user.scheme, acls.user_name(user)) in self._identities]
+        if any(each.scheme == "digest" for each in self._identities):  # A hidden name may be the client's own.
+            own_users += [user for user in users if acls.user_name(user) == NO_USER]
         return acls.allows_all(acl, perms, [*self._identities, *own_users])
 
 

@@ -12,6 +12,7 @@ from zkstore.client.restoring.planner import Plan, is_ephemeral, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
+from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import parent_of, text_of
 
 _NAMED_MAX: Final = 5
@@ -101,7 +102,7 @@ def _new_access(plan: Plan) -> list[str]:
 def _name_of(identity: Identity) -> str:
     if identity.scheme == "auth":
         return "your login"
-    return f"{identity.scheme}:{acls.user_name(identity) or identity.id.partition(':')[0]}"
+    return identity_text(identity)
 
 
 def _permissions(perms: int) -> str:

@@ -505,8 +505,10 @@ class ClientPort:
             return "it has no file descriptor left; raise the limit on open files (ulimit -n)"
         return self._admission.refusal_of_all() or self._replica.memory.refusal_reason(limits.CONNECTION_BYTES)
 
-    def adopt(self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity]) -> None:
-        """Serve an in-process client on behalf of a caller at `peer`.
+    def adopt(
+        self, connected: socket.socket, peer: tuple[str, int], identities: Iterable[Identity], http_address: str = ""
+    ) -> None:
+        """Serve an in-process client on behalf of a caller at `peer`. `http_address` is for the audit log.
 
         The caller has already authenticated as `identities`, so it needs no further login. Raises
         ConnectionRefusedError if the port is closed or out of memory.
@@ -520,6 +522,7 @@ class ClientPort:
         self._open(connected, *peer, Encryption.NONE, limits.INNER_CONNECTION_BYTES)
         connection = self.clients[connected.fileno()].connection
         connection.is_preauthenticated = True
+        connection.http_address = http_address
         add_identities(self._replica, connection, identities)
 
     @compiled

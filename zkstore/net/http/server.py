@@ -43,6 +43,7 @@ class HttpServer:
 
     `names` are the server's host names besides localhost. TLS listeners need `certificates`. Once `lender` is set,
     requests borrow their memory from it. `before_routing` is called with each request, and may add its route.
+    `after_handling` is called with each request whose caller matters, and with the status of its response.
     """
 
     def __init__(
@@ -59,6 +60,7 @@ class HttpServer:
         self.token = token
         self.lender: Lender | None = None
         self.before_routing: Callable[[Request], Awaitable[None]] | None = None
+        self.after_handling: Callable[[Request, int], Awaitable[None]] | None = None
         self._names = names
         self._certificates = certificates
         if certificates is not None:
@@ -204,6 +206,17 @@ class HttpServer:
         return replace(request, locality=proved, unknown_name=guard.unknown_name(request, self._names))
 
     async def _dispatch(self, route: Route, request: Request) -> Response:
+        if self.after_handling is None or route.is_same_for_all:
+            return await self._handle(route, request)
+        try:
+            response = await self._handle(route, request)
+        except HttpError as error:
+            await self.after_handling(request, error.response.status)
+            raise
+        await self.after_handling(request, response.status)
+        return response
+
+    async def _handle(self, route: Route, request: Request) -> Response:
         if owner_link.is_link_request(request):
             return owner_link.redirect(request)
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from zkstore.model.origins import AS_BEFORE, Origin
+from zkstore.model.origins import AS_BEFORE, Origin, without_passwords
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 
@@ -44,9 +44,10 @@ class OriginNotes:
         self._end_zxid = segment.last_zxid
         if not segments_.has_notes(segment):
             return
-        for zxid, session_id, origin in segments_.notes(segment):
+        for zxid, session_id, stored in segments_.notes(segment):
             if self._wanted is not None and session_id not in self._wanted:
                 continue
+            origin = without_passwords(stored)
             known = self._known.setdefault(session_id, [])
             latest = known[-1][1] if known else None
             if zxid == AS_BEFORE:

@@ -18,6 +18,7 @@ from zkstore.model.escaping import quoted
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.messages import identities_bytes
 from zkstore.protocol.records import AuthPacket, SaslPacket
+from zkstore.replica import login_failures
 from zkstore.replica.clients import events
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.sasl import DigestMd5Login
@@ -29,8 +30,9 @@ FAILURE_DELAY_MS: Final = 100
 """How long the reply to a failed login is delayed. kazoo's `start` reports an immediate failure as a timeout."""
 
 _JAAS: Final = "(java.security.auth.login.config)"
-_NO_USER: Final = f"the user, password or ticket is not accepted {_JAAS}"
-_NO_SCHEME: Final = "a bad credential, or a scheme that is off (authProvider)"
+_BAD_TOKEN: Final = f"the ticket, the mechanism or the form of the response is not accepted {_JAAS}"
+_KNOWN_SCHEMES: Final = frozenset({"auth", "digest", "ensemble", "ip", "owner", "sasl", "super", "world", "x509"})
+BAD_CREDENTIAL: Final = "a bad credential, or a scheme that is off (authProvider)"
 
 # --- credentials, from any interface -----------------------------------------------------------------
 
@@ -103,9 +105,13 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
         add_identities(replica, connection, proved)
     except AuthFailedError as error:
         replica.stats.auth_failures += 1
-        reason = f"authentication by scheme {quoted(packet.scheme)} {_outcome(error, _NO_SCHEME)}"
+        # A client that leaves the scheme out sends its password in that place.
+        scheme = quoted(packet.scheme) if packet.scheme in _KNOWN_SCHEMES else "(unknown)"
+        reason = f"authentication by scheme {scheme} {_outcome(error, BAD_CREDENTIAL)}"
         _fail_later(replica, connection, xid, error.code, b"", reason)
         return
+    if packet.scheme == "digest":
+        replica.client_log.on_digest_login(connection, proved[-1])
     connection.reply(xid, 0, 0, b"")
     events.release_withheld(
         replica, connection
@@ -158,7 +164,7 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
         replica.stats.auth_failures += 1
         connection.sasl = None
         is_required = "sasl" in replica.settings.required_schemes
-        outcome = _outcome(error, _NO_USER)
+        outcome = _outcome(error, _BAD_TOKEN)
         if settings.admits_failed and not is_required:
             replica.client_log.on_refused(connection, "sasl", f"no identity (allowSaslFailedClients): {outcome}")
             connection.reply(xid, 0, 0, SaslPacket(None).encode())
@@ -207,7 +213,8 @@ def reply_to_failed_logins(replica: ReplicaState) -> None:
 
 
 def _outcome(error: AuthFailedError, cause: str) -> str:
-    return f"refused: {error.reason}" if isinstance(error, IdentityLimitError) else f"failed: {cause}"
+    verb = "refused" if isinstance(error, IdentityLimitError) else "failed"
+    return f"{verb}: {login_failures.of_error(error, cause).cause}"
 
 
 def is_authenticated(replica: ReplicaState, connection: ClientConnection) -> bool:

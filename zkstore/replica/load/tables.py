@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from operator import add
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
-from zkstore.model.acl import user_name
+from zkstore.model import identity_names
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.load.patterns import wider
 
@@ -66,8 +66,8 @@ def identity_text(connection: ClientConnection) -> str:
     """Return the names under which a client has logged in, without its password's hash."""
     if len(connection.identities) == 1:
         return ""
-    names = [f"{each.scheme}:{user_name(each)[:_IDENTITY_CHARACTERS_MAX]}" for each in connection.identities[1:4]]
-    return ", ".join([name.rstrip(":") for name in names])[:_IDENTITY_CHARACTERS_MAX]
+    names = [identity_names.identity_text(each) for each in connection.identities[1:4]]
+    return ", ".join(names)[:_IDENTITY_CHARACTERS_MAX]
 
 
 def plus(first: Usage, second: Usage) -> Usage:

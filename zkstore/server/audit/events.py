@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, cast
 from zkstore.errors import ZkStoreError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
+from zkstore.model.identity_names import NO_USER, is_hash, shown_id
 from zkstore.model.paths import CONFIG
 from zkstore.model.txns import CLOSE_SESSION, CREATE, CREATE_OVERFLOWING, DELETE, SET_DATA, parts_of
 from zkstore.protocol.jute import Reader
@@ -28,6 +29,7 @@ from zkstore.replica.proposal import Proposal
 _MULTI: Final = int(Opcode.MULTI)
 _RECONFIG: Final = int(Opcode.RECONFIG)
 _SET_ACL: Final = int(Opcode.SET_ACL)
+_OWNER: Final = Identity(acls.OWNER_SCHEME, "owner")
 
 SESSION_ENDED: Final = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
 
@@ -70,6 +72,7 @@ class AuditEvent(NamedTuple):
     result: str = "success"
     user: str | None = None  # replaces the names of `identities`
     target: str | None = None  # of an operator's command
+    forwarded_for: str | None = None  # the address that an HTTP proxy names
 
 
 def events(proposals: Iterable[Proposal], *, has_failed: bool = False) -> Iterator[AuditEvent]:
@@ -92,6 +95,16 @@ def events(proposals: Iterable[Proposal], *, has_failed: bool = False) -> Iterat
                 yield _single(proposal, requester, has_failed=is_failure)
 
 
+def _who(requester: ClientConnection) -> tuple[int, tuple[Identity, ...], str]:
+    """Return a client's session, identities and address."""
+    identities = requester.identities
+    if identities[1:] == (acls.SUPER,):  # Every other way to become super comes with a user's name.
+        identities = identities[0], _OWNER
+    if requester.http_address:
+        identities = acls.ip_identity(requester.http_address), *identities[1:]
+    return requester.session_id, identities, requester.http_address or requester.peer[0]
+
+
 def _single(proposal: Proposal, requester: ClientConnection, *, has_failed: bool) -> AuditEvent:
     opcode, request = proposal.opcode, proposal.request
     txn: Any = proposal.txn
@@ -102,9 +115,7 @@ def _single(proposal: Proposal, requester: ClientConnection, *, has_failed: bool
         path = _requested_path(request) if has_failed else txn[4]
     return AuditEvent(
         _OPERATIONS[opcode],
-        requester.session_id,
-        requester.identities,
-        requester.peer[0],
+        *_who(requester),
         () if path is None else (path,),
         _requested_type(opcode, request) if opcode in CREATES else None,
         _requested_acl(request) if opcode == _SET_ACL else None,
@@ -114,7 +125,7 @@ def _single(proposal: Proposal, requester: ClientConnection, *, has_failed: bool
 
 def _changes(proposal: Proposal, requester: ClientConnection) -> Iterator[AuditEvent]:
     """Yield an event for each run of like changes in a successful multi or conditional write."""
-    who = requester.session_id, requester.identities, requester.peer[0]
+    who = _who(requester)
     changes: Sequence[Any] = parts_of(proposal.txn)
     types = _created_types(proposal)
     for kind, run in groupby(changes, itemgetter(0)):
@@ -162,4 +173,14 @@ def _requested_acl(request: bytes) -> str | None:
 
 def _acl_text(permissions: int, scheme: str | None, name: str | None) -> str:
     letters = "".join(letter for letter, bit in _RIGHTS.items() if permissions & bit)
-    return f"{scheme}:{name}:{letters}"
+    return f"{scheme}:{name and _without_password(scheme, name)}:{letters}"
+
+
+def _without_password(scheme: str | None, name: str) -> str:
+    """People often write user:password as an entry's id, where a hash, a user alone or nothing belongs."""
+    user, colon, rest = name.partition(":")
+    if scheme in ("world", "ip", "x509") or (scheme == "sasl" and not colon):
+        return name
+    if scheme == "digest" and is_hash(rest):
+        return shown_id(scheme, name)
+    return f"{user}:x" if rest else NO_USER

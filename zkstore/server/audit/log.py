@@ -23,9 +23,9 @@ from typing import Final
 
 from zkstore.common.slicing import batches
 from zkstore.errors import StorageError
-from zkstore.model import acl as acls
 from zkstore.model.acl import Identity
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, escape_line, shorten
+from zkstore.model.identity_names import shown_name
 from zkstore.model.integers import hex_text
 from zkstore.replica.proposal import Proposal
 from zkstore.replica.state import ReplicaState
@@ -223,7 +223,8 @@ def _after_path(event: AuditEvent) -> str:
     znode_type = "" if event.znode_type is None else f"\tznode_type={event.znode_type}"
     acl = "" if event.acl is None else f"\tacl={_field(event.acl)}"
     target = "" if event.target is None else f"\ttarget={_field(event.target)}"
-    return f"{znode_type}{acl}{target}\tresult={event.result}"
+    behind = "" if event.forwarded_for is None else f"\tforwarded_for={event.forwarded_for}"
+    return f"{znode_type}{acl}{target}{behind}\tresult={event.result}"
 
 
 @lru_cache(maxsize=1)
@@ -233,7 +234,7 @@ def _second(time_s: int) -> str:
 
 @lru_cache(maxsize=8)  # Small, because one key can take megabytes.
 def _users(identities: tuple[Identity, ...]) -> str:
-    return _field(",".join(shorten(acls.user_name(identity)) for identity in identities))
+    return _field(",".join(shorten(shown_name(identity)) for identity in identities))
 
 
 def _field(text: str) -> str:

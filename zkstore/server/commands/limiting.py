@@ -168,7 +168,8 @@ class _Call(Call):
         from zkstore.client.session.connection import dial_in_process
 
         peer = self._request.acl_address, self._request.port or 1
-        dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, self._rights.authenticated))
+        identities = self._rights.authenticated
+        dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities, self._request.address))
         async with connect(_SERVER, dial=dial) as client:
             await client.sync("/")
             yield client

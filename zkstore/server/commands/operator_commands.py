@@ -10,12 +10,10 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from zkstore.errors import NoAuthError, ZkStoreError
-from zkstore.model import acl as acls
-from zkstore.model.escaping import quoted, shorten
+from zkstore.model.escaping import quoted
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request
-from zkstore.server.audit.events import AuditEvent
-from zkstore.server.audit.log import AuditLog
+from zkstore.server import http_audit
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 
@@ -41,8 +39,7 @@ class Call:
     def __init__(self, view: ServerView, request: Request, rights: HttpRights) -> None:
         self._view, self._request, self._rights = view, request, rights
         self._replica = view.member.replica
-        names = [f"{each.scheme}:{name}" for each in rights.authenticated if (name := acls.user_name(each))]
-        self.user = shorten(",".join(names)) or ("owner" if rights.is_super else "anonymous")
+        self.user = rights.user
         self.who = f"{self.user} at {request.address}"
         self.subject: str | None = None
 
@@ -75,7 +72,7 @@ class Command(NamedTuple):
 
     async def run(self, view: ServerView, request: Request, rights: HttpRights) -> Mapping[str, object]:
         """Return the fields of the response. Raises NoAuthError, CommandError and HttpError."""
-        call, result = self.kind(view, request, rights), "failure"
+        call, has_failed = self.kind(view, request, rights), True
         try:
             if not rights.is_super:
                 raise NoAuthError
@@ -83,13 +80,12 @@ class Command(NamedTuple):
                 return await self.perform(call, {})
             await rights.check_host_name()
             response = await self._change(call, view, await request.read())
-            result = "success"
+            has_failed = False
             logger.warning("%s: %s, by %s", self.name, call.subject, call.who)
             return response
         finally:
-            if self.operation and isinstance(audit := view.member.replica.audit, AuditLog):
-                event = AuditEvent(self.operation, address=request.address, result=result)
-                audit.record(event._replace(user=call.user, target=call.subject))
+            if self.operation:
+                http_audit.record(view, request, self.operation, call.user, has_failed=has_failed, target=call.subject)
 
     async def _change(self, call: Call, view: ServerView, body: bytes) -> Fields:
         try:

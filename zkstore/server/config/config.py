@@ -175,6 +175,8 @@ class Config(CoreSettings):
     admin_force_https: bool = setting(False, "admin.forceHttps", plain.boolean, "accept only HTTPS at the HTTP port")
     admin_needs_client_auth: bool = setting(False, "admin.needClientAuth", plain.boolean,
         "require a certificate from HTTPS callers")
+    admin_znodes_need_login: bool | None = setting(None, "zkstore.adminZnodesNeedLogin", plain.boolean,
+        "give znodes over HTTP only to known users; if unset, strangers get them, and the server warns of that")
     admin_snapshot_enabled: bool = setting(True, "admin.snapshot.enabled", plain.boolean,
         "allow the admin command snapshot")
     admin_restore_enabled: bool = setting(True, "admin.restore.enabled", plain.boolean,

@@ -30,6 +30,7 @@ _STRICTEST: Final[dict[str, object]] = {
     "quorum_tls_checks_callers": True,
     "admin_force_https": True,
     "admin_needs_client_auth": True,
+    "admin_znodes_need_login": True,
     "metrics_needs_client_auth": True,
     "close_root": True,
     "inherit_acl": True,

@@ -31,7 +31,7 @@ def find(key: str) -> Setting | None:
 
 _SECURITY_FIELDS: Final = (
     "(quorum_)?tls_|quorum_tls|port_unification|(secure_)?client_host|secure_client_port|ensemble_secret|sasl_"
-    "|require_sasl|enforce_auth|admin_force_https|admin_needs_client_auth|close_root|inherit_acl"
+    "|require_sasl|enforce_auth|admin_force_https|admin_needs_client_auth|admin_znodes_need_login|close_root|inherit_acl"
 )
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final, NamedTuple
 
 from zkstore.model.zxid import txns_between
-from zkstore.server.health.facts import LATE_MS, Facts, Voting
+from zkstore.server.health.facts import EXPOSED_ZNODES, LATE_MS, Facts, Voting
 from zkstore.server.health.kinds import AccessRule, FaultKind
 
 ELECTIONS_WINDOW_MS: Final = 600_000
@@ -379,6 +379,8 @@ class _Judge:
                 f"zkstore.inheritAcl is off on {servers_text(others)}, but on elsewhere. Only the leader's setting"
                 " counts, so new znodes may stay open to all clients"
             )
+        if exposed := {key for key, each in self._facts.items() if each.exposes_znodes}:
+            yield f"the HTTP port of {servers_text(exposed)} {EXPOSED_ZNODES}"
         most = max(self._facts.values(), key=lambda each: each.elections)
         if most.elections >= _ELECTIONS_MIN:
             last = most.election_reason and f"; the last reason: {_named(most.election_reason, most)}"

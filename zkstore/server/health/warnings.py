@@ -71,7 +71,7 @@ class Warnings:
         self._replica = replica
         self._config = config
         self.forks: Callable[[], list[str]] = list
-        self._certificates: dict[str, Certificates] = {}
+        self.certificates: dict[str, Certificates] = {}
         self.clients: ClientCertificates | None = None
         self.backups = BackupTracker(replica, config)
         self.disks = Disks(config())
@@ -83,7 +83,7 @@ class Warnings:
     def add_port(self, name: str, certificates: Certificates | None) -> None:
         """Watch the expiry of a port's certificates. None means that it does not speak TLS."""
         if certificates is not None:
-            self._certificates[name] = certificates
+            self.certificates[name] = certificates
 
     def current(self, identities: tuple[Identity, ...] | None, *, is_for_log: bool = False) -> list[HealthWarning]:
         """Return the warnings for a caller with these identities. None is a caller that may read no znode.
@@ -113,7 +113,7 @@ class Warnings:
 
     def expiries(self) -> dict[str, Expiry]:
         """Return the certificate or revocation list that expires first at each port."""
-        return {port: min(each.trust.expiries) for port, each in self._certificates.items() if each.trust.expiries}
+        return {port: min(each.trust.expiries) for port, each in self.certificates.items() if each.trust.expiries}
 
     def expired(self) -> list[str]:
         """Return a sentence for each certificate or revocation list that has expired."""
@@ -160,7 +160,7 @@ class Warnings:
             yield HealthWarning(WarningKind.BACKUP, text, time_ms=newest_ms)
 
     def _of_certificates(self, days: float) -> Iterator[HealthWarning]:
-        return expiry_warnings(self._certificates, self._replica.time_ms, days)
+        return expiry_warnings(self.certificates, self._replica.time_ms, days)
 
     def _of_clients(self, names: bool, is_for_log: bool) -> Iterator[HealthWarning]:
         now_ms, days = self._replica.time_ms, self._config().certificate_warning_days

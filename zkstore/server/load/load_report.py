@@ -61,7 +61,7 @@ def check_minute(minute: str | None) -> None:
 
 def warnings(view: ServerView, rights: HttpRights) -> list[Fields]:
     """Return the server's warnings, as far as the caller may see them."""
-    return [each._asdict() for each in view.warnings.current(rights.identities if rights.is_admitted else None)]
+    return [each._asdict() for each in view.warnings.current(rights.identities if rights.may_use_znodes else None)]
 
 
 class _Report:

@@ -15,9 +15,16 @@ export async function fillOrExplain(element, what, act) {
   }
 }
 
+/** Say why a login does not help. */
+function noAccess() {
+  const who = about.who.join(", ");
+  if (about.is_super || !who.startsWith("digest:")) return `You are logged in as ${who}, and that user has no access here.`;
+  return `Either ${who} has no access here, or the password was mistyped: the method digest accepts any password.`;
+}
+
 /** Return a panel that says what the user may not see, and how to log in. @param {string} what @param {string} [why] @returns {HTMLElement} */
 export function closed(what, why) {
-  const reason = why ?? (about.who.length ? `You are logged in as ${about.who.join(", ")}, and that user has no access here.` : "");
+  const reason = why ?? (about.who.length ? noAccess() : "");
   return h(
     "div",
     { class: "empty" },
@@ -44,7 +51,7 @@ export function showLimits({ isOffline, lostLogIn }) {
   else if (about.warnings.length) say("Read these files with care:", about.warnings.join("; "));
   else if (!about.is_live) fill(bar);
   else if (about.has_old_token && !about.who.length) say(`The server has restarted, so this view is ${state}.`, "Its link changes with each start: ", ...openLink, ".");
-  else if (lostLogIn) say(`Your login has ended, so this view is ${state}.`, `A restart of the server ends all logins. Log in again as ${lostLogIn}.`);
+  else if (lostLogIn) say(`Your login has ended, so this view is ${state}.`, `The server has restarted, or the user was changed. Log in again as ${lostLogIn}.`);
   else if (about.may_write && about.sees_past) fill(bar);
   else if (about.may_write) say("The history is closed to you.", "To go back in time, log in as a user that the ACL of / names, or ", ...openLink, ".");
   else if (about.demands_log_in) say("This server requires a login.", "Log in, or ", ...openLink, ".");

@@ -149,8 +149,13 @@ async function refreshAfterReconnect(wasAway) {
   await timeline.learn().catch(() => {});
 }
 
+/** A server without a leader shows no znodes, so the page reads them again once it has one. */
+let hadLeader = true;
+
 /** @param {any} facts */
 function learnFacts(facts) {
+  if (facts.zxid && !hadLeader) attempt(refreshAfterReconnect.bind(null, true));
+  hadLeader = Boolean(facts.zxid);
   views.overview.hear();
   views.changes.hear(facts);
   views.gone.hear(facts);

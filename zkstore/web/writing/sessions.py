@@ -16,8 +16,8 @@ from zkstore.client.session.state import SessionState
 from zkstore.model.acl import Identity, has_super
 from zkstore.web.users import WebUser
 
-Adopt = Callable[[socket.socket, tuple[str, int], Sequence[Identity]], None]
-"""Makes the server serve an in-process socket, as a client with the given address and identities."""
+Adopt = Callable[[socket.socket, tuple[str, int], Sequence[Identity], str], None]
+"""Makes the server serve an in-process socket, as a client with these identities. See `ClientPort.adopt`."""
 
 _SERVER: Final = "page:1"  # a placeholder address; the socket is already connected
 _TIMEOUT_MS: Final = 10_000
@@ -48,14 +48,14 @@ class UserSessions:
             task_status.started()
             await trio.sleep_forever()
 
-    async def client(self, visitor: WebUser, peer: tuple[str, int]) -> Client:
+    async def client(self, visitor: WebUser, peer: tuple[str, int], http_address: str) -> Client:
         """Return the user's client, opening a session if needed. Raises ClientError if the server is not serving."""
         async with self._opening.setdefault(visitor, trio.Lock()):
             client = self._clients.get(visitor)
             if client is None or client.state in _FINAL:
                 assert self._nursery is not None, "`run` is not running"
                 try:
-                    client = await self._nursery.start(self._run_session, visitor, peer)
+                    client = await self._nursery.start(self._run_session, visitor, peer, http_address)
                 finally:
                     if visitor not in self._clients:
                         self._opening.pop(visitor, None)
@@ -92,9 +92,9 @@ class UserSessions:
         return has_super(visitor.identities), is_busy, bool(visitor.streams), visitor.seen_s
 
     async def _run_session(
-        self, visitor: WebUser, peer: tuple[str, int], *, task_status: trio.TaskStatus[Client]
+        self, visitor: WebUser, peer: tuple[str, int], http_address: str, *, task_status: trio.TaskStatus[Client]
     ) -> None:
-        dial = dial_in_process(lambda server_end: self._adopt(server_end, peer, visitor.identities))
+        dial = dial_in_process(lambda server_end: self._adopt(server_end, peer, visitor.identities, http_address))
         own = None
         await self._make_room()
         self._count += 1

@@ -1,0 +1,29 @@
+"""Finds out whether the HTTP port is a way to the znodes that the operator may not know of.
+
+ZooKeeper's AdminServer has no API for znodes, so people open it for probes, and guard only the client port.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Set
+from typing import Final
+
+from zkstore.net.listeners import ClientAuth
+from zkstore.net.local_sockets import is_loopback
+from zkstore.server.config.config import Config
+
+_SCHEMES_FOR_ANYBODY: Final = frozenset({"digest", "ip"})
+
+
+def clients_need_certificate(config: Config) -> bool:
+    """Return whether no client gets in without a certificate."""
+    return config.client_port is None and config.tls_client_auth is ClientAuth.NEED
+
+
+def exposes_znodes(config: Config, required_schemes: Set[str], addresses: Iterable[str]) -> bool:
+    """Return whether strangers on other machines get znodes at these addresses, and no setting says that they may."""
+    if config.admin_znodes_need_login is not None or all(map(is_loopback, addresses)):
+        return False
+    if clients_need_certificate(config) or (config.admin_force_https and config.admin_needs_client_auth):
+        return False
+    return not required_schemes or not required_schemes.isdisjoint(_SCHEMES_FOR_ANYBODY)

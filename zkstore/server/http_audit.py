@@ -1,0 +1,42 @@
+"""Writes the audit lines for what callers do at the HTTP port without a session."""
+
+from __future__ import annotations
+
+import ipaddress
+
+from zkstore.net.http.messages import Request
+from zkstore.server.audit.events import AuditEvent
+from zkstore.server.audit.log import AuditLog
+from zkstore.server.view import ServerView
+
+
+def record(
+    view: ServerView, request: Request, operation: str, user: str, *, has_failed: bool, target: str | None = None
+) -> None:
+    """Add a line to the audit log, if the server has one."""
+    audit = view.member.replica.audit
+    if isinstance(audit, AuditLog):
+        event = AuditEvent(
+            operation,
+            address=request.address,
+            result="failure" if has_failed else "success",
+            user=user,
+            target=target,
+            forwarded_for=_forwarded_for(request),
+        )
+        audit.record(event)
+
+
+def address_text(request: Request) -> str:
+    """Return the caller's address for the server's log."""
+    behind = _forwarded_for(request)
+    return request.address if behind is None else f"{request.address} (forwarded for {behind})"
+
+
+def _forwarded_for(request: Request) -> str | None:
+    """Return the address that the nearest proxy names. Anybody can claim one, so it never replaces the real one."""
+    last = request.headers.get("x-forwarded-for", "").rpartition(",")[2]
+    try:
+        return str(ipaddress.ip_address(last.strip().partition("%")[0]))
+    except ValueError:
+        return None

@@ -1,0 +1,71 @@
+"""Reports failed logins at the HTTP port, in the server's log and in the audit log.
+
+The scheme digest accepts any password. Such a login counts as failed if neither superDigest nor any ACL has its hash.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from http import HTTPStatus
+from typing import Final
+
+import trio
+
+from zkstore.model.acl import Identity
+from zkstore.model.paths import ROOT
+from zkstore.net.http import owner_link
+from zkstore.net.http.messages import Request
+from zkstore.replica import login_failures
+from zkstore.replica.login_failures import LoginFailure
+from zkstore.server import http_audit
+from zkstore.server.http_rights import HttpRights
+from zkstore.server.view import ServerView
+
+WRONG_TOKEN: Final = LoginFailure("the owner's token is wrong or old, or has not come directly over loopback", "owner")
+NOT_ENOUGH: Final = "this server demands another kind of login, or a user that the ACL of / names"
+
+_UNKNOWN_DIGEST_USER: Final = LoginFailure("the user is unknown (no ACL names it for the scheme digest)")
+
+
+def report(view: ServerView, request: Request, failure: LoginFailure) -> None:
+    """Log a failed login."""
+    view.member.replica.client_log.on_failed_http_login(http_audit.address_text(request), failure.cause)
+    http_audit.record(view, request, "login", failure.user or "unknown", has_failed=True)
+
+
+async def review(view: ServerView, request: Request, status: int) -> None:
+    """Report the credential in a request's header or link, if it has failed. `status` is that of the response."""
+    is_denied = status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+    authorization = request.headers.get("authorization")
+    if owner_link.is_link_request(request) or (authorization or "").lower().startswith("bearer "):
+        if is_denied and not request.is_from_owner:  # Proxies and scrapers send tokens of their own.
+            report(view, request, WRONG_TOKEN)
+    elif authorization is not None:
+        rights = HttpRights(view, request)
+        failure = rights.login_failure
+        if failure is None and (is_denied or _may_be_mistyped_admin(view, rights.authenticated)):
+            failure = await digest_failure(view, rights.authenticated)
+        if failure is None and is_denied and not rights.may_use_znodes:
+            failure = LoginFailure(NOT_ENOUGH, rights.user)
+        if failure is not None:
+            report(view, request, failure)
+
+
+async def digest_failure(view: ServerView, identities: Iterable[Identity]) -> LoginFailure | None:
+    """Return why the digest login among these identities is of no use, if that is so. This reads all ACLs."""
+    identity = next((each for each in identities if each.scheme == "digest"), None)
+    super_digest = view.member.replica.settings.super_digest
+    if identity is None or identity.id == super_digest:
+        return None
+    stored = (acl for _, acl in view.acls())
+    known_ids = await trio.to_thread.run_sync(login_failures.digest_ids, stored, super_digest)
+    if login_failures.has_wrong_password(identity, known_ids):
+        return login_failures.wrong_password(identity)
+    return None if identity.id in known_ids else _UNKNOWN_DIGEST_USER
+
+
+def _may_be_mistyped_admin(view: ServerView, identities: Iterable[Identity]) -> bool:
+    """This is cheap enough for every request, unlike `digest_failure`."""
+    replica = view.member.replica
+    admin_ids = login_failures.digest_ids([replica.tree.acl(ROOT)], replica.settings.super_digest)
+    return any(login_failures.has_wrong_password(each, admin_ids) for each in identities)

@@ -1,0 +1,55 @@
+"""Decides whether the web UI's form logs a user in, and reports the failures."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from zkstore.errors import AuthFailedError
+from zkstore.model.acl import Identity
+from zkstore.net.http.messages import Request
+from zkstore.replica import login_failures
+from zkstore.replica.clients.authentication import BAD_CREDENTIAL
+from zkstore.replica.login_failures import LoginFailure
+from zkstore.replica.settings import ReplicaSettings
+from zkstore.server import http_logins
+from zkstore.server.http_rights import HttpRights
+from zkstore.web.app import WebApp
+from zkstore.web.users import LogIn
+
+
+async def verify(app: WebApp, request: Request, log_in: LogIn) -> Sequence[Identity]:
+    """Return the identities of a login. Raises AuthFailedError.
+
+    A digest login that no ACL knows is reported, but accepted unless it claims to be super. A new user has such a
+    login, and refusing only the wrong passwords would reveal which users exist.
+    """
+    assert app.live is not None, "files have no login"
+    view, settings = app.live.view, app.live.replica.settings
+    try:
+        identities = app.users.authenticate(request, log_in)
+    except AuthFailedError as error:
+        http_logins.report(view, request, login_failures.of_error(error, BAD_CREDENTIAL))
+        raise
+    failure = await http_logins.digest_failure(view, identities)
+    rights = HttpRights(view, request, identities)
+    if not rights.may_use_znodes:
+        http_logins.report(view, request, failure or LoginFailure(http_logins.NOT_ENOUGH, rights.user))
+        raise _refusal(_demand(settings, identities))
+    if failure is not None:
+        http_logins.report(view, request, failure)
+        if (settings.super_digest or "").startswith(f"{log_in.user}:"):
+            raise _refusal("the user or the password is wrong")
+    return identities
+
+
+def _demand(settings: ReplicaSettings, identities: Sequence[Identity]) -> str:
+    if settings.is_authenticated(identities):
+        return "the password is wrong, or the user is neither super nor named in the ACL of /"
+    schemes = " or ".join(sorted(settings.required_schemes))
+    return f"the password is wrong, or the method: all users but super have to log in by {schemes}"
+
+
+def _refusal(note: str) -> AuthFailedError:
+    error = AuthFailedError()
+    error.add_note(note)
+    return error
