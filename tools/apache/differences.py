@@ -261,7 +261,12 @@ CONFIGURATION: Final = (
     KnownDifference(
         "A protection under a condition in java.env applies whether the condition holds or not. If it could admit "
         "somebody, the server does not start.",
-        "zkstore [runs no script](configuration.md#protections-are-never-dropped).",
+        "Scripts are read, but never run.",
+    ),
+    KnownDifference(
+        "A protection is not seen if a program prints it or a script computes it, unless its name stands in "
+        "the script or in a file that the script reads.",
+        "Scripts are read, but never run. The server warns if it ignores options that a program prints.",
     ),
     KnownDifference(
         "A custom authProvider class and fips-mode cause only a warning. Custom JAAS modules are not run, and the "

@@ -173,7 +173,7 @@ def test_without_the_protections_both_servers_admit_every_stranger(tmp_path: Pat
 
 def test_protections_in_scripts_close_every_port_of_a_running_server(tmp_path: Path) -> None:
     site = Site(tmp_path)
-    site.folder.write(EFFECTIVE["an array"], "sessionRequireClientSASLAuth", "true")
+    site.folder.write(EFFECTIVE["an addition"], "sessionRequireClientSASLAuth", "true")
     site.folder.write(EFFECTIVE["a sourced file"], "admin.serverAddress", HOST)
     site.folder.write(WITHOUT_EFFECT["a comment in an argument file"], "4lw.commands.whitelist", "*")
     assert site.admitted_by_zkstore() == {"HTTP", "plain from outside", "TLS from outside"}

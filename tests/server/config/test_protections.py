@@ -45,7 +45,7 @@ def test_a_required_login_is_applied_or_its_file_is_named(folder: Folder, form: 
     if form.is_read:
         assert loaded(folder).require_sasl
     else:
-        assert refusal(folder).startswith(("java.env:1: ", "java.env:2: ", "part-1.txt:1: "))
+        assert refusal(folder).startswith(("java.env:1: ", "java.env:2: ", "java.env:3: ", "part-1.txt:1: "))
 
 
 @pytest.mark.parametrize("form", WITHOUT_EFFECT.values(), ids=WITHOUT_EFFECT)
@@ -57,7 +57,7 @@ def test_an_option_that_java_would_not_get_leaves_acls_on(folder: Folder, form: 
     assert not loaded(folder).skip_acl
 
 
-@pytest.mark.parametrize("name", sorted((EFFECTIVE | WITHOUT_EFFECT).keys() - {"a program's output"}))
+@pytest.mark.parametrize("name", sorted(EFFECTIVE | WITHOUT_EFFECT))
 def test_the_same_forms_start_if_they_hold_no_protection(folder: Folder, name: str) -> None:
     plain = loaded(folder)
     folder.write((EFFECTIVE | WITHOUT_EFFECT)[name], "preAllocSize", "1024")
@@ -79,6 +79,7 @@ def test_the_same_forms_start_if_they_hold_no_protection(folder: Folder, name: s
         'PORT=$(grep ^secureClientPort= "$ZOOCFGDIR/zoo.cfg")\nulimit -n 65536',
         'export ZOO_ENABLE_AUTH="${ZOO_ENABLE_AUTH:-no}" "${name}=$(< "${!file}")"',
         "echo it's open",
+        'HERE=$(dirname "$0")\n[ ! -f "${HERE}/local.env" ] || . $HERE/local.env\n. "$HERE"/zkEnv.sh',
         '[ $# = 0 ] || ZOOCFGDIR=$1\ntest -r "$ZOOCFGDIR/java.env" && source "$ZOOCFGDIR/java.env"',
         '[ -f $ZOOBINDIR/local.sh ] && . $ZOOBINDIR/local.sh\nJVMFLAGS="-cp $(my-jars)"',
         'log() { logger "$1"; }\nlog "$(my-name)"\nread -r SIZE < <(my-memory)\nJVMFLAGS=-Xmx$SIZE',
@@ -100,6 +101,10 @@ def test_a_script_without_a_protection_starts(folder: Folder, text: str) -> None
         (Form(f'\nZOOMAIN="-Dx=1\n  {NEED}=true Main"'), "java.env:3: "),
         (Form("JVMFLAGS=-Dzookeeper.SASLAuthenticationProvider.superPassword=$SECRET"), "a part of its value is not"),
         (Form('. "$(find-it)/more.env"'), "java.env:1: zkstore runs no script, so it cannot tell which file"),
+        (Form(f"ON=false\nif a; then ON=true; else ON=false; fi\nb && JVMFLAGS={NEED}=$ON"), "java.env:3: "),
+        (Form(f'JVMFLAGS={NEED}=false\nJVMFLAGS+=" $(echo {NEED}=true)"'), "java.env:2: "),
+        (Form("cd /no/where && . ./more.env"), "cannot tell which file ./more.env is"),
+        (Form(f"echo {NEED}=true | tee <file>\nJVMFLAGS=@<file>", "-Xmx1g"), "java.env:1: "),
         (Form("export ZOO_ENABLE_AUTH=yes"), "does not take ZOO_ENABLE_AUTH from a script"),
         (Form(f"-Dx=it's {NEED}=true -Dy=it's", place="JVMFLAGS"), f"JVMFLAGS: zookeeper.{KEY}: "),
         (Form("@/no/where", place="JVMFLAGS"), "JVMFLAGS: there is no file /no/where"),
@@ -135,6 +140,12 @@ def test_a_file_of_another_user_stops_the_start(folder: Folder, name: str, monke
     assert f"{closed}: cannot be read (Permission denied)" in refusal(folder)
 
 
+def test_options_that_a_program_prints_cause_a_warning(folder: Folder) -> None:
+    folder.write(Form('JVMFLAGS="-Xmx$(my-memory)"\nJVMFLAGS+=" $(my-options)"'))
+    _, [warning] = load(folder.path / "zoo.cfg", {}, {})
+    assert "java.env:2: the computed part of JVMFLAGS is ignored" in warning
+
+
 def test_a_link_to_a_missing_script_stops_the_start(folder: Folder) -> None:
     (folder.path / "environment").mkdir()
     (folder.path / "java.env").symlink_to("/no/where")
@@ -146,7 +157,9 @@ def test_a_condition_around_other_options_leaves_a_grant_sure(folder: Folder) ->
     assert loaded(folder).sasl_super_users == {"new"}
 
 
-@pytest.mark.parametrize("name", ["an array", "a sourced file", "a file if present", "an argument file", "a default"])
+@pytest.mark.parametrize(
+    "name", ["an addition", "a sourced file", "a file if present", "an argument file", "a default"]
+)
 def test_a_grant_applies_if_java_would_surely_get_it(folder: Folder, name: str) -> None:
     folder.write(EFFECTIVE[name], "4lw.commands.whitelist", "ruok")
     assert loaded(folder).four_letter_words == {"srvr", "ruok"}

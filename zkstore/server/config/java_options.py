@@ -5,15 +5,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.server.config import java_logging, java_protections, protections
+from zkstore.server.config import java_logging, java_protections, properties, protections
 from zkstore.server.config.image_variables import Kind, names
 from zkstore.server.config.java_arguments import Option, options_in
 from zkstore.server.config.protections import PREFIX, Unapplied
-from zkstore.server.config.script_variables import Origin, text_of, value_of
+from zkstore.server.config.script_files import Place
+from zkstore.server.config.script_words import COMPUTED, UNKNOWN
 from zkstore.server.config.scripts import Passage, Scripts
 from zkstore.server.config.sources import RawSetting
 from zkstore.server.config.validation import field_of
@@ -48,18 +50,22 @@ def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: b
     """Read the variables, and the scripts in `directories`. The zoo.cfg is in the last one. Raises ConfigError."""
     variables = names(Kind.JAVA_OPTIONS) + (names(Kind.KAFKA_OPTIONS) if is_kafka else [])
     variables.sort(key=lambda name: name == "_JAVA_OPTIONS")  # Java reads it after its command line.
-    scripts = Scripts(environ, variables)
+    scripts = Scripts({**dict.fromkeys(variables, ""), **environ})
+    scripts.passages += [Passage(environ[name], Place(name)) for name in variables if name in environ]
     for directory in {each.resolve(): each.absolute() for each in directories}.values():
         _read_scripts(scripts, directory)
-    options = list(dict.fromkeys(_all_options(environ, scripts, variables)))
-    at_end = [each for name in variables for each in options_in(scripts.variables.get(name) or [], scripts)]
-    final = {option.key: option.value for option in at_end}
+    of_environ = [each for name in variables for each in options_in(environ.get(name, ""), Place(name))]
+    options = [*of_environ, *_assigned_options(scripts, variables, of_environ)]
+    at_end, sure_at_end = _final_options(scripts.values, variables), _final_options(scripts.sure_values, variables)
+    rivals = [*options, *sure_at_end.values(), *_chosen_by_conditions(scripts)]
 
     applied: list[Option] = []
-    unapplied = [*java_protections.missed(scripts, options), *java_protections.assigned_variables(scripts)]
+    unapplied = list(java_protections.missed(scripts.passages, options, variables))
+    unapplied += java_protections.assigned_variables(scripts.passages)
     for option in _last_of_each_name(options):
         if java_protections.is_protection(option.key):
-            if doubt := java_protections.doubt_about(option, options, final):
+            lasts = all(option.key in end and end[option.key].value == option.value for end in (at_end, sure_at_end))
+            if doubt := java_protections.doubt_about(option, rivals, is_sure=lasts or option in of_environ):
                 unapplied.append(doubt)
                 continue
         elif note := _why_ignored(option):
@@ -73,43 +79,65 @@ def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: b
     above_file = [option.setting for option in applied if option.key.startswith(_ABOVE_FILE)]
     values = {given.key: given.value for given in below_file}
     level = java_logging.read_level(directories[-1] if directories else None, values)
-    return JavaOptions(level + below_file, above_file, unapplied, scripts.notes)
+    return JavaOptions(level + below_file, above_file, unapplied, scripts.notes + _computed_options(scripts, variables))
 
 
 def _read_scripts(scripts: Scripts, directory: Path) -> None:
-    origin = Origin("ZOOCFGDIR")
-    scripts.variables.assign("ZOOCFGDIR", value_of(str(directory), origin), origin)
+    scripts.values["ZOOCFGDIR"] = scripts.sure_values["ZOOCFGDIR"] = str(directory)
     for name in names(Kind.SCRIPT):
-        before = text_of(scripts.variables.assigned["ZOOCFGDIR"])
+        before = scripts.values["ZOOCFGDIR"]
         scripts.read(directory / name)
-        after = text_of(scripts.variables.assigned["ZOOCFGDIR"])
+        after = scripts.values["ZOOCFGDIR"]
         if name == "zookeeper-env.sh" and after not in (before, str(directory)):
             scripts.read(Path(after, "java.env"))  # ZooKeeper's start script looks for it there.
     if directory.is_relative_to(_DEBIAN_DIRECTORY):
         scripts.read(_DEBIAN_DEFAULTS)
 
 
-def _all_options(environ: Mapping[str, str], scripts: Scripts, variables: Sequence[str]) -> Iterator[Option]:
-    """Yield the options of the environment, and then those of each assignment, even if a later one replaces it."""
+def _assigned_options(scripts: Scripts, variables: Sequence[str], of_environ: Sequence[Option]) -> Iterator[Option]:
+    """Yield the options that each assignment adds, even if a later one replaces it."""
+    seen = {(option.key, option.value) for option in of_environ}
+    for each in scripts.passages:
+        if each.variable == "ZOO_LOG4J_PROP":
+            yield Option(java_logging.ROOT_LOGGER, each.value, each.place)
+        elif each.variable in variables:
+            place = each.place._replace(is_sure=each.place.is_sure and each.value == each.sure_value)
+            for option in options_in(each.value, place):
+                if (option.key, option.value) not in seen or f"{option.key}={option.value}" in each.text:
+                    seen.add((option.key, option.value))
+                    yield option
+
+
+def _final_options(values: Mapping[str, str], variables: Sequence[str]) -> dict[str, Option]:
+    """Return the last option of each name after the scripts' last line."""
+    options: list[Option] = []
     for name in variables:
-        if name in environ:
-            scripts.passages.append(Passage(environ[name], Origin(name)))
-            yield from options_in(value_of(environ[name], Origin(name)), scripts)
-    for name, value in list(scripts.variables.history):
-        if name in variables:
-            yield from options_in(value, scripts)
-            for other in scripts.variables.alternatives(value):
-                list(options_in(other, scripts))  # These do not apply, but the files behind them must be searched.
-        elif name == "ZOO_LOG4J_PROP" and value:
-            yield Option(java_logging.ROOT_LOGGER, text_of(value), (value[0].origin,))
+        # A file that a condition chooses gives no sure options.
+        text = re.sub(rf"(@|-XX:VMOptionsFile=)\S*{UNKNOWN}", "", values.get(name, ""))
+        options += options_in(text, Place(name, is_sure=False))
+    return {option.key: option for option in options}
+
+
+def _chosen_by_conditions(scripts: Scripts) -> Iterator[Option]:
+    for each in scripts.passages:
+        for key, value in properties.from_options(each.sure_value):
+            if COMPUTED in value:
+                yield Option(key, value, each.place)
+
+
+def _computed_options(scripts: Scripts, variables: Sequence[str]) -> list[str]:
+    """Return a warning for the first assignment in which only a shell could compute whole options."""
+    for each in scripts.passages:
+        if each.variable in variables and COMPUTED in each.value.split():
+            return [f"{each.place}: the computed part of {each.variable} is ignored; write any settings into zoo.cfg"]
+    return []
 
 
 def _last_of_each_name(options: Sequence[Option]) -> list[Option]:
     last: dict[str, Option] = {}
     for option in options:
-        is_bare_switch = option.key == "java.security.manager" and not option.value
         if option.value or java_protections.is_protection(option.key):
-            last[option.key] = option._replace(value="default") if is_bare_switch else option
+            last[option.key] = option
     return list(last.values())
 
 
@@ -120,5 +148,5 @@ def _why_ignored(option: Option) -> str:
     if protections.is_protection(option.key):
         return f"as by Apache ZooKeeper; write {option.key} into zoo.cfg"
     # In a plain line of java.env, the value's parser refuses it instead.
-    is_indirect = option.is_conditional or Path(option.origins[0].source).name not in names(Kind.SCRIPT)
-    return "because only a shell could compute its value" if option.expression and is_indirect else ""
+    is_indirect = not option.place.is_sure or Path(option.place.source).name not in names(Kind.SCRIPT)
+    return "because only a shell could compute its value" if UNKNOWN in option.value and is_indirect else ""

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from zkstore.server.config import image_variables, properties, protections, settings, sources
 from zkstore.server.config.java_arguments import Option
 from zkstore.server.config.protections import PREFIX, Unapplied
-from zkstore.server.config.script_files import read_file
-from zkstore.server.config.script_variables import text_of
-from zkstore.server.config.scripts import Scripts
+from zkstore.server.config.script_files import Place, read_file, without_comments
+from zkstore.server.config.script_words import UNKNOWN
+from zkstore.server.config.scripts import Passage
 from zkstore.server.config.validation import is_secret
+from zkstore.server.config.value_cleanup import split_words
 
 _SECURITY_FILE: Final = "java.security.properties"
 _TLS_LIMITS: Final = {
@@ -36,49 +37,55 @@ def is_protection(key: str) -> bool:
     return key.startswith((PREFIX, *_JAVA_PREFIXES)) and protections.is_protection(key)
 
 
-def doubt_about(option: Option, options: Sequence[Option], final: Mapping[str, str]) -> Unapplied | None:
-    """Say why `option`, the last of its name, cannot be applied. `final` has the values after the scripts' last line.
-
-    An option that may not count is still applied if that cannot admit anybody.
-    """
-    if option.expression:
-        is_shown = not is_secret(option.key) and re.fullmatch(r"\$\{?\w+\}?", option.expression)
-        problem = f"{option.expression if is_shown else 'a part of its value'} is not replaced here"
-    else:
-        is_from_script = any(origin.line for origin in option.origins)
-        is_sure = not option.is_conditional and (final.get(option.key) == option.value or not is_from_script)
-        has_rival = any(each.key == option.key and each.value != option.value for each in options)
-        first, *others = option.origins
-        is_chosen = not first.is_conditional and any(origin.is_conditional for origin in others)
-        may_admit = has_rival or is_chosen or protections.loosens(option.setting)
-        if is_sure or protections.is_strictest(option.setting) or not may_admit:
-            return None
-        problem = "a condition or another line decides whether this value counts, and zkstore runs no script"
-    return _unapplied(option.key, option.origins[0].place, problem)
+def doubt_about(option: Option, rivals: Iterable[Option], *, is_sure: bool) -> Unapplied | None:
+    """Say why `option` cannot be applied. One that may not count is still applied if that cannot admit anybody."""
+    if UNKNOWN in option.value:
+        variable = re.search(rf"{UNKNOWN}(\$\w+)", option.value)
+        part = variable[1] if variable and not is_secret(option.key) else "a part of its value"
+        return _unapplied(option.setting.key, option.place, f"{part} is not replaced here")
+    has_rival = any(each.key == option.key and each.value != option.value for each in rivals)
+    may_admit = has_rival or protections.loosens(option.setting)
+    if is_sure or protections.is_strictest(option.setting) or not may_admit:
+        return None
+    problem = "a condition or another line decides whether this value counts, and zkstore runs no script"
+    return _unapplied(option.setting.key, option.place, problem)
 
 
-def missed(scripts: Scripts, options: Sequence[Option]) -> Iterator[Unapplied]:
-    """Yield the protections that are named anywhere in the text, but are not among the `options`."""
-    taken = {(origin.place, each.key.removeprefix(PREFIX)) for each in options for origin in each.origins}
-    for_clients: set[tuple[str, str]] = set()
-    for name, value in scripts.variables.history:
-        if re.fullmatch(_CLIENT_VARIABLE, name):
-            names = re.finditer(_NAME, text_of(value))
-            for_clients.update(
-                (value[found.start()].origin.place, found["key"].removeprefix(PREFIX)) for found in names
-            )
-    computes_names = any("$" in option.key for option in options)
-    for text, origin, is_value in scripts.passages:
+def missed(passages: Sequence[Passage], options: Sequence[Option], variables: Collection[str]) -> Iterator[Unapplied]:
+    """Yield the protections that the text names, but that are not among the `options` of the server's `variables`."""
+    for_clients = _client_variables(passages, variables)
+    computes_names = any(UNKNOWN in option.key for option in options)
+    for passage in passages:
+        if passage.variable in for_clients:
+            continue
+        text = without_comments(passage.text) if re.match(r"\w+\+?=\(", passage.text) else passage.text
         for found in re.finditer(_NAME, re.sub(_COMMENT_OR_ESCAPE, " ", text)):
-            key = found["key"]
-            mention = (origin.place, key.removeprefix(PREFIX))
-            is_passed_on = is_value and any(f"-D{key}={each.value}" in text for each in options if each.key == key)
-            if mention in taken or is_passed_on or (mention in for_clients and not is_value):
-                continue
-            if _names_protection(found, computes_names=computes_names):
-                line = origin.line and origin.line + found.string.count("\n", 0, found.start())
+            if _names_protection(found, computes_names=computes_names) and not _is_taken(found, passage, options):
+                line = passage.place.line and passage.place.line + found.string.count("\n", 0, found.start())
                 problem = "it may protect the server, but zkstore cannot read it in this form"
-                yield _unapplied(key, origin._replace(line=line).place, problem)
+                yield _unapplied(found["key"], passage.place._replace(line=line), problem)
+
+
+def _client_variables(passages: Sequence[Passage], server_variables: Collection[str]) -> set[str]:
+    """Return the variables of clients, and those that only they refer to."""
+    for_clients = {each.variable for each in passages if re.fullmatch(_CLIENT_VARIABLE, each.variable)}
+    for_server = set(server_variables)
+    for each in reversed(passages):
+        if each.variable:
+            users = for_clients if each.variable in for_clients - for_server else for_server
+            users.update(re.findall(r"\$\{?(\w+)", each.text))
+    return for_clients - for_server
+
+
+def _is_taken(found: re.Match[str], passage: Passage, options: Sequence[Option]) -> bool:
+    namesakes = [each for each in options if each.key in (found["key"], PREFIX + found["key"])]
+    if not passage.variable:
+        return any(str(each.place) == str(passage.place) for each in namesakes)
+    # The value may have inherited another option of this name, so a literal value must agree too.
+    literal = re.match(r"\w*", found.string[found.end() :])
+    agreeing = [each for each in namesakes if literal and each.value.startswith(literal[0])]
+    words = {word.removeprefix("-D") for word in split_words(passage.value)}
+    return any(f"{found['key']}={each.value}" in words or each.key in words for each in agreeing)
 
 
 def _names_protection(found: re.Match[str], *, computes_names: bool) -> bool:
@@ -91,15 +98,14 @@ def _names_protection(found: re.Match[str], *, computes_names: bool) -> bool:
     return is_key and (computes_names or found["value"] is not None)
 
 
-def assigned_variables(scripts: Scripts) -> Iterator[Unapplied]:
+def assigned_variables(passages: Iterable[Passage]) -> Iterator[Unapplied]:
     """Yield the protections in variables that a script sets, but that count only in the server's environment."""
-    for name, value in scripts.variables.assigned.items():
-        alone = {name: text_of(value)}
-        given = [each for each in sources.from_environ(alone) if protections.is_protection(each.key)]
+    for name, last in {each.variable: each for each in passages if each.variable}.items():
+        given = [each for each in sources.from_environ({name: last.value}) if protections.is_protection(each.key)]
         if key := image_variables.PROTECTING_SWITCHES.get(name):
-            given += filter(image_variables.is_demand, [sources.variable(key, text_of(value), name)])
+            given += filter(image_variables.is_demand, [sources.variable(key, last.value, name)])
         for each in given:
-            yield _unapplied(each.key, value[0].origin.place, f"zkstore does not take {name} from a script")
+            yield _unapplied(each.key, last.place, f"zkstore does not take {name} from a script")
 
 
 def of_java_itself(options: Iterable[Option]) -> Iterator[Unapplied]:
@@ -119,7 +125,7 @@ def of_java_itself(options: Iterable[Option]) -> Iterator[Unapplied]:
                     yield Unapplied(None, message, needs_tls=is_for_tls)
 
 
-def _unapplied(key: str, place: str, problem: str) -> Unapplied:
+def _unapplied(key: str, place: Place, problem: str) -> Unapplied:
     bare = key.removeprefix(PREFIX)
     setting = settings.find(bare)
     if setting is None:

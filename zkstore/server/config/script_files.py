@@ -4,13 +4,31 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Final, NamedTuple
 
 from zkstore.common import decoding
 from zkstore.errors import ConfigError
 from zkstore.server.config import sources
+from zkstore.server.config.script_words import COMPUTED, UNKNOWN, WORD, expand
+
+_READER: Final = r"\b(?:cat|e?grep|sed|awk|cut|head|tail|paste|sort|xargs|sh|bash|source) |(?<!<)<(?!<)|[\"'(]\. "
+_ARGUMENTS: Final = rf"(?:{_READER}|\$\((?=\S+\.sh\b))(?=((?: *{WORD})+))"
+_ARGUMENT_FILE: Final = r"""(?:[\s"'=(]@|VMOptionsFile=)"?([^\s"')]+)"""
+
+
+class Place(NamedTuple):
+    """A line of a file, or a variable of the environment. `is_sure` is false under a condition."""
+
+    source: str
+    line: int = 0
+    is_sure: bool = True
+
+    def __str__(self) -> str:
+        return f"{self.source}:{self.line}" if self.line else self.source
 
 
 def read_file(path: Path, named_at: str = "") -> str | None:
@@ -31,15 +49,38 @@ def read_file(path: Path, named_at: str = "") -> str | None:
         ) from None
 
 
-def existing_files(names: Iterable[str], directories: list[Path]) -> list[Path]:
-    """Return the files with these names or patterns. A relative name may start at any of the `directories`."""
+def without_comments(text: str) -> str:
+    """Remove the comments that stand outside quotes."""
+    return re.sub(r"""("[^"]*"|'[^']*')|(?<!\S)#.*""", r"\1", text)
+
+
+def input_files(command: str, variables: Mapping[str, str], directory: Path) -> Iterator[Path]:
+    """Yield the files from which a command may get options, as in `$(cat FILE)`, `< FILE` and `@FILE`."""
+    if re.match(r"(export )?CLIENT_JVMFLAGS\+?=", command):
+        return
+    command = re.sub(r"`([^`]*)`", r"$(\1)", command)
+    words = re.findall(_ARGUMENT_FILE, command)
+    if re.search(r"\$\(|<|^eval ", command):
+        words += re.findall(WORD, " ".join(re.findall(_ARGUMENTS, command)))
+    for word in words:
+        is_regular_expression = word.startswith("'") and "*" in word
+        if not is_regular_expression:
+            paths = locate(expand(word, variables).strip("\"'"), directory)
+            yield from (path for path in paths if not path.match("zoo*.cfg"))
+
+
+def locate(name: str, directory: Path) -> list[Path]:
+    """Return the files that a script in `directory` may mean by `name`. An unknown part of it matches anything."""
+    starts = [directory, Path.cwd()] if os.access(".", os.X_OK) else [directory]
+    if name.startswith(UNKNOWN):  # This is mostly the script's own directory, or ZooKeeper's.
+        name = name.partition("/")[2]
+        starts = [directory, directory.parent, directory.parent / "bin"]
+    pattern = re.sub(rf"{re.escape(COMPUTED)}|{UNKNOWN}\$?\w*", "*", name)
     found: list[Path] = []
-    for name in names:
-        if not name or "\0" in name:
-            continue
-        expanded = os.path.expanduser(name)  # noqa: PTH111  # Path's method raises for an unknown user.
-        for path in (directory.absolute() / expanded for directory in directories):
-            if glob.has_magic(path.name) and os.path.isdir(path.parent) and not os.access(path.parent, os.R_OK):  # noqa: PTH112
+    for word in [pattern, *pattern.split()] if pattern.strip("*/") else []:  # A loop names several.
+        for start in starts:
+            path = start / os.path.expanduser(word)  # noqa: PTH111  # Path's method raises for an unknown user.
+            if "*" in path.name and sources.may_exist(path.parent) and not os.access(path.parent, os.R_OK):
                 raise ConfigError(f"{path.parent}: a script reads options from it; make it readable for this user")
             found += [path] if sources.may_exist(path) else map(Path, sorted(glob.glob(str(path))))  # noqa: PTH207
-    return list({os.path.realpath(path): path for path in found}.values())
+    return list(dict.fromkeys(found))

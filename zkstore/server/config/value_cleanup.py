@@ -6,7 +6,6 @@ Java would treat all of these as part of the value, which is never the intention
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 QUOTES: Final = {'"': '"', "'": "'", "“": "”", "„": "“", "‘": "’", "`": "`"}
@@ -41,18 +40,11 @@ def strip_invisible(text: str) -> str:
 
 def split_words(text: str) -> list[str]:
     """Split a variable into unquoted words. Whitespace inside quotes or after a comma does not end a word."""
-    return [word for word, _ in word_spans(text)]
-
-
-def word_spans(text: str) -> Iterator[tuple[str, slice]]:
-    """Like `split_words`, with the position of each word in `text`."""
-    # Keep zero-width marks, since the text may contain secrets.
-    start, end = len(text) - len(text.lstrip(_BLANKS)), len(text.rstrip(_BLANKS))
-    inner, rest = _quoted(text[start:end])
+    text = text.strip(_BLANKS)  # Keep zero-width marks, since the text may contain secrets.
+    inner, rest = _quoted(text)
     if inner is not None and not rest:
-        start, end = start + 1, start + 1 + len(inner)
-    for word in re.compile(_WORD).finditer(text, start, end):
-        yield re.sub(_PAIRED, lambda quoted: quoted[0][1:-1], word[0]), slice(*word.span())
+        text = inner
+    return [re.sub(_PAIRED, lambda quoted: quoted[0][1:-1], word) for word in re.findall(_WORD, text)]
 
 
 def clean_value(text: str, *, may_have_comment: bool) -> CleanedValue:
