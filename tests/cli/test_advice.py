@@ -233,6 +233,16 @@ def test_a_deleted_subtree_comes_back_whole(server: ServerProcess, client: Block
     assert tree(client) == before
 
 
+def test_a_value_that_comes_back_into_a_container_is_named(
+    server: ServerProcess, client: BlockingClient, run: Run
+) -> None:
+    client.delete(f"{TOP}/config")
+    client.create(f"{TOP}/config", container=True)
+    command = advice(run("inspect", server.data_dir, "deleted"))
+    assert f"{TOP}/config: it is a container now" in run(*command, code=1)
+    assert client.get(f"{TOP}/config")[0] == b"good"
+
+
 def test_a_deletion_is_put_back_beside_its_program_without_the_finished_jobs(
     server: ServerProcess, client: BlockingClient, run: Run
 ) -> None:

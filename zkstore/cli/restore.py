@@ -18,7 +18,7 @@ from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import Client
-from zkstore.client.restoring import executor, preview, subtrees
+from zkstore.client.restoring import executor, preview, rate_limits, subtrees
 from zkstore.client.restoring.executor import Outcome
 from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.control import live_plans
@@ -56,7 +56,8 @@ prints the command for each deletion.
 The command first says who gains or loses access. An ACL that would refuse the writes gets a temporary entry for you.
 A large subtree is written in several transactions; an interrupted command says how to finish.
 
-Exit code 0: it is done (or shown); 1: it could not be done, or a znode was left out; 2: wrong usage.
+Exit code 0: it is done (or shown); 1: it could not be done, a znode was left out, or the new directory has forgotten
+values; 2: wrong usage.
 
 examples:
   zkstore restore monday.zkb /var/lib/zkstore-new
@@ -229,7 +230,7 @@ async def _restore_subtree(
     options: argparse.Namespace, subtree: _Subtree, progress: Callable[[str], None]
 ) -> tuple[Plan, Outcome]:
     async with client_of(options.server, options) as client:
-        plan = await subtree.plan(client)
+        plan = await rate_limits.with_cautions(client, await subtree.plan(client))
         planned_writes.print_preview("restore", preview.of(plan))
         if options.dry_run:
             return plan, Outcome(len(plan.steps), plan.omissions)

@@ -18,7 +18,7 @@ from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.client import connect_string
-from zkstore.client.restoring import executor, preview
+from zkstore.client.restoring import executor, preview, rate_limits
 from zkstore.client.restoring.executor import Outcome
 from zkstore.control import live_plans, local_servers, remote_history
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
@@ -193,7 +193,7 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
             plan = await live_plans.for_deletion(client, reverted.deleted, progress)
         else:
             plan = await live_plans.for_undo(client, reverted.plan, merges=options.merge)
-        reverted = reverted._replace(plan=plan)
+        reverted = reverted._replace(plan=await rate_limits.with_cautions(client, plan))
         outcome = _show_preview(reverted)
         if options.apply:
             outcome = await executor.execute(

@@ -21,7 +21,8 @@ from zkstore.protocol.responses import ChildrenResponse, DataResponse, ListWithD
 _NO_LIMIT: Final = 0xFFFFFFFF  # The server's own limit still applies.
 
 
-async def _has(sender: RequestSender, feature: Feature) -> bool:
+async def has(sender: RequestSender, feature: Feature) -> bool:
+    """Return whether the server has a feature."""
     if sender.features is None:
         reply = await sender.request(Opcode.GET_DATA, PathWatchRequest(keeper.FEATURE_FLAGS, False).encode())
         if reply.code == 0:
@@ -35,7 +36,7 @@ async def _has(sender: RequestSender, feature: Feature) -> bool:
 
 async def remove_recursive(sender: RequestSender, path: bytes, version: int) -> int | None:
     """Delete a subtree atomically, if its top znode exists and has `version`. Return the error code, or 0."""
-    if not await _has(sender, Feature.REMOVE_RECURSIVE):
+    if not await has(sender, Feature.REMOVE_RECURSIVE):
         return None
     check = Op(Opcode.CHECK, CheckVersionRequest(path, version))
     _, code = await first_failure(sender, [check, Op(Opcode.REMOVE_RECURSIVE, SubtreeRequest(path, _NO_LIMIT))])
@@ -44,7 +45,7 @@ async def remove_recursive(sender: RequestSender, path: bytes, version: int) -> 
 
 async def count_descendants(sender: RequestSender, path: bytes) -> int | None:
     """Return the number of readable znodes below `path`, or None after any error. Keeper lacks getAllChildrenNumber."""
-    if not await _has(sender, Feature.GET_CHILDREN_RECURSIVE):
+    if not await has(sender, Feature.GET_CHILDREN_RECURSIVE):
         return None
     reply = await sender.request(Opcode.GET_CHILDREN_RECURSIVE, SubtreeRequest(path, _NO_LIMIT).encode())
     return None if reply.code else len(ChildrenResponse.decode(reply.body).children)
@@ -54,7 +55,7 @@ async def list_with_data(
     sender: RequestSender, path: bytes, set_watch: Callable[[int], None] | None, *, with_data: bool = True
 ) -> ListWithDataResponse | None:
     """Return a znode's children with their Stats and data, or None after any error."""
-    if not await _has(sender, Feature.LIST_WITH_STAT_AND_DATA):
+    if not await has(sender, Feature.LIST_WITH_STAT_AND_DATA):
         return None
     request = ListWithDataRequest(path, set_watch is not None, ListKind.ALL, with_stat=True, with_data=with_data)
     reply = await sender.request(Opcode.LIST_WITH_STAT_AND_DATA, request.encode(), set_watch)

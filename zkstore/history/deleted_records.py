@@ -26,12 +26,14 @@ class DeletedRecords(NamedTuple):
         parents: their other ancestors, for the case that those are gone too.
         ephemerals: how many ephemerals were deleted, which cannot be put back.
         other_values: the paths that were deleted again with other data, each with the zxid of that delete.
+        now_containers: the paths with a value that were recreated as containers, and get no lasting child back.
     """
 
     znodes: dict[bytes, bytes]
     parents: dict[bytes, bytes]
     ephemerals: int
     other_values: dict[bytes, int]
+    now_containers: frozenset[bytes]
 
     def wanted(self, live_parents: Mapping[bytes, bytes | None]) -> dict[bytes, bytes]:
         """Return the records to merge. A missing parent comes back too, and a recreated one gets only its counter."""
@@ -49,6 +51,10 @@ class DeletedRecords(NamedTuple):
         others = [
             Omission(text_of(path), f"it was recreated, and the value that was deleted at {zxid:#x} does not come back")
             for path, zxid in self.other_values.items()
+        ]
+        reason = "it is a container now, so its value goes with its last child. Give it a persistent child"
+        others += [
+            Omission(text_of(path), reason) for path, now, _ in plan.changes if now and path in self.now_containers
         ]
         return plan._replace(ephemerals=plan.ephemerals + self.ephemerals, omissions=[*plan.omissions, *others])
 
@@ -166,7 +172,15 @@ class _Replay:
         for records in (self._selected, parents):
             for path in self._counters.keys() & records.keys():
                 records[path] = _with_counter(records[path], self._counters[path])
-        return DeletedRecords(self._selected, parents, self._ephemerals, self._other_values)
+        now_containers = frozenset(filter(self._would_vanish, self._selected))
+        return DeletedRecords(self._selected, parents, self._ephemerals, self._other_values, now_containers)
+
+    def _would_vanish(self, path: bytes) -> bool:
+        """Curator's recipes recreate their parents as containers. A client cannot tell those from other znodes."""
+        now, then = self._records[path], self._selected[path]
+        if now is None or path in self._needed_parents or not records_.data_of(then):
+            return False
+        return _extras_of(now).owner == records_.CONTAINER_OWNER != _extras_of(then).owner
 
 
 def _changed(record: bytes, txn: SetDataTxn | SetAclTxn) -> bytes:

@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
-from zkstore.client.restoring import preview
+from zkstore.client.restoring import preview, rate_limits
 from zkstore.client.restoring.executor import Outcome
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.http import json_text
@@ -153,6 +153,8 @@ class _Call:
         The reply is an error of this `kind` and `status` if the action leaves out more than the user was shown.
         """
         if self._is_preview:
+            if not writer.access.is_super:  # No rate applies to super at the HTTP port.
+                action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
             shown = await report_thread.run(previews.value, action, writer.bytes_max)
             return await report_thread.run(self._reply, shown)
         effects = await report_thread.run(preview.of, action.plan, writer.bytes_max)

@@ -7,6 +7,7 @@ import pytest
 from tests.web.in_process import live_web_ui
 from zkstore import limits
 from zkstore.cli.common import progress
+from zkstore.cli.shell import recursive_writes
 from zkstore.cli.shell.commands import execute
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.shell import Settings
@@ -14,6 +15,7 @@ from zkstore.cli.shell.syntax import split
 from zkstore.client import keeper_requests
 from zkstore.client.restoring import recursive, sending
 from zkstore.model import acl as acls
+from zkstore.model import client_limits
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.record import acl_of
 
@@ -44,7 +46,7 @@ def like_apache(monkeypatch):
     async def has_no_feature(*_):
         return False
 
-    monkeypatch.setattr(keeper_requests, "_has", has_no_feature)
+    monkeypatch.setattr(keeper_requests, "has", has_no_feature)
 
 
 @pytest.fixture
@@ -57,6 +59,13 @@ def transactions(monkeypatch):
 
     monkeypatch.setattr(sending, "_send", record)
     return sent
+
+
+async def add_limit(client, target):
+    limit = client_limits.parse(client_limits.Action.LIMIT, {"target": target, "rate": 100}, "super")
+    async with client.transaction() as both:
+        both.create("/zookeeper/limits", acl=SUPER_ACL)
+        both.create("/zookeeper/limits/1", client_limits.encode(limit), acl=SUPER_ACL)
 
 
 def acls_below(live, top=b"/a"):
@@ -122,6 +131,23 @@ async def test_deleteall_names_a_held_lock_first(live, run, capsys):
     assert capsys.readouterr() == ("", f"warning: {warning}")
 
 
+async def test_deleteall_admits_that_it_has_searched_only_a_part_for_locks(live, run, monkeypatch, capsys):
+    monkeypatch.setattr(recursive_writes, "_SEARCHED_PARENTS_MAX", 1)
+    assert (await run("deleteall /a"), acls_below(live)) == (0, {})
+    assert capsys.readouterr().err.startswith("warning: only 3 znodes were searched for live ephemerals")
+
+
+@pytest.mark.parametrize(("target", "is_warned"), [("/a/d", True), ("/a/b", False)])
+async def test_a_preview_says_that_the_writes_use_up_a_shared_rate(live, run, capsys, target, is_warned):
+    async with live.client.transaction() as many:
+        for number in range(299):
+            many.create(f"/a/d/{number}")
+    await live.client.add_auth("digest", b"super:pw")
+    await add_limit(live.client, target)
+    assert await run("deleteall /a --dry-run") == 0
+    assert (f"rate limit of the subtree {target} for up to 3 s" in capsys.readouterr().out) == is_warned
+
+
 async def test_deleteall_reports_its_progress_on_a_terminal_only(run, monkeypatch, capsys):
     monkeypatch.setattr(progress, "_INITIAL_DELAY_S", 0.0)
     assert await run("deleteall /a/d") == 0
@@ -171,9 +197,11 @@ async def test_set_acl_goes_on_past_a_forbidden_znode_and_counts(live, run, caps
 
 async def test_set_acl_of_the_whole_tree_leaves_the_limits_in_force(live, run):
     await live.client.add_auth("digest", b"super:pw")
-    await live.client.create("/zookeeper/limits", acl=SUPER_ACL)
+    await add_limit(live.client, "/elsewhere")
     assert await run(f"setAcl -R / {APP_TEXT}") == 0
-    assert [path for path, acl in acls_below(live, b"/").items() if acl != APP] == ["/zookeeper/limits"]
+    assert await run(f"setAcl -R /zookeeper/limits {APP_TEXT}") == 1
+    spared = sorted(path for path, acl in acls_below(live, b"/").items() if acl != APP)
+    assert spared == ["/zookeeper/limits", "/zookeeper/limits/1"]
 
 
 async def test_a_dry_run_of_set_acl_says_who_loses_access(live, run, capsys):

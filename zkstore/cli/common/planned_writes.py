@@ -120,5 +120,5 @@ def add_advance_max(parser: argparse.ArgumentParser) -> None:
         default=ADVANCE_MAX,
         metavar="N",
         help=f"advance a counter of sequential names by at most N (default {ADVANCE_MAX:,}); each number costs the"
-        " server a create and a delete. A counter that is further behind stays, and you get a warning",
+        " server a create and a delete. A counter that is further behind stays, with a warning and exit code 0",
     )

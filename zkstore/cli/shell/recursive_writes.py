@@ -5,39 +5,44 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from zkstore.cli.common import planned_writes
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import can_redraw, clear_status, counted
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult
-from zkstore.client.restoring import executor, preview, recursive, sending
+from zkstore.client import keeper_requests
+from zkstore.client.restoring import executor, preview, rate_limits, recursive, sending
 from zkstore.client.restoring.executor import Outcome, Progress
-from zkstore.client.restoring.planner import Omission, Plan
+from zkstore.client.restoring.planner import Omission, Plan, is_ephemeral
 from zkstore.errors import ClientError, NotEmptyError, RequestError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
+from zkstore.protocol.keeper import Feature
 
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-_DELETE_FAILED = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh
+_SEARCHED_PARENTS_MAX: Final = 100  # Each costs a request, while the atomic delete itself costs only one.
+_DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh
 
 
 async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_run: bool) -> CommandResult:
     """Delete a subtree: in one txn if the server can, unless `batch` limits the deletes per transaction."""
     client = shell.client
     recursive.check_deletable(client, top)
+    warned: list[str] = []
     with _reporting(shell) as progress:
+        if batch is None and not is_dry_run and await keeper_requests.has(client._sender, Feature.REMOVE_RECURSIVE):
+            warned = await _warn_of_nearby_ephemerals(shell, top)
+            if count := await client._delete_atomically(top):
+                return CommandResult(value=count)
         outline = await recursive.read_outline(client, top, progress, with_acls=False)
-        plan = recursive.plan_delete(outline, checks_versions=False)
+        plan = await rate_limits.with_cautions(client, recursive.plan_delete(outline, checks_versions=False))
         if is_dry_run:
             return _dry_run(plan, f"would delete {counted(len(plan.steps), 'znode')}")
-        for warning in [*preview.of(plan).sentences, *map(str, plan.omissions)]:
-            shell.print_error(f"warning: {escape_line(warning)}")
-        if batch is None and (count := await client._delete_atomically(top)):
-            return CommandResult(value=count)
+        _warn(shell, [sentence for sentence in preview.of(plan).sentences if sentence not in warned])
         try:
             outcome = await recursive.delete(client, plan, progress, steps_max=batch or sending.STEPS_MAX, merges=True)
         except RequestError as error:
@@ -49,6 +54,24 @@ async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_ru
             f" others got new children meanwhile, and are not deleted. {executor.RUN_AGAIN}, once the writers stop"
         )
     return CommandResult(value=outcome.written)
+
+
+async def _warn_of_nearby_ephemerals(shell: LiveShell, top: str) -> list[str]:
+    """Print the preview of the first part of a subtree, and return its sentences."""
+    outline = await recursive.read_outline(shell.client, top, with_acls=False, visits_max=_SEARCHED_PARENTS_MAX)
+    ephemerals = {path: record for path, record in outline.records.items() if is_ephemeral(record)}
+    plan = recursive.plan_delete(outline._replace(records=ephemerals), checks_versions=False)
+    warnings = [*preview.of(plan).sentences, *map(str, plan.omissions)]
+    if not outline.is_whole:
+        searched = counted(len(outline.records), "znode")
+        warnings.append(f"only {searched} were searched for live ephemerals, such as locks; --dry-run searches all")
+    _warn(shell, warnings)
+    return warnings
+
+
+def _warn(shell: LiveShell, warnings: list[str]) -> None:
+    for warning in warnings:
+        shell.print_error(f"warning: {escape_line(warning)}")
 
 
 async def preview_set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...]) -> CommandResult:

@@ -77,6 +77,7 @@ class Plan(NamedTuple):
         ephemerals: how many ephemerals, past or live, were left out.
         live_ephemerals: the paths of those that exist now.
         kept_parents: the znodes that are not deleted, because a live ephemeral is below them.
+        cautions: sentences for the preview that do not follow from the steps alone.
     """
 
     changes: list[RecordChange]
@@ -85,6 +86,7 @@ class Plan(NamedTuple):
     omissions: Sequence[Omission] = ()
     live_ephemerals: Sequence[bytes] = ()
     kept_parents: frozenset[bytes] = frozenset()
+    cautions: Sequence[str] = ()
 
     @property
     def written(self) -> list[RecordChange]:

@@ -127,7 +127,7 @@ def _ephemerals(plan: Plan) -> list[str]:
 
 
 def _cautions(plan: Plan, bytes_max: int) -> list[str]:
-    cautions = []
+    cautions = list(plan.cautions)
     if queues := [path.encode() for path in executor.closed_queues(plan, bytes_max)]:
         cautions.append(
             f"until all writes are made, creates below {listed(queues)} may fail with NoAuth, so that no sequence"

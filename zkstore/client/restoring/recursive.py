@@ -6,6 +6,7 @@ created meanwhile, or a busy subtree could never be closed.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -23,6 +24,7 @@ from zkstore.client.session.frames import PlannedRequest
 from zkstore.model import acl as acls
 from zkstore.model import record
 from zkstore.model.acl import Acl
+from zkstore.model.client_limits import LIMITS
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below, is_reserved
 from zkstore.model.quota_paths import QUOTA_ROOT
 from zkstore.model.stat import Stat
@@ -40,23 +42,34 @@ class Outline(NamedTuple):
 
     Attributes:
         unreadable: the znodes that the client may not read. Their children are unknown, and their records may be.
+        is_whole: False if the walk has stopped at its bound.
     """
 
     records: dict[bytes, bytes]
     unreadable: list[bytes]
+    is_whole: bool = True
 
 
-async def read_outline(client: Client, top: str, progress: Progress = lambda _: None, *, with_acls: bool) -> Outline:
+async def read_outline(
+    client: Client, top: str, progress: Progress = lambda _: None, *, with_acls: bool, visits_max: float = math.inf
+) -> Outline:
     """Read a subtree without its values. Raises NoNodeError."""
     outline = Outline({}, [])
+    visits = 1
+
+    def is_within_bound(_: str) -> bool:
+        nonlocal visits
+        visits += 1
+        return visits <= visits_max
 
     async def visit(path: str) -> tuple[None, list[str]]:
         to_visit: list[str] = []
         try:
-            acl, stat = await client.get_acl(path)
-            outline.records[path.encode()] = record.make(None, stat, acl)
-            if stat.num_children:
-                to_visit = await (client.children(path) if with_acls else _note_leaves(client, path, outline))
+            if path.encode() not in outline.records:
+                acl, stat = await client.get_acl(path)
+                outline.records[path.encode()] = record.make(None, stat, acl)
+            if record.stat_of(outline.records[path.encode()]).num_children:
+                to_visit = await (client.children(path) if with_acls else _note_children(client, path, outline))
         except errors.NoAuthError:
             outline.unreadable.append(path.encode())
         except errors.NoNodeError:
@@ -65,13 +78,13 @@ async def read_outline(client: Client, top: str, progress: Progress = lambda _: 
         return None, to_visit
 
     await client.sync()
-    async for _ in pipelining.subtrees([top], visit, lambda _: True):
+    async for _ in pipelining.subtrees([top], visit, is_within_bound):
         progress(f"{len(outline.records):,} znodes listed")
-    return Outline(dict(sorted(outline.records.items())), sorted(outline.unreadable))
+    return Outline(dict(sorted(outline.records.items())), sorted(outline.unreadable), visits <= visits_max)
 
 
-async def _note_leaves(client: Client, path: str, outline: Outline) -> list[str]:
-    """Add the childless children to `outline` with one request, if the server can. Return the names of the others."""
+async def _note_children(client: Client, path: str, outline: Outline) -> list[str]:
+    """Add the children to `outline` with one request, if the server can. Return the names that need a visit."""
     listing = await keeper_requests.list_with_data(
         client._sender, client._chroot.to_server(path), None, with_data=False
     )
@@ -79,10 +92,9 @@ async def _note_leaves(client: Client, path: str, outline: Outline) -> list[str]
         return await client.children(path)
     others = []
     for name, stat in zip(listing.children, listing.stats, strict=True):
+        outline.records[path.encode().rstrip(ROOT) + ROOT + name] = record.make(None, stat)
         if stat.num_children:
             others.append(name.decode())
-        else:
-            outline.records[path.encode().rstrip(ROOT) + ROOT + name] = record.make(None, stat)
     return others
 
 
@@ -154,7 +166,8 @@ async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
 def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
     """Return a test for the server's own znodes below `top`, except the two kinds whose ACLs are for users to set.
 
-    A limit, a refusal or a request to forget counts only with the ACL that it was created with.
+    A limit, a refusal or a request to forget counts only with the ACL that it was created with. Raises
+    BadArgumentsError if `top` itself holds limits.
     """
 
     def is_internal(path: str) -> bool:
@@ -162,6 +175,8 @@ def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
         is_for_users = server_path in _UNDELETABLE or is_at_or_below(server_path, QUOTA_ROOT)
         return is_reserved(server_path) and not is_for_users
 
+    if is_at_or_below(client._chroot.to_server(top), LIMITS):
+        raise errors.BadArgumentsError(top, reason="another ACL would lift the limits and refusals that it holds")
     return (lambda _: False) if is_internal(top) else is_internal
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 
 from zkstore.client.client import Client
+from zkstore.client.operations import Operations
 from zkstore.client.restoring import logins, pipelining
 from zkstore.client.restoring.planner import RecordChange, is_ephemeral, with_content
 from zkstore.errors import NoNodeError
@@ -44,7 +45,7 @@ def with_known_digests(read: bytes | None, known: bytes | None) -> bytes | None:
 
 
 def read(
-    client: Client, top: str, *, with_zookeepers: bool = False, on_found: Callable[[str], None] = lambda _: None
+    client: Operations, top: str, *, with_zookeepers: bool = False, on_found: Callable[[str], None] = lambda _: None
 ) -> AsyncGenerator[tuple[str, bytes], None]:
     """Yield the subtree level by level, or nothing if `top` does not exist. Raises NoAuthError.
 
@@ -70,7 +71,7 @@ def read(
     return pipelining.subtrees([top], read_one, is_wanted)
 
 
-async def record(client: Client, path: str) -> bytes | None:
+async def record(client: Operations, path: str) -> bytes | None:
     """Return a znode's record, or None if it is missing. To a client, containers and TTL znodes look persistent."""
     try:
         data, stat = await client.get(path)

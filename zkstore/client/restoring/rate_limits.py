@@ -1,0 +1,60 @@
+"""Warns if a plan's writes would use up a rate limit that other clients share.
+
+Each write of a transaction counts as a request, and the next client of that subtree, identity or address waits for it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from zkstore import errors
+from zkstore.client.chroot import Chroot
+from zkstore.client.client import Client
+from zkstore.client.operations import Operations
+from zkstore.client.restoring import subtrees
+from zkstore.client.restoring.planner import Plan
+from zkstore.model import client_limits
+from zkstore.model.client_limits import LIMITS, ClientLimit, Kind
+from zkstore.model.paths import is_at_or_below
+
+_HARMLESS_REQUESTS_MAX: Final = 100
+_HARM: Final = "then wait, and a busy lock holder can lose its lock"
+
+
+async def with_cautions(client: Client, plan: Plan) -> Plan:
+    """Add a caution for each rate that the plan would use up for more than a second."""
+    if _requests_below(client, plan, b"/") <= _HARMLESS_REQUESTS_MAX:
+        return plan
+    try:
+        limits = await _read(Operations(client._sender, Chroot(""), client._watches))
+    except errors.NoAuthError:
+        unknown = f"there are limits that only super may read. If a rate covers these writes, its clients {_HARM}"
+        return plan._replace(cautions=[unknown])
+    cautions = []
+    for limit in limits:
+        if limit.rate is None or limit.target.kind is Kind.SESSION:
+            continue
+        is_subtree = limit.target.kind is Kind.SUBTREE
+        duration_s = _requests_below(client, plan, limit.target.text.encode() if is_subtree else b"/") / limit.rate
+        if duration_s > 1:
+            condition = "" if is_subtree else "if it applies to you, "
+            cautions.append(
+                f"{condition}these writes use up the rate limit of the {limit.target} for up to {duration_s:,.0f} s."
+                f" Its other clients {_HARM}; raise that limit first"
+            )
+    return plan._replace(cautions=cautions)
+
+
+def _requests_below(client: Client, plan: Plan, top: bytes) -> int:
+    """Count the requests below a server path. Skipping a sequence number takes two."""
+    prefix = client._chroot.to_server("/").rstrip(b"/")
+    return sum(1 + 2 * step.counter for step in plan.steps if is_at_or_below(prefix + step.path.encode(), top))
+
+
+async def _read(without_chroot: Operations) -> list[ClientLimit]:
+    limits = []
+    async for path, record in subtrees.read(without_chroot, LIMITS.decode(), with_zookeepers=True):
+        with suppress(ValueError):  # It is their parent, or no limit that counts.
+            limits.append(client_limits.decode(path.encode(), record))
+    return limits
