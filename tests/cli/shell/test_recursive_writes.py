@@ -89,10 +89,11 @@ async def test_deleteall_deletes_nothing_if_an_acl_forbids_a_part(live, run, cap
 
 
 @pytest.mark.parametrize("top", ["/", "/zookeeper"])
-async def test_deleteall_refuses_a_znode_that_no_server_deletes(live, run, top):
+async def test_deleteall_refuses_a_znode_that_no_server_deletes(live, run, capsys, top):
     before = acls_below(live, b"/")
     assert await run(f"deleteall {top} -b 1") == 1
     assert acls_below(live, b"/") == before
+    assert "it belongs to the server" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("comes", ["/elsewhere", "/a/new"])

@@ -16,7 +16,7 @@ from zkstore.client import keeper_requests
 from zkstore.client.restoring import executor, preview, rate_limits, recursive, sending
 from zkstore.client.restoring.executor import Outcome, Progress
 from zkstore.client.restoring.planner import Omission, Plan, is_ephemeral
-from zkstore.errors import ClientError, NotEmptyError, RequestError, ZkStoreError
+from zkstore.errors import BadArgumentsError, ClientError, NotEmptyError, RequestError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
 from zkstore.protocol.keeper import Feature
@@ -31,9 +31,9 @@ _DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in
 async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_run: bool) -> CommandResult:
     """Delete a subtree: in one txn if the server can, unless `batch` limits the deletes per transaction."""
     client = shell.client
-    recursive.check_deletable(client, top)
     warned: list[str] = []
     with _reporting(shell) as progress:
+        recursive.check_deletable(client, top)
         if batch is None and not is_dry_run and await keeper_requests.has(client._sender, Feature.REMOVE_RECURSIVE):
             warned = await _warn_of_nearby_ephemerals(shell, top)
             if count := await client._delete_atomically(top):
@@ -78,7 +78,7 @@ async def preview_set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...]) -> C
     """Say what `set_acl` would change."""
     with _reporting(shell) as progress:
         outline = await recursive.read_outline(shell.client, top, progress, with_acls=True)
-    plan = recursive.plan_set_acl(shell.client, top, outline, acl)
+        plan = recursive.plan_set_acl(shell.client, top, outline, acl)
     return _dry_run(plan, f"would change {counted(len(plan.steps), 'ACL')}")
 
 
@@ -108,7 +108,9 @@ def _lines(omissions: Sequence[Omission]) -> list[str]:
 
 
 def _error_text(error: ZkStoreError) -> str:
-    return "\n".join([formatting.error_line(error), *getattr(error, "__notes__", ())])
+    # zkCli.sh's line for bad arguments would drop the reason.
+    line = escape_line(str(error)) if isinstance(error, BadArgumentsError) else formatting.error_line(error)
+    return "\n".join([line, *getattr(error, "__notes__", ())])
 
 
 @contextmanager
