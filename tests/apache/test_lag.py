@@ -54,7 +54,7 @@ def link() -> Link:
 @pytest.mark.parametrize("writes", [1.1, 4, 100])
 def test_the_leader_queues_the_writes_of_little_more_than_the_sync_limit(link: Link, writes: float) -> None:
     assert not link.lasts(1000, writes=writes)
-    assert link.meter.is_far_behind
+    assert link.meter.is_far_behind and link.meter.has_proved_too_slow
     assert 10 <= (link.queued_bytes - link.read_bytes) / (writes * MB) <= 11
 
 
@@ -80,7 +80,24 @@ def test_an_observer_that_was_too_slow_gives_up_a_snapshot_that_is_slow_too(znod
     link.queued_bytes = 300 * MB
     assert link.lasts(limit_s, is_joining=True)
     assert not link.lasts(1, is_joining=True)
-    assert link.meter.is_far_behind
+    assert link.meter.is_far_behind and link.meter.has_proved_too_slow
+
+
+def test_a_first_snapshot_that_breaks_off_puts_no_time_limit_on_the_next() -> None:
+    link = Link()
+    link.queued_bytes = 300 * MB
+    link.meter.on_snapshot_progress(1_000)
+    assert link.lasts(100, is_joining=True)
+    assert not link.meter.has_proved_too_slow
+
+
+def test_a_tree_that_has_grown_meanwhile_gets_the_time_for_its_new_size() -> None:
+    link = Link(refetched_znodes=10)
+    link.queued_bytes = 300 * MB
+    for second in range(1, 101):
+        assert link.lasts(1, is_joining=True)
+        link.meter.on_snapshot_progress(30_000 * second)
+    assert not link.lasts(100, is_joining=True)
 
 
 def test_a_leader_that_stands_still_is_not_blamed_on_the_observer(link: Link) -> None:

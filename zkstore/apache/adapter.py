@@ -151,6 +151,11 @@ class LeaderAdapter:
         """Whether the leader accepts requests, which it does once NEWLEADER is acknowledged."""
         return self._uncommitted.may_confirm
 
+    @property
+    def snapshot_znodes(self) -> int:
+        """How many znodes have arrived so far, while the leader sends a snapshot."""
+        return 0 if self._snapshot is None else len(self._snapshot.tree.nodes)
+
     def send_probe(self) -> None:
         """Send a no-op request for `lag`. Its reply has no bearing on a barrier."""
         self._send(packets.REVALIDATE, -1, packets.revalidation(PROBE_SESSION, 0))

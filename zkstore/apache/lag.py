@@ -65,6 +65,11 @@ class LagMeter:
         """Whether the lag would explain the end of the connection. The leader may be the first to hang up."""
         return self._queue_ms > self._limit_ms // 2
 
+    @property
+    def has_proved_too_slow(self) -> bool:
+        """Whether the next snapshot gets a time limit. A large tree takes long on any server, so that is no proof."""
+        return self._refetched_znodes is not None or (self._has_probed and self.is_far_behind)
+
     def set_clock(self, now_ms: int) -> None:
         """Note the time. A long pause of this process says nothing about its speed, so it counts only in part."""
         self.age_ms += min(now_ms - self._now_ms, self._sync_ms // 4)
@@ -81,6 +86,11 @@ class LagMeter:
         self._next_probe_ms = self.age_ms + _PROBE_INTERVAL_MS
         self._unanswered.append(_Moment(self.age_ms, self._received_bytes))
         return True
+
+    def on_snapshot_progress(self, znodes: int) -> None:
+        """Allow time for all znodes that have arrived. The writes that left this server behind may have added many."""
+        if self._refetched_znodes is not None:
+            self._refetched_znodes = max(self._refetched_znodes, znodes)
 
     def on_data(self, size_bytes: int, *, replies: int, is_serving: bool) -> None:
         """Note data from the leader, which has contained this many replies to probes."""

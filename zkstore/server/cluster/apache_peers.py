@@ -214,7 +214,8 @@ class ApachePeers:
         now_ms = self._replica.now_ms
         self._pause_ms = next_pause_ms(self._pause_ms, now_ms - self._rejoins_at_ms)
         self._rejoins_at_ms = now_ms + self._pause_ms
-        self._wants_snapshot = self._was_too_slow = True
+        self._wants_snapshot = True
+        self._was_too_slow = self._lag.has_proved_too_slow
         logger.warning(
             "this server was %.0f s behind %s, which holds the backlog in its heap. It stays away for %.0f s, and then"
             " fetches the whole tree. Check its disk, its processor and its link to the leader",
@@ -357,6 +358,7 @@ class ApachePeers:
         except ProtocolError as error:
             self._fail(error)
         replies, interpreter.probe_replies = interpreter.probe_replies, 0
+        self._lag.on_snapshot_progress(interpreter.snapshot_znodes)
         self._lag.on_data(len(data), replies=replies, is_serving=self._replica.role.is_serving)
         self._deliver()
         if self._differs:
