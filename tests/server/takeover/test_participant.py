@@ -212,6 +212,31 @@ def test_a_server_that_missed_the_outcome_asks_the_others(
         new_servers.reach("succeeded")
 
 
+@pytest.mark.parametrize("stage", ["prepared", "armed"])
+def test_a_server_hangs_up_for_lag_only_once_the_takeover_is_over(
+    stage: str, new_servers: Participants, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = new_servers.servers[0]
+
+    def hangs_up_when_late(service: apache_service.ApacheService) -> bool:
+        peers, reasons = service.peers, []
+        with monkeypatch.context() as patch:
+            patch.setattr(peers._lag, "_has_probed", True)
+            patch.setattr(peers._lag, "_queue_ms", 3_600_000)
+            patch.setattr(peers, "_end", reasons.append)
+            peers.tick()
+        return bool(reasons)
+
+    if stage == "armed":
+        new_servers.arm()
+    else:
+        new_servers.tell(server, "prepare", order=new_servers.order)
+    assert not server.run(hangs_up_when_late)
+    assert new_servers.tell(server, "status")["stage"] == stage
+    new_servers.tell(server, "withdraw")
+    assert server.run(hangs_up_when_late)
+
+
 def test_an_invalid_request_changes_nothing(new_servers: Participants) -> None:
     server = new_servers.servers[0]
     token = server.run(lambda service: service.token)
