@@ -56,6 +56,9 @@ def test_lines_are_compared_by_their_meaning(
         ([surveyed(members_crc=0)], "unknown", "from 0.9.0 on"),
         ([Survey([], [])], "unknown", "no zkstore server"),
         ([surveyed(), surveyed()], "unknown", "several ensembles"),
+        ([surveyed(mode="observer", member_ids=[], votings=[]), surveyed()], "yes", "has committed"),
+        ([surveyed(mode="standalone"), surveyed()], "yes", "has committed"),
+        ([surveyed(mode="standalone"), surveyed(mode="looking")], "unknown", "has a leader"),
         ([Survey([], []), surveyed()], "yes", "has committed"),
     ],
 )

@@ -49,6 +49,9 @@ def answer(surveys: Sequence[Survey], wanted: Membership | None) -> Answer:
     if not reporting:
         findings = [str(finding) for each in surveys for finding in each.findings]
         return Answer(Committed.UNKNOWN, "; ".join(["no zkstore server has reported", *findings]))
+    if len(reporting) > 1 and wanted is not None and len(wanted.members) > 1:
+        # An observer of Apache's, or a standalone server for tests, may run beside the member.
+        reporting = [each for each in reporting if _has_members(each)] or reporting
     if len(reporting) > 1:
         return Answer(Committed.UNKNOWN, "servers of several ensembles run on this machine; name one as HOST:PORT")
     (surveyed,) = reporting
@@ -60,6 +63,11 @@ def answer(surveys: Sequence[Survey], wanted: Membership | None) -> Answer:
         return Answer(Committed.UNKNOWN, "no server that has answered has a leader")
     witness = max(led, key=lambda each: (each.epoch, bool(each.members_crc), each.mode == "leader"))
     return _answer_of(witness, surveyed.reports[witness.server_id].get("member_lines", ()), wanted)
+
+
+def _has_members(surveyed: Survey) -> bool:
+    assert surveyed.health is not None
+    return any(each.member_ids and each.mode != "standalone" for each in surveyed.health.facts.values())
 
 
 def _answer_of(witness: Facts, lines: Sequence[str], wanted: Membership | None) -> Answer:
