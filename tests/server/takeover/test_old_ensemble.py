@@ -71,6 +71,15 @@ async def test_a_return_is_remembered_while_apache_is_down_but_not_after_the_nex
     await Apaches().seen_from(tmp_path, "f" * 32).check_start(MEMBER)
 
 
+async def test_a_server_that_was_stopped_by_the_trial_of_an_export_says_how_it_starts_again(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError) as refusal:
+        await Apaches(zk1=EXPORTED, zk2=EXPORTED).seen_from(tmp_path).check_start(MEMBER)
+    marker = tmp_path / "returned-to-zookeeper"
+    assert f"end the trial, delete {marker}," in str(refusal.value)
+    marker.unlink()
+    await Apaches().seen_from(tmp_path).check_start(MEMBER)
+
+
 async def test_a_server_that_is_told_to_follow_begins_no_second_ensemble_but_rejoins_its_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

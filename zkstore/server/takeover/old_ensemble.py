@@ -55,8 +55,8 @@ ADVICE: Final[Mapping[Age, str]] = {
         " ZooKeeper on purpose, zkstore's data is newer: then stop that server, and disable it"
     ),
     Age.NEWER: (
-        "It runs on an export of this ensemble, so it is the newer side. Stop zkstore's servers;"
-        " they stop by themselves once most of the old voters run on the export"
+        "It runs on an export of this ensemble, so it is the newer side. Stop zkstore's servers, unless you are only"
+        " trying out that export. They stop by themselves once most of the old voters run on it"
     ),
     Age.UNKNOWN: (
         "It does not tell its epoch, so it is not known which side is newer. Find out which one clients write to"
@@ -151,5 +151,7 @@ class OldEnsemble:
         return ConfigError(
             f"{finding} on an export of this ensemble. ZooKeeper is the newer side, so this server does not serve;"
             f" disable it. To migrate again, {_TO_FOLLOW_AGAIN}. Any writes that zkstore took after the export are only"
-            f" in {self._returned_file.parent}. See `zkstore manual migrate`"
+            f" in {self._returned_file.parent}. So if you were only trying out the export, and clients still use"
+            f" zkstore, keep that data: end the trial, delete {self._returned_file}, and start this server again."
+            " See `zkstore manual migrate`"
         )
