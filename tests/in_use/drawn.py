@@ -33,6 +33,7 @@ _BUSY_WRITES: Final = 25
 _PRINTED_COMMAND: Final = re.compile(r"(?:run|make these writes): zkstore (.+)")
 _AGAIN: Final = re.compile(r"(?:run it|open the undo) again(?: with (-.+?) to finish)?", re.IGNORECASE)
 _NEEDS_MORE_RIGHTS: Final = re.compile("First remove that cause|with logins that have")
+_UNLESS: Final = re.compile(r"again, unless (?P<path>\S+) (?P<state>exists|is gone)")
 _STALE_COPY: Final = re.compile(r"delete the copy (\S+),")
 _MOVE_BY_HAND: Final = re.compile(
     r"export it, import that file to (?P<target>\S+), and only then delete (?P<top>[\w/]+)"
@@ -122,6 +123,9 @@ class Operator:
         """Follow advice, a while later. It has to finish the task, apart from znodes that it names as left out."""
         if outcome.is_success or advised_by(outcome) is None:
             return outcome
+        unless = _UNLESS.search(outcome.last_line)
+        if unless and (unless["path"] in self.ensemble.replay.tree) == (unless["state"] == "exists"):
+            return outcome._replace(is_success=True)  # Then it claims that all is done.
         self.let_programs_act()
         # What the programs have just done may call for a second piece of advice.
         for _ in range(2):

@@ -21,7 +21,7 @@ _HIDDEN_DIGEST: Final = "x"
 _PATH: Final = re.compile(r"(?<![\w.])/[\w/~-]*")
 _OMISSION: Final = re.compile(r"left out /|^warnings: ")
 _SAYS_NOTHING_WAS_DONE: Final = re.compile(r"nothing (was|is|has been) (done|written|changed|deleted)", re.IGNORECASE)
-_SAYS_HOW_FAR: Final = re.compile(r"\b\d[\d,]* [a-zA-Z]|some of|so far|skipped|left out|out of date")
+_SAYS_HOW_FAR: Final = re.compile(r"\b\d[\d,]* [a-zA-Z]|some of|so far|skipped|left out|out of date|either everything")
 
 
 class Law(StrEnum):

@@ -11,6 +11,7 @@ from tools.harness.in_use.replay import Change, Replay, Znode, is_within
 from tools.harness.in_use.users import SUPER, Acls, User
 
 _SERVER_ITSELF = 0
+_LAST_BACKUP = "/zookeeper/backup"  # A member writes it, some time after a backup.
 
 
 @dataclass(frozen=True)
@@ -97,7 +98,11 @@ class Task:
     def own_changes(self, since_zxid: int) -> list[Change]:
         """Return the changes that commands have made."""
         others = self._other_sessions()
-        return [change for change in self.replay.since(since_zxid) if change.session_id not in others]
+        return [
+            change
+            for change in self.replay.since(since_zxid)
+            if change.session_id not in others and change.path != _LAST_BACKUP
+        ]
 
     def others_changes(self) -> list[Change]:
         """Return the changes that the programs and the server have made during the task."""

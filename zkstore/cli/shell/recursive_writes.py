@@ -36,7 +36,7 @@ async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_ru
         recursive.check_deletable(client, top)
         if batch is None and not is_dry_run and await keeper_requests.has(client._sender, Feature.REMOVE_RECURSIVE):
             warned = await _warn_of_nearby_ephemerals(shell, top)
-            if count := await client._delete_atomically(top):
+            if count := await _delete_at_once(shell, top):
                 return CommandResult(value=count)
         outline = await recursive.read_outline(client, top, progress, with_acls=False)
         plan = await rate_limits.with_cautions(client, recursive.plan_delete(outline, checks_versions=False))
@@ -72,6 +72,17 @@ async def _warn_of_nearby_ephemerals(shell: LiveShell, top: str) -> list[str]:
 def _warn(shell: LiveShell, warnings: list[str]) -> None:
     for warning in warnings:
         shell.print_error(f"warning: {escape_line(warning)}")
+
+
+async def _delete_at_once(shell: LiveShell, top: str) -> int | None:
+    try:
+        return await shell.client._delete_atomically(top)
+    except BaseException as error:
+        if not isinstance(error, RequestError):
+            error.add_note(
+                f"either everything was deleted, or nothing. Run it again, unless {escape_line(top)} is gone"
+            )
+        raise
 
 
 async def preview_set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...]) -> CommandResult:

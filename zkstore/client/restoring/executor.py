@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
+from itertools import takewhile
 from typing import Final, NamedTuple, TypeAlias
 
 import anyio
@@ -171,6 +172,15 @@ async def execute(
         raise
 
 
+def _deletes_before_not_empty(steps: list[SubtreeWrite], error: errors.RequestError) -> int:
+    """Return how many deletes to commit before a znode that was not empty is tried once more.
+
+    In the log, only a later NotEmpty tells an unfinished recursive delete from a consumer that finishes its jobs.
+    """
+    deleted = [step.path for step in takewhile(lambda step: step.verb is StepVerb.DELETE, steps)]
+    return deleted.index(error.path) if isinstance(error, errors.NotEmptyError) and error.path in deleted else 0
+
+
 class _Run:
     def __init__(
         self, client: Client, plan: Plan, schedule: _Schedule, sender: sending.Sender, progress: Progress
@@ -210,7 +220,11 @@ class _Run:
                 sent = await self._sender.commit(steps, self.acls.adjust)
             except errors.RequestError as error:
                 self.may_have_written = self._written > 0 or self._sender.has_lost_a_reply
-                await self._resolve(error, done, goes_on=merges or self.may_have_written)
+                goes_on = merges or self.may_have_written
+                if goes_on and (count := _deletes_before_not_empty(steps, error)):
+                    count_max = count
+                    continue
+                await self._resolve(error, done, goes_on=goes_on)
                 # Beside a busy program, a long transaction would meet a new conflict at every attempt.
                 count_max = max(1, count_max // 2)
                 continue

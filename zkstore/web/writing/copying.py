@@ -89,7 +89,7 @@ class _Copy:
             self.writer.check_parent(self.target.encode(), acls.CREATE)
         is_one_step = not self.existing and self._is_one_transaction(whole)
         if not self.moves:
-            execute = partial(self._execute, plan=creates)
+            execute = partial(self._copy_at_once, plan=creates) if is_one_step else partial(self._execute, plan=creates)
         else:
             move = self._move_at_once if is_one_step else self._move_in_steps
             execute = partial(move, creates=creates, deletes=deletes)
@@ -177,6 +177,13 @@ class _Copy:
 
     async def _execute(self, client: Client, plan: Plan, *, merges: bool = False) -> Outcome:
         return await executor.execute(client, plan, bytes_max=self.writer.bytes_max, merges=merges)
+
+    async def _copy_at_once(self, client: Client, plan: Plan) -> Outcome:
+        try:
+            return await executor.execute(client, plan, bytes_max=self.writer.bytes_max, is_indivisible=True)
+        except errors.ClientError as error:
+            error.__notes__ = [f"either everything was copied, or nothing. Run it again, unless {self.target} exists"]
+            raise
 
     async def _move_at_once(self, client: Client, creates: Plan, deletes: Plan) -> Outcome:
         whole = _joined(creates, deletes)
