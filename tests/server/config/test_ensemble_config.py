@@ -348,6 +348,12 @@ def test_the_ensemble_s_secret_comes_from_a_line_a_variable_or_a_file(tmp_path: 
     assert ensemble_of(tmp_path, *THREE).secret is None
 
 
+@pytest.mark.parametrize("name", ["saslLoginContext", "loginContext"])
+def test_the_names_of_the_peers_jaas_sections_are_ignored(tmp_path: Path, name: str) -> None:
+    lines = (f"quorum.auth.learner.{name}=QuorumLearner", f"quorum.auth.server.{name}=QuorumServer")
+    assert ensemble_of(tmp_path, *THREE, *lines) == ensemble_of(tmp_path, *THREE)
+
+
 def test_a_secret_satisfies_the_requirement_for_peer_authentication(tmp_path: Path) -> None:
     lines = ("quorum.auth.enableSasl=true", "quorum.auth.serverRequireSasl=true", "quorum.auth.learnerRequireSasl=true")
     secret = f"zkstore.ensembleSecret={'s' * 20}"

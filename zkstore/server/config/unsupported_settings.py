@@ -216,6 +216,7 @@ UNSUPPORTED_ON_MEMBERS: Final = (
                 "only the value false is ignored; true acts as quorum.auth.enableSasl=true"),
     Unsupported("quorum.auth.kerberos.*", IGNORED, _OWN_PEER_AUTH),
     Unsupported("quorum.auth.*.saslLoginContext", IGNORED, _OWN_PEER_AUTH),
+    Unsupported("quorum.auth.*.loginContext", IGNORED, _OWN_PEER_AUTH),  # Many guides spell it this way.
     Unsupported("quorum.auth.*", REFUSED, _MAY_PROTECT, OFF),
     Unsupported("electionAlg", REFUSED,
                 "zkstore has only one election algorithm; give 3, or remove the setting", frozenset({"3"})),
