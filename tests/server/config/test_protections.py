@@ -140,6 +140,28 @@ def test_a_file_of_another_user_stops_the_start(folder: Folder, name: str, monke
     assert f"{closed}: cannot be read (Permission denied)" in refusal(folder)
 
 
+@pytest.mark.parametrize(
+    "text", ['HEAP=$(awk "BEGIN {print $MEMORY * 0.7}")', 'HEAP=$(my-memory | sed "s/.*: *//" | grep "kB .*")']
+)
+def test_a_star_in_a_program_names_no_file(folder: Folder, text: str) -> None:
+    for name in ("java.env.orig", ".history"):
+        (folder.path / name).write_text(f"JVMFLAGS={NEED}=true\n")
+    folder.write(Form(text))
+    assert not loaded(folder).require_sasl
+
+
+def test_a_loop_over_names_finds_each_sourced_file(folder: Folder) -> None:
+    (folder.path / "login.env").write_text(f"JVMFLAGS={NEED}=true\n")
+    folder.write(Form('for part in login heap; do . "$ZOOCFGDIR/$part.env"; done'))
+    assert refusal(folder).startswith("login.env:1: ")
+
+
+@pytest.mark.parametrize("text", ["if ! . <file>; then exit 1; fi", "if false; then :; elif source <file>; then :; fi"])
+def test_a_file_that_is_sourced_as_a_condition_is_read(folder: Folder, text: str) -> None:
+    folder.write(Form(text, f"JVMFLAGS={NEED}=true"))
+    assert loaded(folder).require_sasl
+
+
 def test_options_that_a_program_prints_cause_a_warning(folder: Folder) -> None:
     folder.write(Form('JVMFLAGS="-Xmx$(my-memory)"\nJVMFLAGS+=" $(my-options)"'))
     _, [warning] = load(folder.path / "zoo.cfg", {}, {})

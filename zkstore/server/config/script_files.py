@@ -77,7 +77,9 @@ def locate(name: str, directory: Path) -> list[Path]:
         starts = [directory, directory.parent, directory.parent / "bin"]
     pattern = re.sub(rf"{re.escape(COMPUTED)}|{UNKNOWN}\$?\w*", "*", name)
     found: list[Path] = []
-    for word in [pattern, *pattern.split()] if pattern.strip("*/") else []:  # A loop names several.
+    for word in [pattern, *pattern.split()]:  # A loop names several.
+        if not word.strip("*/."):  # It would match every file, and is mostly a part of a program for awk or sed.
+            continue
         for start in starts:
             path = start / os.path.expanduser(word)  # noqa: PTH111  # Path's method raises for an unknown user.
             if "*" in path.name and sources.may_exist(path.parent) and not os.access(path.parent, os.R_OK):

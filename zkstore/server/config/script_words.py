@@ -19,7 +19,7 @@ _HERE_DOCUMENT: Final = r"""<<-? *['"\\]?(?P<end>\w++).*?\n\t*(?P=end)(?=\n)"""
 _TOKEN: Final = rf"(?s)#[^\n]*|\\\n|(?P<word>{_HERE_DOCUMENT}|{WORD})|(?P<separator>(?:&&|\|\||\(\))\s*|[\n;&|()])"
 _REFERENCE: Final = r"(?s)\$\{?(?P<name>[A-Za-z_]\w*)(?::?[-=](?P<default>.*)\}|:?\?.*|\}?)"
 _BLOCK_ENDS: Final = {"if": "fi", "case": "esac", "for": "done", "while": "done", "until": "done", "{": "}", "(": ")"}
-_KEYWORDS: Final = ("if", "then", "else", "while", "until", "do", "{", "builtin", "command")
+_KEYWORDS: Final = ("if", "then", "elif", "else", "while", "until", "do", "!", "{", "builtin", "command")
 
 
 class Command(NamedTuple):

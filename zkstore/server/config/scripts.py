@@ -114,7 +114,8 @@ class Scripts:
         if name != sure_name:  # A condition chooses the file, so each value that a variable has had may be meant.
             for each in self.passages:
                 if each.variable and each.variable in word:
-                    possible.update(locate(expand(word, self.values | {each.variable: each.value}), directory))
+                    for value in (each.value, *each.value.split()):  # A loop takes one word at a time.
+                        possible.update(locate(expand(word, self.values | {each.variable: value}), directory))
         is_sure = place.is_sure and name == sure_name
         for path in paths:
             self.read(path, str(place), is_sure=is_sure, is_taken=is_taken and UNKNOWN not in name)
