@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,8 +14,10 @@ from tests.waiting import wait_until
 from zkstore.cli.main import main as zkstore
 from zkstore.client import connect_blocking
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id
+from zkstore.replica.login_failures import digest_ids
 from zkstore.server.access.http_exposure import exposes_znodes
 from zkstore.server.config.config import Config
+from zkstore.server.view import ServerView
 from zkstore.testing.servers import Ensemble, Server
 
 _VIEWS: Final = "znode data children search recipe recipes reach moment versions txns changes gone plan export"
@@ -99,3 +103,36 @@ def test_a_server_without_a_leader_shows_its_state_and_znodes_only_in_read_only_
             else:
                 assert {path: owner.ask(path).status for path in READS} == dict.fromkeys(READS, 503)
                 assert b"shop" not in owner.ask("/").body
+
+
+@pytest.mark.thorough
+def test_a_read_waits_for_a_leader_that_is_expected(monkeypatch: pytest.MonkeyPatch) -> None:
+    with Ensemble(3, admin_port=0) as ensemble, Tab(ensemble[3].data_dir) as tab, ThreadPoolExecutor() as threads:
+        last = ensemble[3]
+        with connect_blocking(last.address) as client:
+            client.create("/shop", b"kept")
+        ensemble[1].stop()
+        ensemble[2].stop()
+        wait_until(lambda: not last.is_serving)
+        is_held = threading.Event()
+
+        def expects_leader_without_limit(view: ServerView) -> bool:
+            is_held.set()
+            return not view.is_serving()
+
+        monkeypatch.setattr(ServerView, "expects_leader", expects_leader_without_limit)
+        assert tab.ask("/api/server").status != 503 and not is_held.is_set()
+        read = threads.submit(tab.ask, "/api/v1/storage/shop")
+        wait_until(is_held.is_set)
+        ensemble[1].start()
+        assert read.result().body == b"kept"
+
+
+def test_a_login_is_compared_with_a_shared_acl_only_once(tmp_path: Path) -> None:
+    users = {digest_id(b"ann:one"), digest_id(b"bob:two")}
+    with Server(tmp_path) as server, connect_blocking(server.address) as client:
+        for user in [*users] * 10:
+            client.create("/job-", acl=[Acl(ALL, "digest", user)], sequential=True)
+        compared = server.run(lambda service: list(service.view.distinct_acls()))
+    assert digest_ids(compared, None) == users
+    assert len(compared) == len(set(compared))

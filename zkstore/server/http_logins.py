@@ -52,13 +52,12 @@ async def review(view: ServerView, request: Request, status: int) -> None:
 
 
 async def digest_failure(view: ServerView, identities: Iterable[Identity]) -> LoginFailure | None:
-    """Return why the digest login among these identities is of no use, if that is so. This reads all ACLs."""
+    """Return why the digest login among these identities is of no use, if that is so. This may read all ACLs."""
     identity = next((each for each in identities if each.scheme == "digest"), None)
     super_digest = view.member.replica.settings.super_digest
-    if identity is None or identity.id == super_digest:
+    if identity is None or identity.id in _admin_ids(view):
         return None
-    stored = (acl for _, acl in view.acls())
-    known_ids = await trio.to_thread.run_sync(login_failures.digest_ids, stored, super_digest)
+    known_ids = await trio.to_thread.run_sync(login_failures.digest_ids, view.distinct_acls(), super_digest)
     if login_failures.has_wrong_password(identity, known_ids):
         return login_failures.wrong_password(identity)
     return None if identity.id in known_ids else _UNKNOWN_DIGEST_USER
@@ -66,6 +65,10 @@ async def digest_failure(view: ServerView, identities: Iterable[Identity]) -> Lo
 
 def _may_be_mistyped_admin(view: ServerView, identities: Iterable[Identity]) -> bool:
     """This is cheap enough for every request, unlike `digest_failure`."""
-    replica = view.member.replica
-    admin_ids = login_failures.digest_ids([replica.tree.acl(ROOT)], replica.settings.super_digest)
+    admin_ids = _admin_ids(view)
     return any(login_failures.has_wrong_password(each, admin_ids) for each in identities)
+
+
+def _admin_ids(view: ServerView) -> set[str]:
+    replica = view.member.replica
+    return login_failures.digest_ids([replica.tree.acl(ROOT)], replica.settings.super_digest)

@@ -12,6 +12,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from zkstore.common.background import DiskGauge
+from zkstore.common.slicing import batches
 from zkstore.common.summary import Summary
 from zkstore.model.acl import Acl
 from zkstore.model.sessions import SessionTracker, without_tombstones
@@ -120,6 +121,10 @@ class ServerView:
         """Return whether clients are served: always if standalone, and otherwise while leading or following."""
         return self._replica.role.is_serving
 
+    def expects_leader(self) -> bool:
+        """Return whether this member has just lost its leader, and lets its clients wait for the next one."""
+        return not self.is_serving() and self._replica.now_ms < self._replica.hold_until_ms
+
     def is_read_only(self) -> bool:
         """Return whether this member has no leader and serves only reads."""
         return self._replica.role.is_read_only
@@ -131,6 +136,11 @@ class ServerView:
     def acls(self) -> Iterable[tuple[bytes, tuple[Acl, ...]]]:
         """Return the path and ACL of each znode whose ACL may not be the open one. Any thread may iterate."""
         return ((path, extras.acl) for path, extras in self._replica.tree.special.copy().items())
+
+    def distinct_acls(self) -> Iterable[tuple[Acl, ...]]:
+        """Like `acls`, without paths and with few repeats, which makes it much quicker."""
+        all_extras = list(self._replica.tree.special.values())
+        return (extras.acl for batch in batches(all_extras) for extras in set(batch))
 
     def overview(self) -> Overview:
         """Return the main stats. Reads count with a latency of 0, since they are served as they arrive."""

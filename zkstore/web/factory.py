@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -26,6 +26,9 @@ from zkstore.web.storage_api import StorageApi
 from zkstore.web.users import WebUsers
 from zkstore.web.write_api import WriteApi
 from zkstore.web.writing.sessions import UserSessions
+
+_STATUS_PATHS: Final = frozenset(f"/api/{name}" for name in ("about", "overview", "server", "sessions", "live"))
+_LEADER_POLL_S: Final = 0.01
 
 
 class WebUi(NamedTuple):
@@ -62,7 +65,8 @@ def for_server(server: Service) -> WebUi:
         *StorageApi(app).routes(),
         *_limit_routes(app, server.view),
     ]
-    return WebUi(app, [*first, *read_api.routes(), *changing], sessions)
+    api = [_held_during_election(route, server.view) for route in (*read_api.routes(), *changing)]
+    return WebUi(app, [*first, *api], sessions)
 
 
 def for_files(place: Path, log_directory: Path | None, reopen: Callable[[], Source] | None = None) -> WebUi:
@@ -72,6 +76,17 @@ def for_files(place: Path, log_directory: Path | None, reopen: Callable[[], Sour
     app = WebApp(str(place), trees, WebUsers("zkstore-files", None), None)
     read_api = ReadApi(app)
     return WebUi(app, [*assets.routes(read_api.preloaded_responses), *read_api.routes(), *files_api.routes(app)], None)
+
+
+def _held_during_election(route: Route, view: ServerView) -> Route:
+    """Let requests wait for a new leader, as the client port does. Otherwise each rolling restart would fail some."""
+
+    async def handle(request: Request) -> Response:
+        while view.expects_leader():  # The replica is pure, so it has no event to wait for.
+            await trio.sleep(_LEADER_POLL_S)
+        return await route.handler(request)
+
+    return route if route.path in _STATUS_PATHS else route._replace(handler=handle)
 
 
 def _limit_routes(app: WebApp, view: ServerView) -> list[Route]:
