@@ -60,6 +60,13 @@ def test_a_config_file_supplies_the_voters_and_the_shared_settings(tmp_path: Pat
     assert server_flags == ["--observe", "1=zk1:2888,2=[2001:db8:0:0:0:0:0:2]:2889", "--tick-ms", "3000"]
 
 
+def test_the_buffer_size_comes_from_the_voters_java_options(tmp_path: Path, server_flags: list[str]) -> None:
+    (tmp_path / "zoo.cfg").write_text(LINES, encoding="utf-8")
+    (tmp_path / "java.env").write_text('SERVER_JVMFLAGS="-Xmx1g -Djute.maxbuffer=4000000"\n', encoding="utf-8")
+    assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
+    assert server_flags[2:] == ["--frame-bytes-max", "4000000"]
+
+
 def test_required_authentication_carries_over_to_the_observer(tmp_path: Path, server_flags: list[str]) -> None:
     said = {
         "maxSessionTimeout": "90000",

@@ -121,7 +121,7 @@ def flags_from_file(path: Path) -> list[str]:
         raise ConfigError(
             f"{lines.where}: server.{voters[0].server_id} is the only voter, so it runs standalone. {STANDALONE_ADVICE}"
         )
-    given = _protections_in_scripts(path, given) + given
+    given = _settings_in_scripts(path, given) + given
     found = ((settings.find(each.key.removeprefix("zookeeper.")), each.value) for each in given)
     values = [(setting.field, value) for setting, value in found if setting is not None]
     values = [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client] + values
@@ -145,8 +145,8 @@ def flags_from_file(path: Path) -> list[str]:
     return [word for field, value in flags.items() for word in (f"--{field.replace('_', '-')}", value)]
 
 
-def _protections_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetting]:
-    """Return the protections in the scripts beside a voter's file, such as java.env. Raises ConfigError."""
+def _settings_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetting]:
+    """Return the protections and jute.maxbuffer from the scripts beside a voter's file. Raises ConfigError."""
     own_options = image_variables.names(image_variables.Kind.JAVA_OPTIONS)  # The observer reads these itself.
     environ = {name: value for name, value in os.environ.items() if name not in own_options}
     java = java_options.read(environ, [path.parent], is_kafka=False)
@@ -154,7 +154,8 @@ def _protections_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSe
     for each in protections.not_overridden(java.unapplied, in_file):
         if each.field and (_SHARED_SETTINGS.fullmatch(each.field) or _CLIENT_TLS_SETTINGS.fullmatch(each.field)):
             raise ConfigError(each.message)
-    return [each for each in java.below_file if protections.is_protection(each.key)]
+    buffer_sizes = [each for each in java.above_file if each.key == "jute.maxbuffer"]
+    return buffer_sizes + [each for each in java.below_file if protections.is_protection(each.key)]
 
 
 def _is_free(host: str, port: int) -> bool:
