@@ -57,6 +57,9 @@ stage_systemd() { prepare; test_part systemd; }
 # an operator's steps, drawn at random, on hosts with systemd
 stage_operator() { prepare; TESTS_DEPLOY_SEED=$first_seed test_part operator -n0; }
 
+# 15 drawn migrations from ZooKeeper, back and forth, on hosts with systemd: one for each of the operator's mistakes
+stage_migration() { prepare; TESTS_MIGRATION_SEEDS=$first_seed:$((first_seed + 15)) test_part migration -n0; }
+
 # the Helm chart on a real Kubernetes API server
 stage_chart() {
     prepare

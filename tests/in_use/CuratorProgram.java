@@ -11,7 +11,12 @@ import org.apache.zookeeper.KeeperException;
 public class CuratorProgram {
     public static void main(String[] arguments) throws Exception {
         String address = System.getenv("ZK_ADDRESS");
-        try (CuratorFramework client = CuratorFrameworkFactory.newClient(address, new RetryNTimes(100, 100))) {
+        CuratorFrameworkFactory.Builder builder = CuratorFrameworkFactory.builder();
+        builder.connectString(address).retryPolicy(new RetryNTimes(100, 100));
+        if (Boolean.getBoolean("noEnsembleTracker")) {
+            builder.ensembleTracker(false);
+        }
+        try (CuratorFramework client = builder.build()) {
             client.start();
             if (arguments[0].equals("hold")) {
                 hold(client);

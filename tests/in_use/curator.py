@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
@@ -32,11 +33,12 @@ def curator_command() -> tuple[str, ...]:
 
 
 class CuratorHolder:
-    """A `LockHolder` with Curator's defaults."""
+    """A `LockHolder` with Curator's defaults. `-DnoEnsembleTracker=true` makes it keep its connect string."""
 
-    def __init__(self, address: str, resources: ExitStack) -> None:
+    def __init__(self, address: str, resources: ExitStack, java_options: Sequence[str] = ()) -> None:
+        java, *arguments = curator_command()
         process = subprocess.Popen(
-            [*curator_command(), "hold"],
+            [java, *java_options, *arguments, "hold"],
             env={**os.environ, "ZK_ADDRESS": address},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

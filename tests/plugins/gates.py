@@ -40,6 +40,7 @@ PARTS: Final = {
     ),
     "systemd": Part(["heavy", "long"], ["provisioning/test_service_page.py"]),
     "operator": Part(["long"], ["provisioning/test_drawn_changes.py"]),
+    "migration": Part(["long"], ["migration/"]),
     "in-use": Part(["long"], ["in_use/"]),
     "in-use-ensembles": Part(["heavy"], ["in_use/"]),
     "suites": Part(["heavy"], ["interop/test_kazoo_suite.py", "interop/test_tooz_suite.py", "interop/test_curator.py"]),

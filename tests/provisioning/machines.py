@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import compileall
+import ctypes
 import os
 import signal
 import subprocess
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
+from shlex import quote
 from typing import Final
 
 import pytest
@@ -61,7 +63,7 @@ umount -l /.old
 mount --make-rshared /
 
 useradd --create-home --password '*' --shell /bin/sh {USER}
-printf '%s\n' '{USER} ALL=NOPASSWD: ALL' 'Defaults !pam_session' > /etc/sudoers
+printf '%s\n' 'root, {USER} ALL=(ALL) NOPASSWD: ALL' 'Defaults !pam_session' > /etc/sudoers
 install -d -o {USER} /home/{USER}/.ssh
 install -m 600 -o {USER} /etc/ssh/key /home/{USER}/.ssh/id_ed25519
 ssh-keygen -y -f /etc/ssh/key > /home/{USER}/.ssh/authorized_keys
@@ -89,12 +91,15 @@ chmod 755 .venv/bin/zkstore"""
 
 
 class Machine:
-    """A running machine, whose init has the process id `pid`."""
+    """A running machine, whose init has the process id `pid`. You can read its files below `root`."""
 
-    def __init__(self, pid: str) -> None:
+    def __init__(self, name: str, address: str, pid: str) -> None:
+        self.name = name
+        self.address = address
         self.pid = pid
         self.is_on = True
-        self.home = Path(f"/proc/{pid}/root/home/{USER}")
+        self.root = Path(f"/proc/{pid}/root")
+        self.home = self.root / "home" / USER
 
     def command(self, script: str, user: str = USER) -> list[str]:
         """Return the command that runs a script there, in the operator's home directory."""
@@ -126,6 +131,26 @@ class Machine:
         assert code == 0, f"{script}\n{output}"
         return output
 
+    def write(self, texts: Mapping[str, str]) -> None:
+        """Write files as root. That happens inside, because an absolute link below `root` leads out of the machine."""
+        lines = (f"mkdir -p {Path(path).parent}; printf %s {quote(text)} > {path}" for path, text in texts.items())
+        self.run("\n".join(lines), "root")
+
+    @contextmanager
+    def network(self) -> Iterator[None]:
+        """Move this thread to the machine's network, with the threads and processes that it starts meanwhile."""
+        with Path("/proc/thread-self/ns/net").open() as own, Path(f"/proc/{self.pid}/ns/net").open() as other:
+            _enter_namespace(other.fileno())
+            try:
+                yield
+            finally:
+                _enter_namespace(own.fileno())
+
+
+def _enter_namespace(descriptor: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0):  # os.setns needs Python 3.12.
+        raise OSError(ctypes.get_errno(), "setns has failed")
+
 
 @contextmanager
 def booted(shared: Path, *names: str) -> Iterator[dict[str, Machine]]:
@@ -141,7 +166,7 @@ def booted(shared: Path, *names: str) -> Iterator[dict[str, Machine]]:
     (shared / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"{ip} {name}\n" for name, ip in addresses.items()))
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", shared / "key"], check=True)
     with ExitStack() as stack:
-        machines = {name: stack.enter_context(_machine(name, shared)) for name in names}
+        machines = {name: stack.enter_context(_machine(name, addresses[name], shared)) for name in names}
         switch = machines[names[0]]
         _ip(switch, "link add switch up type bridge")
         for name, machine in machines.items():
@@ -157,7 +182,7 @@ def _ip(machine: Machine, lines: str) -> None:
 
 
 @contextmanager
-def _machine(name: str, shared: Path) -> Iterator[Machine]:
+def _machine(name: str, address: str, shared: Path) -> Iterator[Machine]:
     with _cgroup() as cgroup:
         join = ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', cgroup, "setpriv", "--pdeathsig", "KILL"]
         boot = ["sh", "-ec", _BOOT, "boot", name, shared, _PACKAGE, sysconfig.get_path("purelib")]
@@ -171,7 +196,7 @@ def _machine(name: str, shared: Path) -> Iterator[Machine]:
                 return pids.pop() if len(pids) == 1 else ""
 
             try:
-                machine = Machine(wait_until(init_pid))
+                machine = Machine(name, address, wait_until(init_pid))
                 status = partial(machine.attempt, "systemctl status ssh", "root")
                 wait_until(lambda: status()[0] == 0, status)
                 yield machine

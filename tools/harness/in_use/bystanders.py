@@ -94,6 +94,7 @@ class Bystanders:
     They work in /shop and /blog. The producer and the kazoo holder create their znodes with `acl`.
 
     Attributes:
+        clients: the programs' kazoo clients.
         turns: what each program does in one turn, by name.
         holders: the lock holders. You can add others.
         acknowledged: the writes that a server has confirmed.
@@ -105,8 +106,10 @@ class Bystanders:
             client = resources.enter_context(session_of(user, address, default_acl))
             session_id, _ = client.client_id
             self._session_ids.add(session_id)
+            self.clients.append(client)
             return client
 
+        self.clients: list[KazooClient] = []
         self._session_ids: set[int] = set()
         self._serials = count()
         self._lost_locks: set[str] = set()

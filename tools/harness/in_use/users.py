@@ -16,6 +16,9 @@ from zkstore.model.acl import ADMIN, ALL, OPEN_ACL, Acl
 T = TypeVar("T")
 Acls: TypeAlias = tuple[Acl, ...]
 
+QUICK_RECONNECTS: Final = {"max_tries": -1, "max_delay": 0.5}
+"""By default kazoo doubles its pause without a limit, and so sleeps long after an outage."""
+
 _EVERYBODY: Final = (("world", "anyone"), ("ip", "127.0.0.1"))  # All users connect from this address.
 
 
@@ -75,7 +78,13 @@ def patiently(request: Callable[..., T], *arguments: object) -> T:
 def session_of(user: User, address: str, default_acl: Acls = OPEN_ACL) -> Iterator[KazooClient]:
     """Open a kazoo session with the longest timeout that the server grants."""
     logins = [("digest", user.credential)] if user.password else []
-    client = KazooClient(address, timeout=TIMEOUT_S, auth_data=logins, default_acl=for_kazoo(default_acl))
+    client = KazooClient(
+        address,
+        timeout=TIMEOUT_S,
+        auth_data=logins,
+        default_acl=for_kazoo(default_acl),
+        connection_retry=QUICK_RECONNECTS,
+    )
     client.start(TIMEOUT_S)
     try:
         yield client

@@ -1,0 +1,232 @@
+"""Stories with one mistake. zkstore must make it harmless, or name it; the operator then corrects it, and goes on."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Final
+
+from tests.migration import pages
+from tests.migration.servers import await_serving, field_of, mode_of, state_of
+from tests.migration.site import CONFIG_FILE
+from tests.migration.story import Story
+from tests.provisioning.machines import Machine
+from tests.waiting import wait_until
+from zkstore.server.takeover.coordinator import Step
+
+
+def _reboot(story: Story, machines: Sequence[Machine], unit: str) -> None:
+    """Kill a service, and start what is enabled. A machine's files would not outlast the end of its systemd."""
+    story.site.administer(machines, f"systemctl kill --signal KILL {unit} || true; systemctl stop {unit}")
+    story.site.administer(machines, "systemctl daemon-reload; systemctl start multi-user.target")
+
+
+def _await_refusal(machines: Sequence[Machine]) -> None:
+    """Wait until these new servers have given way to ZooKeeper, with advice that keeps its data."""
+    wait_until(lambda: all(state_of(each, "zkstore") == "failed" for each in machines), "both sides run")
+    advice = "journalctl -u zkstore | grep 'ZooKeeper is the newer side.*zkstore reset'"
+    wait_until(lambda: all(each.attempt(advice, "root")[0] == 0 for each in machines), "the log gives no advice")
+    assert not any(map(mode_of, machines))
+
+
+# --- before a takeover ----------------------------------------------------------------------------
+
+
+class _RefusedStart(Story):
+    """A mistake after `plan` has passed, in one of the two migrations. So `start` must find it by itself."""
+
+    @cached_property
+    def _unlucky_migration(self) -> int:
+        return self.rng.choice([1, 2])
+
+    def take_over(self) -> str:
+        if self.migration == self._unlucky_migration:
+            self.err_and_correct()
+            self.site.work(self.site.old, following=self.site.new)
+            assert "the old ensemble serves" in self.site.run(self.status_command, exit_code=1)
+        return super().take_over()
+
+    def err_and_correct(self) -> None:
+        raise NotImplementedError
+
+    def be_refused(self, check: str, command: str = "") -> None:
+        output = self.run_without_effect(command or self.start_command, exit_code=1)
+        assert re.search(rf"^failed +{check}:", output, re.MULTILINE) and "nothing was changed" in output
+
+    def be_refused_with_edit(self, check: str, edit: str) -> None:
+        machine = self.rng.choice(self.site.new)
+        self.site.administer([machine], f"cp {CONFIG_FILE} correct.cfg; {edit}; systemctl restart zkstore")
+        self.site.work(self.site.old, following=self.site.new)
+        self.be_refused(check)
+        self.site.administer([machine], f"cp correct.cfg {CONFIG_FILE}; systemctl restart zkstore")
+
+
+class ClosesTheNewQuorumPorts(_RefusedStart):
+    def err_and_correct(self) -> None:
+        machine, *others = self.rng.sample(self.site.new, len(self.site.new))
+        rule = f"to {machine.address} ipproto tcp dport 2888 prohibit"
+        self.site.administer(others, f"ip rule add {rule}")
+        self.be_refused("handshakes")
+        self.site.administer(others, f"ip rule delete {rule}")
+
+
+class GivesOneServerAnotherSecret(_RefusedStart):
+    def err_and_correct(self) -> None:
+        edit = f"""
+            echo {self.rng.randbytes(32).hex()} > /etc/zkstore/other-secret
+            sed -i /ensembleSecretFile/d {CONFIG_FILE}
+            echo zkstore.ensembleSecretFile=/etc/zkstore/other-secret >> {CONFIG_FILE}"""
+        self.be_refused_with_edit("handshakes", edit)
+
+
+class LeavesALimitBehind(_RefusedStart):
+    def err_and_correct(self) -> None:
+        key = "maxClientCnxns" if self.settings.has_raised_limits else "maxSessionTimeout"
+        self.be_refused_with_edit(key, f"sed -i /^{key}=/d {CONFIG_FILE}")
+
+
+class NamesAnotherService(_RefusedStart):
+    def err_and_correct(self) -> None:
+        self.be_refused("machines", self.start_command.replace("--service zookeeper", "--service ssh"))
+
+
+class ForgetsSudo(_RefusedStart):
+    def err_and_correct(self) -> None:
+        self.be_refused("machines", re.sub("'ssh .*'", "'ssh {host}'", self.start_command))
+
+
+class OmitsANewServer(_RefusedStart):
+    def err_and_correct(self) -> None:
+        self.be_refused("servers", self.start_command.replace(",new3:2181", ""))
+
+
+class OverlooksADeadVoter(_RefusedStart):
+    def err_and_correct(self) -> None:
+        machine = self.site.audit.leader()
+        self.site.administer([machine], "systemctl stop zookeeper")
+        self.site.work([each for each in self.site.old if each is not machine], following=self.site.new)
+        self.be_refused("machines")
+        self.site.administer([machine], "systemctl start zookeeper")
+
+
+class LosesTheTerminal(Story):
+    """The command dies just after it has announced a drawn step. `status` then tells how to go on."""
+
+    def take_over(self) -> str:
+        site = self.site
+        step = self.rng.choice([Step.PREPARING, Step.STOPPING, Step.PASSING, Step.ARMING, Step.KILLING, Step.ENDING])
+        site.run(f"""
+            exec 3< <(PYTHONUNBUFFERED=1 exec {self.start_command})
+            grep -m 1 '{step.value}' <&3
+            kill -KILL $!""")
+        site.programs.work()
+        status = wait_until(self._settled_status, lambda: site.laptop.attempt(self.status_command))
+        site.note(status)
+        if "the old ensemble serves" in status:
+            ended = [machine for machine in site.old if state_of(machine, "zookeeper", "MainPID") == "0"]
+            site.administer(ended, "\n".join(pages.RETURN.lines))
+            site.work(site.old, following=site.new)
+            return super().take_over()
+        for host in re.findall(r"AN OLD SERVER RUNS at (\w+):", status):
+            site.administer([site.machines[host]], "systemctl disable --now zookeeper")
+        return status
+
+    def _settled_status(self) -> str:
+        _, status = self.site.laptop.attempt(self.status_command)
+        return status if re.search("the old ensemble serves|the new ensemble commits", status) else ""
+
+    def disable_old_servers(self, output: str) -> None:
+        self.site.administer(self.site.old, "systemctl disable zookeeper")
+
+
+# --- after a takeover -----------------------------------------------------------------------------
+
+
+class LeavesTheOldServersEnabled(Story):
+    def disable_old_servers(self, output: str) -> None:
+        _reboot(self, self.site.old, "zookeeper")
+        assert {state_of(machine, "zookeeper", "MainPID") for machine in self.site.old} == {"0"}
+
+
+class KeepsTheObserveLine(Story):
+    def remove_observe_line(self) -> None:
+        _reboot(self, self.site.new, "zkstore")
+        await_serving(*self.site.new)
+
+
+class StartsAnOldServer(Story):
+    def remove_observe_line(self) -> None:
+        site, machine = self.site, self.rng.choice(self.site.old)
+
+        def await_count(count: int) -> None:
+            wait_until(
+                lambda: {int(field_of(each, "mntr", "zk_old_servers_running") or 0) for each in site.new} == {count}
+            )
+
+        site.administer([machine], "\n".join(pages.RETURN.lines))
+        await_count(1)
+        _reboot(self, [site.audit.leader()], "zkstore")
+        site.work(site.new)
+        output = site.run(self.status_command, exit_code=1)
+        assert "zkstore's is newer. Stop that server, and disable it" in output
+        site.administer([machine], "systemctl disable --now zookeeper")
+        await_count(0)
+        super().remove_observe_line()
+
+
+# --- on the way back ------------------------------------------------------------------------------
+
+
+class LeavesTheNewServersEnabled(Story):
+    def stop_new_servers(self) -> None:
+        self.site.administer(self.site.new, "systemctl stop zkstore")
+
+    def start_old_servers(self) -> None:
+        super().start_old_servers()
+        await_serving(*self.site.old)
+        with self.site.programs.writing():
+            _reboot(self, self.site.new, "zkstore")
+            _await_refusal(self.site.new)
+
+
+class LeavesTheNewServersRunning(Story):
+    def stop_new_servers(self) -> None:
+        self.site.administer(self.site.new, "systemctl disable zkstore")
+
+    def start_old_servers(self) -> None:
+        super().start_old_servers()
+        _await_refusal(self.site.new)
+
+
+class LeavesOneOldServerItsData(Story):
+    def hand_out_export(self, source: Machine, machines: list[Machine]) -> None:
+        super().hand_out_export(source, self.rng.sample(machines, len(machines) - 1))
+
+
+class MigratesAgainWithoutAReset(Story):
+    def reset_new_servers(self) -> None:
+        await_serving(*self.site.old)
+        with self.site.programs.writing():
+            self.site.administer(self.site.new, "systemctl enable --now zkstore || true")
+            _await_refusal(self.site.new)
+        super().reset_new_servers()
+
+
+STORIES: Final[Sequence[type[Story]]] = (
+    ClosesTheNewQuorumPorts,
+    LeavesTheNewServersEnabled,
+    LeavesALimitBehind,
+    StartsAnOldServer,
+    NamesAnotherService,
+    MigratesAgainWithoutAReset,
+    GivesOneServerAnotherSecret,
+    LeavesTheOldServersEnabled,
+    ForgetsSudo,
+    LeavesTheNewServersRunning,
+    OverlooksADeadVoter,
+    KeepsTheObserveLine,
+    OmitsANewServer,
+    LeavesOneOldServerItsData,
+    LosesTheTerminal,
+)
