@@ -11,10 +11,11 @@ UNKNOWN: Final = "\0"
 
 COMPUTED: Final = f"{UNKNOWN}$(...)"
 
-_PARENTHESES: Final = r"\((?:[^()]|" * 4 + r"\([^()]*\)" + r")*+\)" * 4  # Up to five levels.
-_EXPRESSION: Final = rf"[$<]{_PARENTHESES}|`[^`]*`|\$\{{(?:[^{{}}]|\{{[^{{}}]*\}})*+\}}"
-_QUOTED: Final = rf"""'[^']*'|"(?:{_EXPRESSION}|\\.|[^"])*+\""""
-WORD: Final = rf"(?:{_EXPRESSION}|={_PARENTHESES}|{_QUOTED}|\\.|>&|[^\s;&|()])++"
+_PARENTHESES: Final = r"\((?:[^()]|" * 4 + r"\([^()]*\)" + r")*\)" * 4  # Up to five levels.
+_EXPRESSION: Final = rf"[$<]{_PARENTHESES}|`[^`]*`|\$\{{(?:[^{{}}]|\{{[^{{}}]*\}})*\}}"
+_QUOTED: Final = rf"""'[^']*'|"(?:{_EXPRESSION}|\\[\s\S]|(?!{_EXPRESSION})[^"\\])*\""""
+"""Only one alternative fits at each place, or a quote that is never closed would take exponential time."""
+WORD: Final = rf"(?:{_EXPRESSION}|={_PARENTHESES}|{_QUOTED}|\\.|>&|[^\s;&|()])+"
 _HERE_DOCUMENT: Final = r"""<<-? *['"\\]?(?P<end>\w++).*?\n\t*(?P=end)(?=\n)"""
 _TOKEN: Final = rf"(?s)#[^\n]*|\\\n|(?P<word>{_HERE_DOCUMENT}|{WORD})|(?P<separator>(?:&&|\|\||\(\))\s*|[\n;&|()])"
 _REFERENCE: Final = r"(?s)\$\{?(?P<name>[A-Za-z_]\w*)(?::?[-=](?P<default>.*)\}|:?\?.*|\}?)"
