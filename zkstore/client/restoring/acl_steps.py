@@ -56,6 +56,8 @@ class AclSteps:
         self._blank: set[str] = set()
         self._inherited = InheritedAcls(client)
         self._has_login = False
+        self.expects_refusal = False
+        """Whether an ACL forbids a step, and the server has not said otherwise."""
         self.interim: set[str] = set()
         """The znodes that may have neither their old nor their new ACL."""
 
@@ -95,8 +97,10 @@ class AclSteps:
         path_by_acl = {acl_of(now): path.decode() for path, now, _ in changed if now is not None}
         for acl, path in path_by_acl.items():
             if not self._is_allowed(acl, acls.ADMIN):  # Settings such as skipACL may allow it anyway.
+                self.expects_refusal = True
                 with suppress(errors.BadVersionError, errors.NoNodeError):
                     await self._client.set_acl(path, self._final[path].acl, version=logins.UNUSED_VERSION)
+                self.expects_refusal = False
 
     def _find_guarded(self) -> list[RecordChange]:
         """Note what the writes need on each znode. Return those of these znodes that are not, or do not stay, open."""

@@ -313,7 +313,7 @@ class _Run:
     def explain(self, error: BaseException) -> None:
         """Replace the notes of `error` by how far the run got. The last one says how to go on."""
         interim = sorted(self.acls.interim)
-        is_refused = isinstance(error, errors.RequestError)
+        is_refused = isinstance(error, errors.RequestError) or self.acls.expects_refusal
         if self.acls.are_untouched and not self.may_have_written and not interim:
             error.__notes__ = ["nothing was written" if is_refused else f"nothing was written. {RUN_AGAIN}"]
             return
