@@ -103,9 +103,11 @@ def test_an_unreadable_znode_gives_a_hint_on_how_to_authenticate(
     client.create("/closed/secret", b"", acl=[make_acl("digest", "ann:x", all=True)])
     saved, place = str(tmp_path / "saved.zkb"), f"127.0.0.1:{server.port}"
     assert backup.main([str(server.data_dir), saved]) == 0
+    overwrite = [saved, "--to", place, "--subtree", "/closed", "--overwrite"]
+    assert restore.main(overwrite) == 0, "without a login, it acts as the owner of this local server"
     for status, run in (
         (2, lambda: diff.main([saved, place, "--path", "/closed"])),
-        (1, lambda: restore.main([saved, "--to", place, "--subtree", "/closed", "--overwrite"])),
+        (1, lambda: restore.main([*overwrite, "--auth", "digest:bob:pw"])),
         (1, lambda: undo.main([str(server.data_dir), "--subtree", "/closed", "--since", "0", "--to", place])),
     ):
         capsys.readouterr()

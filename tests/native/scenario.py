@@ -285,7 +285,7 @@ class _Scenario:
             (2, lambda: say.sync(path)),
             (1, lambda: frame(7, HISTORY, b"")),
             (3, lambda: frame(XID_PING, Opcode.PING, b"")),
-            (1, lambda: frame(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", b"user:" + path).encode())),
+            (1, lambda: frame(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", b"user:pw" + path).encode())),
             (2, lambda: say.create(quota) + say.create(parts[0], limit) + say.create(parts[1], b"count=0,bytes=0")),
             (1, lambda: say.delete(parts[0]) + say.delete(parts[1]) + say.delete(quota)),
             (0.5, say.close),
