@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from shlex import quote
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkstore.client.client import Client
 from zkstore.client.restoring import logins, pipelining, planner, refreshing, subtrees
@@ -54,30 +54,47 @@ async def for_merge(client: Client, wanted: dict[bytes, bytes], progress: Callab
     """Plan to add `wanted` to the server's tree; see `planner.merge`. Raises StorageError and RequestError."""
     await logins.resume_login(client, wanted.values())
     await client.sync()
-    now: dict[bytes, bytes] = {}
-    unreadable: set[bytes] = set()
-
-    async def visit(path: str) -> tuple[None, list[str]] | None:
-        try:
-            if (record := await subtrees.record(client, path)) is not None:
-                now[path.encode()] = record
-                return None, await client.children(path) if records_.stat_of(record).num_children else []
-        except NoNodeError:
-            del now[path.encode()]
-        except NoAuthError:
-            unreadable.add(path.encode())
-        return None
-
     tops = [path.decode() for path in wanted if path == paths.ROOT or parent_of(path) not in wanted]
-    async for _ in pipelining.subtrees(tops, visit, lambda path: path.encode() in wanted):
-        progress(f"{len(now):,} {'znode' if len(now) == 1 else 'znodes'} read from the server")
-    changes = await subtrees.changes(client, now, wanted)
-    if unreadable:
-        changes = [each for each in changes if unreadable.isdisjoint((each.path, *paths.ancestors(each.path)))]
-    plan = await _with_live_ephemerals(client, planner.merge(changes))
+    live = await _read(client, tops, lambda path: path.encode() in wanted, progress)
+    plan = await _with_live_ephemerals(client, planner.merge(await live.changes_to(client, wanted)))
     await _require_parents(client, plan.changes)
-    reason = "you may not read it, so it and the znodes below it are neither compared nor written"
-    return plan._replace(omissions=[*plan.omissions, *(Omission(path.decode(), reason) for path in sorted(unreadable))])
+    return live.noted_in(plan)
+
+
+class _LiveZnodes(NamedTuple):
+    """What the server has. Nothing is known about an `unreadable` znode, or about those below it."""
+
+    records: dict[bytes, bytes]
+    unreadable: set[bytes]
+
+    async def changes_to(self, client: Client, wanted: dict[bytes, bytes]) -> list[RecordChange]:
+        changes = await subtrees.changes(client, self.records, wanted)
+        if not self.unreadable:
+            return changes
+        return [each for each in changes if self.unreadable.isdisjoint((each.path, *paths.ancestors(each.path)))]
+
+    def noted_in(self, plan: Plan) -> Plan:
+        reason = "you may not read it, so it and the znodes below it are neither compared nor written"
+        omissions = [Omission(path.decode(), reason) for path in sorted(self.unreadable)]
+        return plan._replace(omissions=[*plan.omissions, *omissions])
+
+
+async def _read(
+    client: Client, tops: list[str], is_wanted: Callable[[str], bool], progress: Callable[[str], None]
+) -> _LiveZnodes:
+    live = _LiveZnodes({}, set())
+
+    async def visit(path: str) -> tuple[bytes, list[str]] | None:
+        try:
+            return await subtrees.record_and_children(client, path)
+        except NoAuthError:
+            live.unreadable.add(path.encode())
+            return None
+
+    async for path, record in pipelining.subtrees(tops, visit, is_wanted):
+        live.records[path.encode()] = record
+        progress(f"{len(live.records):,} {'znode' if len(live.records) == 1 else 'znodes'} read from the server")
+    return live
 
 
 async def _with_live_ephemerals(client: Client, plan: Plan) -> Plan:
@@ -159,16 +176,14 @@ async def _would_overwrite(client: Client, target: str) -> bool:
 
 
 async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
-    now: dict[bytes, bytes] = {}
-    in_the_way: list[str] = []
-    async for path, record in subtrees.read(client, target):
-        now[path.encode()] = record
-        progress(f"{len(now):,} {'znode' if len(now) == 1 else 'znodes'} read from the server")
-        if planner.is_ephemeral(record) and path.encode() in wanted:
-            in_the_way.append(path)
-    if in_the_way:
-        raise NodeExistsError(in_the_way[0])
-    plan = planner.plan(await subtrees.changes(client, now, wanted), checks_versions=False)
+    live = await _read(client, [target], lambda path: not paths.is_reserved(path.encode()), progress)
+    # An interrupted run may have created znodes that its user cannot read. Its interim ACLs must still go.
+    if live.unreadable and all(records_.acl_of(each) == planner.own_acl(each) for each in live.records.values()):
+        raise NoAuthError(min(live.unreadable))
+    for path, record in live.records.items():
+        if planner.is_ephemeral(record) and path in wanted:
+            raise NodeExistsError(path)
+    plan = live.noted_in(planner.plan(await live.changes_to(client, wanted), checks_versions=False))
     plan.steps.sort(key=lambda step: (True, "") if step.verb is StepVerb.DELETE else (False, step.path))  # deletes last
     return plan
 

@@ -193,7 +193,7 @@ async def test_set_acl_goes_on_past_a_forbidden_znode_and_counts(live, run, caps
     await live.client.set_acl("/a/b", acls.READ_ACL)
     assert await run(f"setAcl -R /a {APP_TEXT}") == 1
     assert acls_below(live) == {"/a": APP, "/a/b": acls.READ_ACL, "/a/b/c": APP, "/a/d": APP}
-    assert capsys.readouterr().err == "/a/b: you may not change its ACL\nset 3 ACLs; left out 1 znode: /a/b\n"
+    assert capsys.readouterr().err == "left out /a/b: you may not change its ACL\nset 3 ACLs; left out 1 znode: /a/b\n"
 
 
 async def test_set_acl_of_the_whole_tree_leaves_the_limits_in_force(live, run):

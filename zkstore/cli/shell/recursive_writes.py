@@ -115,7 +115,7 @@ def _dry_run(plan: Plan, summary: str) -> CommandResult:
 
 
 def _lines(omissions: Sequence[Omission]) -> list[str]:
-    return [escape_line(str(omission)) for omission in omissions]
+    return [f"left out {escape_line(str(omission))}" for omission in omissions]
 
 
 def _error_text(error: ZkStoreError) -> str:

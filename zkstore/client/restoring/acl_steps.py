@@ -16,9 +16,8 @@ from typing import Final, NamedTuple
 import anyio.to_thread
 
 from zkstore import errors
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.restoring import counters, interim_acls, logins, pipelining
+from zkstore.client.restoring import counters, interim_acls, logins, permissions, pipelining
 from zkstore.client.restoring.inherited_acls import InheritedAcls
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite, own_acl
 from zkstore.model import acl as acls
@@ -26,7 +25,6 @@ from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
 from zkstore.model.stat import children_created
 
-_NEEDED_ON_PARENT: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
 _NEEDED_TO_ADVANCE: Final = acls.READ | acls.CREATE | acls.DELETE
 
 
@@ -69,10 +67,8 @@ class AclSteps:
     async def open(self) -> None:
         """Give the existing znodes the ACLs under which they are written."""
         guarded = await anyio.to_thread.run_sync(self._find_guarded)
-        if not guarded and not self._goals and not self._final:
-            return
         self._rights = await logins.rights_of(self._client)
-        await self._require_admin()
+        await self._require_permissions()
         for name, now, _ in self._plan.changes:
             if now is not None and name.decode() in self._final:  # An interrupted run may have left it open.
                 self._inherited.on_opened(name.decode(), acl_of(now), None)
@@ -89,26 +85,17 @@ class AclSteps:
         async for _ in pipelining.pipelined(existing, self._open_existing):
             pass
 
-    async def _require_admin(self) -> None:
-        """Raise NoAuthError if the client may not set one of the ACLs. Later, that would leave half of them set."""
-        if self._rights.is_super or not self._final:
-            return
-        changed = (each for each in self._plan.changes if each.path.decode() in self._final)
-        path_by_acl = {acl_of(now): path.decode() for path, now, _ in changed if now is not None}
-        for acl, path in path_by_acl.items():
-            if not self._is_allowed(acl, acls.ADMIN):  # Settings such as skipACL may allow it anyway.
-                self.expects_refusal = True
-                with suppress(errors.BadVersionError, errors.NoNodeError):
-                    await self._client.set_acl(path, self._final[path].acl, version=logins.UNUSED_VERSION)
-                self.expects_refusal = False
+    async def _require_permissions(self) -> None:
+        for step in await permissions.forbidden_steps(self._client, self._plan, self._rights):
+            self.expects_refusal = True
+            await permissions.ask_server(self._client, step)
+        self.expects_refusal = False
 
     def _find_guarded(self) -> list[RecordChange]:
         """Note what the writes need on each znode. Return those of these znodes that are not, or do not stay, open."""
-        for step in self._plan.steps:
-            if step.verb is StepVerb.SET:
-                self._needs[step.path] |= acls.WRITE
-            elif step.verb in _NEEDED_ON_PARENT:
-                self._needs[parent_of(step.path)] |= _NEEDED_ON_PARENT[step.verb]
+        for step, path, perm in permissions.needs_of(self._plan):
+            if step.verb is not StepVerb.SET_ACL:
+                self._needs[path] |= perm
         for path in self._goals:
             self._needs[path] |= _NEEDED_TO_ADVANCE
         return [each for each in self._plan.changes if each.path.decode() in self._needs and not stays_open(each)]
@@ -187,7 +174,6 @@ class AclSteps:
         """Take a SET_ACL step that was not in the plan, before its znode is written."""
         self._final[step.path] = _AclWrite(step.acl, step.version)
         self._needs[step.path] |= acls.WRITE
-        self._rights = await logins.rights_of(self._client)
         await self._ensure_login()
         await self._open_existing(step.path)
 
@@ -198,12 +184,16 @@ class AclSteps:
             self._final[path] = original._replace(acl=interim_acls.lasting(original.acl))
 
     async def close(self) -> list[Omission]:
-        """Set every ACL to what the plan says. Return the znodes whose ACL another client has changed."""
+        """Set every ACL to what the plan says. Return the znodes at which another client has come between."""
         results = pipelining.pipelined(list(self._final), lambda path: self._set(path, self._final[path]))
         reason = "its ACL was changed meanwhile, and stays as it is"
         omissions = [Omission(path, reason) async for path, is_set in results if not is_set]
         await self._inherited.clean_up()
-        return omissions
+        unknown = (
+            "you may no longer list its children. With inheritAcl, the newest may have kept your temporary ACL entry;"
+            " check that as super"
+        )
+        return omissions + [Omission(path, unknown) for path in self._inherited.unsearched]
 
     async def roll_back(self, *, has_written: bool, is_refused: bool) -> None:
         """Give existing znodes their old ACLs back after a failure, unless that could expose a new value."""
@@ -229,6 +219,8 @@ class AclSteps:
 
     async def _set(self, path: str, write: _AclWrite) -> bool:
         """Set an ACL. Return False if it has another version."""
+        if not self._is_allowed(write.acl, acls.READ):
+            await self._inherited.list_once_more(path)
         try:
             stat = await self._client.set_acl(path, write.acl, version=-1 if write.version is None else write.version)
             self._inherited.on_closed(path, stat)

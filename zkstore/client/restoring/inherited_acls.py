@@ -1,6 +1,8 @@
 """Removes interim ACL entries from the znodes that have inherited them.
 
-With zkstore.inheritAcl, a znode that another client creates during a run gets its parent's ACL of that moment.
+With zkstore.inheritAcl, a znode that another client creates during a run gets its parent's ACL of that moment. If the
+writer may read the parent only by its temporary entry, it has to list the children before it removes that entry. It can
+only report a child that is created between those two requests.
 """
 
 from __future__ import annotations
@@ -21,6 +23,9 @@ class _Parent:
     withholds_create: bool
     children_before: int | None
     own_children: set[str] = field(default_factory=set)
+    last_listing: list[str] = field(default_factory=list)
+    children_at_listing: int | None = None
+    children_at_end: int | None = None
 
 
 class InheritedAcls:
@@ -30,6 +35,8 @@ class InheritedAcls:
         self._client = client
         self._parents: dict[str, _Parent] = {}
         self._to_search: list[str] = []
+        self.unsearched: list[str] = []
+        """The parents with children that `clean_up` could not find."""
 
     def on_opened(self, path: str, acl: tuple[Acl, ...], children_before: int | None) -> None:
         """Note an ACL that may be interim. `children_before` counts the creates up to then; None is for unknown."""
@@ -41,16 +48,24 @@ class InheritedAcls:
         if self._parents and (parent := self._parents.get(parent_of(path))):
             parent.own_children.add(path)
 
+    async def list_once_more(self, path: str) -> None:
+        """List a znode's children, before it gets an ACL that may forbid that."""
+        if parent := self._parents.get(path):
+            with suppress(errors.NoNodeError, errors.NoAuthError):
+                parent.last_listing, stat = await self._client.children_and_stat(path)
+                parent.children_at_listing = children_created(stat.cversion, stat.num_children)
+
     def on_closed(self, path: str, stat: Stat) -> None:
         """Note that a znode has its lasting ACL again."""
         parent = self._parents.get(path)
         if parent is None or not stat.num_children:
             return
-        if children_created(stat.cversion, stat.num_children) - len(parent.own_children) != parent.children_before:
+        parent.children_at_end = children_created(stat.cversion, stat.num_children)
+        if parent.children_at_end - len(parent.own_children) != parent.children_before:
             self._to_search.append(path)
 
     async def clean_up(self) -> None:
-        """Remove the entries below the znodes that are closed, as far as the client may list those."""
+        """Remove the entries below the znodes that are closed."""
         async for _ in pipelining.subtrees(self._to_search, self._visit, self._may_have_inherited):
             pass
 
@@ -60,8 +75,17 @@ class InheritedAcls:
     async def _visit(self, path: str) -> tuple[None, list[str]] | None:
         with suppress(errors.NoNodeError, errors.NoAuthError, errors.BadVersionError):
             if path in self._parents or await self._remove_entries(path):
-                return None, await self._client.children(path)
+                return None, await self._children_of(path)
         return None
+
+    async def _children_of(self, path: str) -> list[str]:
+        try:
+            return await self._client.children(path)
+        except errors.NoAuthError:
+            parent = self._parents[path]
+            if parent.children_at_listing != parent.children_at_end:
+                self.unsearched.append(path)
+            return parent.last_listing
 
     async def _remove_entries(self, path: str) -> bool:
         """Return whether the znode had inherited any. A queue that another run has yet to finish stays closed."""
@@ -69,6 +93,8 @@ class InheritedAcls:
         is_like_parent = interim_acls.withholds_create(acl) == self._parents[parent_of(path)].withholds_create
         if stat.aversion or acl == interim_acls.lasting(acl) or not is_like_parent:
             return False
-        await self._client.set_acl(path, interim_acls.lasting(acl), version=0)
         self.on_opened(path, acl, None)
+        await self.list_once_more(path)
+        stat = await self._client.set_acl(path, interim_acls.lasting(acl), version=0)
+        self._parents[path].children_at_end = children_created(stat.cversion, stat.num_children)
         return True

@@ -13,9 +13,6 @@ from zkstore.model.acl import Acl, Identity
 from zkstore.model.identity_names import NO_USER
 from zkstore.model.record import acl_of
 
-UNUSED_VERSION: Final = 2**31 - 1
-"""A write with this version only asks for permission, because a server checks the ACL before the version."""
-
 _USER: Final = "zkstore-restore"
 
 

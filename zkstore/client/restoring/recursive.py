@@ -17,7 +17,7 @@ from zkstore.client import keeper_requests
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.reply_errors import error_for
-from zkstore.client.restoring import executor, logins, pipelining, planner
+from zkstore.client.restoring import executor, logins, permissions, pipelining, planner
 from zkstore.client.restoring.executor import Outcome, Progress
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange
 from zkstore.client.session.frames import PlannedRequest
@@ -25,6 +25,7 @@ from zkstore.model import acl as acls
 from zkstore.model import record
 from zkstore.model.acl import Acl
 from zkstore.model.client_limits import LIMITS
+from zkstore.model.escaping import escape_line
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below, is_reserved
 from zkstore.model.quota_paths import QUOTA_ROOT
 from zkstore.model.stat import Stat
@@ -135,29 +136,34 @@ async def delete(
         error = errors.NoAuthError(refused)
         error.add_note("nothing was deleted")
         raise error
-    return await executor.execute(client, plan, progress, bytes_max=bytes_max, steps_max=steps_max, merges=merges)
+    try:
+        return await executor.execute(client, plan, progress, bytes_max=bytes_max, steps_max=steps_max, merges=merges)
+    except BaseException as failure:
+        # The transaction whose reply is missing may have been the last one.
+        advice = f"Run it again, unless {escape_line(plan.steps[-1].path)} is gone"
+        failure.__notes__ = [note.replace(executor.RUN_AGAIN, advice) for note in getattr(failure, "__notes__", ())]
+        raise
 
 
 async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
     rights = await logins.rights_of(client)
     if rights.is_super:
         return None
-    child_by_parent = {parent_of(step.path): step.path for step in plan.steps}
+    step_by_parent = {parent_of(step.path): step for step in plan.steps}
 
     async def is_refused(parent: str) -> bool:
         with suppress(errors.NoAuthError, errors.NoNodeError):
             acl, _ = await client.get_acl(parent)
             if rights.allow(acl, acls.DELETE):
                 return False
-        # Settings such as skipACL may allow it anyway, so ask the server.
         try:
-            await client.delete(child_by_parent[parent], version=logins.UNUSED_VERSION)
-        except errors.RequestError as error:
-            return isinstance(error, errors.NoAuthError)
+            await permissions.ask_server(client, step_by_parent[parent])
+        except errors.NoAuthError:
+            return True
         return False
 
-    replies = pipelining.pipelined(list(child_by_parent), is_refused)
-    return min([child_by_parent[parent] async for parent, refuses in replies if refuses], default=None)
+    replies = pipelining.pipelined(list(step_by_parent), is_refused)
+    return min([step_by_parent[parent].path async for parent, refuses in replies if refuses], default=None)
 
 
 # --- changing ACLs ------------------------------------------------------------------------------------

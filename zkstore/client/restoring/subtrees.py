@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from functools import partial
 
 from zkstore.client.client import Client
 from zkstore.client.operations import Operations
@@ -59,16 +60,18 @@ def read(
         on_found(path)
         return True
 
-    async def read_one(path: str) -> tuple[bytes, list[str]] | None:
-        znode = await record(client, path)
-        try:
-            if znode is not None:
-                return znode, await client.children(path) if records_.stat_of(znode).num_children else []
-        except NoNodeError:  # It was deleted meanwhile.
-            pass
-        return None
+    return pipelining.subtrees([top], partial(record_and_children, client), is_wanted)
 
-    return pipelining.subtrees([top], read_one, is_wanted)
+
+async def record_and_children(client: Operations, path: str) -> tuple[bytes, list[str]] | None:
+    """Return a znode's record and the names of its children, or None if it is missing."""
+    znode = await record(client, path)
+    try:
+        if znode is not None:
+            return znode, await client.children(path) if records_.stat_of(znode).num_children else []
+    except NoNodeError:  # It was deleted meanwhile.
+        pass
+    return None
 
 
 async def record(client: Operations, path: str) -> bytes | None:

@@ -212,7 +212,7 @@ class _Copy:
         except (errors.RequestError, errors.ClientError) as error:
             error.__notes__ = [
                 *getattr(error, "__notes__", [])[:-1],
-                f"the copy is made, but {self.top} is not deleted, or only in part. {executor.RUN_AGAIN}",
+                f"the copy is made, but some of {self.top} may be left. Run it again, unless {self.top} is gone",
             ]
             raise
         taken = [*(change.path.decode() for change in current if change.now is None), *deleted.already_gone]
