@@ -176,7 +176,18 @@ def _put_back(operator: Operator, list_rows: Callable[[], list[dict]], put_back:
     culprits = {change.session_id for change in deletes}
     _notice_later(operator)
     ensemble.ask(Asked(operator.user, wanted, as_of_zxid=deletes[0].zxid))
-    outcomes = [put_back(row) for row in list_rows() if int(row["session"], 16) in culprits]
+
+    def put_back_as_deleted(row: dict) -> Outcome:
+        """A program may have recreated a znode between two attempts to delete it. Each row asks for its own ACL."""
+        originals = dict(wanted)
+        for change in reversed(deletes):
+            if change.session_id == int(row["session"], 16) and change.before and wanted.get(change.path):
+                wanted[change.path] = originals[change.path]._replace(acl=change.before.acl)
+        outcome = put_back(row)
+        wanted.update(originals)  # In the end, the first ones must be back.
+        return outcome
+
+    outcomes = [put_back_as_deleted(row) for row in list_rows() if int(row["session"], 16) in culprits]
     failures = [outcome for outcome in outcomes if not outcome.is_success]
     return Outcome(
         "put it back",
