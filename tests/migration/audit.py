@@ -31,8 +31,11 @@ class Audit:
         """Say what the next commands may change."""
         self._task = Task(asked, self.replay, self._bystanders)
 
+    def leaders(self) -> list[Machine]:
+        return [each for each in self._data_dirs if mode_of(each) == "leader"]
+
     def leader(self) -> Machine:
-        leaders = wait_until(lambda: [each for each in self._data_dirs if mode_of(each) == "leader"], "nobody leads")
+        leaders = wait_until(self.leaders, "nobody leads")
         assert len(leaders) == 1, f"two ensembles serve, led by {[each.name for each in leaders]}"
         return leaders[0]
 

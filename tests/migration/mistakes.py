@@ -13,6 +13,7 @@ from tests.migration.site import CONFIG_FILE
 from tests.migration.story import Story
 from tests.provisioning.machines import Machine
 from tests.waiting import wait_until
+from tools.harness.in_use.task import Outcome
 from zkstore.server.takeover.coordinator import Step
 
 
@@ -116,10 +117,16 @@ class LosesTheTerminal(Story):
     def take_over(self) -> str:
         site = self.site
         step = self.rng.choice([Step.PREPARING, Step.STOPPING, Step.PASSING, Step.ARMING, Step.KILLING, Step.ENDING])
-        site.run(f"""
+        killed_start = f"""
             exec 3< <(PYTHONUNBUFFERED=1 exec {self.start_command})
             grep -m 1 '{step.value}' <&3
-            kill -KILL $!""")
+            kill -KILL $!"""
+        with site.programs.writing():
+            code, text = site.laptop.attempt(killed_start)
+            assert code == 0, text
+            # An old leader whose followers were ended takes a moment to notice. The laws show that it commits nothing.
+            wait_until(lambda: len(site.audit.leaders()) == 1, "not exactly one server leads")
+        site.audit.check_laws(Outcome(killed_start, True, text))
         site.programs.work()
         status = wait_until(self._settled_status, lambda: site.laptop.attempt(self.status_command))
         site.note(status)
