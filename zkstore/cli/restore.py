@@ -133,7 +133,8 @@ def _into_server(
         subtree = _read_subtree(options, source, zxid, progress)
     else:
         subtree = _read_deletion(options, source, progress)
-    plan, outcome = planned_writes.run(partial(_restore_subtree, options, subtree, progress), lambda: subtree.finish)
+    finish = "" if options.dry_run else subtree.finish
+    plan, outcome = planned_writes.run(partial(_restore_subtree, options, subtree, progress), lambda: finish)
     source.report.warn(*outcome.warnings)
     planned_writes.print_omissions("restore", outcome)
     code = 1 if outcome.omissions and not options.dry_run else 0

@@ -85,7 +85,7 @@ def main(arguments: list[str]) -> int:
         return 1
     except KeyboardInterrupt:
         rest = f"; some of the writes may be made already. {_finish(options)}"
-        terminal.print_error(f"zkstore undo: stopped{rest if options.apply and options.pinned else ''}")
+        terminal.print_error(f"zkstore undo: stopped{rest if _finish(options) else ''}")
         return 1
 
 
@@ -124,6 +124,8 @@ def _command(options: argparse.Namespace, *words: str) -> str:
 
 def _finish(options: argparse.Namespace) -> str:
     """Return how to finish an interrupted undo. By then, programs may have changed the znodes that are back."""
+    if not (options.apply and options.pinned):
+        return ""
     flags = ["--apply"] if options.merge else ["--merge", "--apply"]
     return f"To finish, run: {_command(options, *options.pinned, *flags)}"
 

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T:
-    """Run the writes. If they fail halfway, the error's last note ends with `way_to_finish`.
+    """Run the writes. If they fail halfway, the error's last note ends with `way_to_finish` ("" for a preview).
 
     Ctrl-C raises StorageError. It reaches only the main task, so the connection is still there to put ACLs back.
     """
@@ -35,6 +35,8 @@ def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T
                 raise
             stopped = StorageError("stopped")
             stopped.__notes__ = getattr(interrupt, "__notes__", [])
+            if not stopped.__notes__ and way_to_finish():  # It came before the first write, or after the last.
+                stopped.add_note(f"the writes so far stay. {RUN_AGAIN}")
             raise stopped from None
 
     try:
