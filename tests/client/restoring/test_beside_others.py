@@ -238,3 +238,17 @@ async def test_a_merge_that_stopped_before_its_first_txn_still_fills_a_recreated
         await merge(live.client, wanted)
     assert not (await merge(live.client, wanted)).omissions
     assert stored(live, "/db") == (b"secret", APP)
+
+
+async def test_no_temporary_entry_stays_below_a_path_that_is_recreated_meanwhile(tmp_path, after_each_txn):
+    async with live_web_ui(tmp_path / "data", inherit_acl=True) as live:
+
+        async def recreate():
+            after_each_txn.clear()
+            await live.client.ensure_path("/a/locks/order")
+
+        await live.client.add_auth("digest", b"app:pw")
+        await live.client.create("/a")
+        after_each_txn.append(recreate)
+        await merge(live.client, dict.fromkeys([b"/a", b"/a/db", b"/a/locks"], znode(APP)), steps_max=1)
+        assert [stored(live, path) for path in ("/a/locks", "/a/locks/order")] == [(b"", APP)] * 2

@@ -57,7 +57,7 @@ def after_command(task: Task, outcome: Outcome) -> list[Violation]:
 
 def after_task(task: Task, outcome: Outcome) -> list[Violation]:
     """Check what the task has left, and what its last command says about that."""
-    return [*_temporary_acls(task), *_unnamed_rest(task, outcome)]
+    return [*_temporary_acls(task, outcome), *_unnamed_rest(task, outcome)]
 
 
 # --- bystanders -----------------------------------------------------------------------------------
@@ -194,9 +194,12 @@ def _is_temporary(acl: Acls) -> bool:
     return any(entry.perms & ~ALL for entry in acl)
 
 
-def _temporary_acls(task: Task) -> Iterator[Violation]:
+def _temporary_acls(task: Task, outcome: Outcome) -> Iterator[Violation]:
+    """A user who may not list a parent cannot find its newest child. The command must then fail, and say so."""
+    named = [] if outcome.is_success else re.findall(r"(/\S*): you may no longer list its children", outcome.text)
+    unlistable = [path for path in named if not task.asked.user.perms(task.replay.tree[path].acl) & READ]
     for path, znode in task.replay.tree.items():
-        if _is_temporary(znode.acl):
+        if _is_temporary(znode.acl) and not is_within(parent_of(path), *unlistable):
             yield Violation(Law.ACCESS, f"a temporary ACL stays on {path}")
 
 

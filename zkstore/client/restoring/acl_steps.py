@@ -130,13 +130,14 @@ class AclSteps:
             acl = (*acl, interim_acls.WRITER_ENTRY)
         if acl not in (old_acl, new_acl):
             self.interim.add(path)
+        self._inherited.on_opened(path, live_acl, None)  # It may itself have inherited an entry during this run.
         self._inherited.on_opened(path, acl, children_created(stat.cversion, stat.num_children))
         version = stat.aversion
         if acl != live_acl:
             version += 1
             self._original[path] = _AclWrite(live_acl, version)  # The reply may never come.
             try:
-                await self._client.set_acl(path, acl, version=stat.aversion)
+                stat = await self._client.set_acl(path, acl, version=stat.aversion)
             except errors.RequestError:
                 del self._original[path]
                 self.interim.discard(path)
