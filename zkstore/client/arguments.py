@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 
 from zkstore.client.connect_string import Address
 from zkstore.errors import BadArgumentsError, ConfigError
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import EXPLICIT_OPEN_ACL, OPEN_ACL, Acl
 
 _INT32_MAX: Final = 0x7FFFFFFF
 
@@ -134,6 +134,8 @@ def acl_of(given: Sequence[Acl] | None, default: tuple[Acl, ...] = OPEN_ACL) -> 
     """Return the given ACL, or `default` for None. Raises TypeError unless each entry has perms, a scheme and an id."""
     if given is None:
         return default
+    if given is EXPLICIT_OPEN_ACL:  # A restore passes it for every job of a queue.
+        return EXPLICIT_OPEN_ACL
     if isinstance(given, Acl):
         raise TypeError(f"acl is a list of entries, not one entry; write acl=[{given!r}]")
     if not isinstance(given, tuple | list):
