@@ -88,7 +88,8 @@ async def test_a_job_that_a_consumer_has_taken_is_named(
         await create_large_subtree(live.client)
         before_first(monkeypatch, moment, consume)
         if is_interrupted:
-            assert (await live.browser().order("copy", **MOVE))["error"].endswith("Run it again, unless /old is gone")
+            advice = "Run it again, unless /old is gone" if moment == "/old/a" else "Run it again to finish"
+            assert (await live.browser().order("copy", **MOVE))["error"].endswith(advice)
         [warning] = (await live.browser().order("copy", **MOVE))["warnings"]
         assert ("only the copy has /new/a" if is_interrupted else "somebody has deleted /old/a") in warning
         assert await live.client.exists("/old") is None
