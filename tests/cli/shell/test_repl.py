@@ -15,7 +15,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.cli.shell import repl
+from zkstore.cli.shell import program, repl
 from zkstore.cli.shell.commands import COMMANDS
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.live_shell import LiveShell
@@ -92,6 +92,20 @@ def test_ctrl_c_ends_a_whole_script_but_only_the_watch_that_it_is_meant_for(
         monkeypatch.setitem(COMMANDS, name, COMMANDS[name]._replace(run=interrupted))
     assert run_repl(server, iter(["watch /\n", "create /a\n", "ls /\n", "create /b\n"]), monkeypatch) == INTERRUPTED
     assert capsys.readouterr().err == "Created /a\n"
+
+
+def test_ctrl_c_that_comes_too_late_to_stop_a_command_leaves_its_exit_status(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    close = LiveShell.close
+
+    async def interrupted(shell: LiveShell) -> None:
+        await close(shell)
+        if shell.last_status is not None:
+            signal.raise_signal(signal.SIGINT)
+
+    monkeypatch.setattr(LiveShell, "close", interrupted)
+    assert program.main(["--server", server.address, "setAcl", "-R", "/zookeeper/quota", "world:anyone:cdrwa"]) == 0
 
 
 def test_events_of_one_txn_are_printed_in_its_order(

@@ -60,6 +60,8 @@ class LiveShell(Shell):
         self.watch: _NotifyingWatch = _NotifyingWatch()
         self._nursery = nursery
         self.prints_states = prints_states
+        self.last_status: int | None = None
+        """The exit status of the last command that ran to its end."""
         self._given_up_s = inf
         self._client: Client | None = None
         self._release = trio.Event()

@@ -32,19 +32,29 @@ def run(settings: Settings, command: list[str]) -> int:
 
 
 async def _in_nursery(settings: Settings, command: list[str]) -> int:
+    try:
+        async with trio.open_nursery() as nursery:
+            shell = LiveShell(settings, nursery, prints_states=not command)
+            status = await _run_and_close(shell, command)
+            nursery.cancel_scope.cancel()
+    except* KeyboardInterrupt:
+        if not command or shell.last_status is None:
+            raise
+        status = shell.last_status  # Ctrl-C came too late to stop the command, so its result stands.
+    return status
+
+
+async def _run_and_close(shell: LiveShell, command: list[str]) -> int:
     at_terminal = not command and sys.stdin.isatty()
-    async with trio.open_nursery() as nursery:
-        shell = LiveShell(settings, nursery, prints_states=not command)
-        try:
-            status = await _dispatch(shell, command, at_terminal)
-        finally:
-            if not at_terminal:  # Scripts parse the last lines of output, so closing must not print events.
-                shell.print_waiting_events()
-                shell.prints_states = shell.prints_watches = False
-            with trio.CancelScope(shield=True):
-                await shell.close()
-        shell.print_waiting_events()
-        nursery.cancel_scope.cancel()
+    try:
+        status = await _dispatch(shell, command, at_terminal)
+    finally:
+        if not at_terminal:  # Scripts parse the last lines of output, so closing must not print events.
+            shell.print_waiting_events()
+            shell.prints_states = shell.prints_watches = False
+        with trio.CancelScope(shield=True):
+            await shell.close()
+    shell.print_waiting_events()
     return status
 
 
@@ -128,7 +138,7 @@ async def _interruptible(shell: LiveShell, words: list[str]) -> int:
             nursery.start_soon(cancel_on_interrupt)
             if not (is_offline(command) or command[0] in _NO_TIMEOUT_COMMANDS):
                 nursery.start_soon(cancel_when_given_up)
-            status = await execute(shell, words)
+            status = shell.last_status = await execute(shell, words)
             nursery.cancel_scope.cancel()
     return status
 
