@@ -252,3 +252,25 @@ async def test_no_temporary_entry_stays_below_a_path_that_is_recreated_meanwhile
         after_each_txn.append(recreate)
         await merge(live.client, dict.fromkeys([b"/a", b"/a/db", b"/a/locks"], znode(APP)), steps_max=1)
         assert [stored(live, path) for path in ("/a/locks", "/a/locks/order")] == [(b"", APP)] * 2
+
+
+async def test_a_merge_goes_on_if_a_znode_is_deleted_just_before_its_acl_is_set(live, other, monkeypatch):
+    set_acl = live.client.set_acl
+
+    async def delete_first(path, *arguments, **options):
+        with suppress(NoNodeError):
+            await other.delete(path)
+        return await set_acl(path, *arguments, **options)
+
+    await other.create("/recreated")
+    monkeypatch.setattr(live.client, "set_acl", delete_first)
+    outcome = await merge(live.client, {b"/missing": znode(OPEN_ACL, b"1"), b"/recreated": znode(APP, b"2")})
+    assert outcome.omissions == [("/recreated", planner.DELETED_MEANWHILE)]
+    assert stored(live, "/missing") == (b"1", OPEN_ACL)
+
+
+async def test_a_parent_that_may_not_even_be_read_refuses_the_run_before_its_first_write(live, other):
+    await other.create("/closed", acl=OPS)
+    with pytest.raises(NoAuthError) as refused:
+        await merge(live.client, {b"/a": znode(OPEN_ACL), b"/closed/b": znode(OPEN_ACL)}, steps_max=1)
+    assert (refused.value.__notes__, await other.exists("/a")) == (["nothing was written"], None)

@@ -14,6 +14,7 @@ from tools.harness.in_use.bystanders import QUEUE, Value
 from tools.harness.in_use.replay import SYSTEM, Change, Znode, is_within, parent_of
 from tools.harness.in_use.task import Asked, Outcome, Task
 from tools.harness.in_use.users import ALICE, ANYONE, ORDINARY_USERS, Acls, User
+from zkstore.client.restoring.interim_acls import OPENING_PERMS
 from zkstore.model.acl import ADMIN, ALL, CREATE, READ
 
 _FORGOTTEN: Final = re.compile(rb"\(forgotten\)\.*")
@@ -144,6 +145,8 @@ def _changed_access(task: Task) -> Iterator[str]:
         if wanted is None or change.zxid <= task.checked_zxid:
             continue
         if original and _is_temporary(original.acl):  # A program has created it, with its parent's ACL of that moment.
+            if now.acl == tuple(entry for entry in original.acl if entry.perms != OPENING_PERMS):
+                continue  # The command has only removed its own entry. The others were checked at the parent.
             original = original._replace(acl=task.replay.tree.get(parent_of(path), now).acl)
             wanted = _wanted(task.asked, path, original) or original
         if task.asked.keeps_acls and original and original.acl == now.acl:
@@ -253,8 +256,17 @@ def _false_failure(outcome: Outcome, changes: list[Change]) -> Iterator[str]:
 
 
 def _has_lasting_effect(changes: list[Change]) -> bool:
+    """Return False if the command has only skipped numbers, or has put back each ACL that it changed."""
     first = {change.path: change.before for change in reversed(changes)}
-    return first != {change.path: change.after for change in changes}
+    last = {change.path: change.after for change in changes}
+    set_paths = {each.path for each in changes if each.before and each.after and each.before.mzxid != each.after.mzxid}
+    for path, before in first.items():
+        after = last[path]
+        if before and after and path not in set_paths:  # Another value is then the work of a program.
+            after = after._replace(data=before.data, mzxid=before.mzxid)
+        if before != after:
+            return True
+    return False
 
 
 def _unnamed_rest(task: Task, outcome: Outcome) -> list[Violation]:

@@ -61,8 +61,8 @@ class AclSteps:
 
     @property
     def are_untouched(self) -> bool:
-        """Whether every existing znode surely has the ACL that it had before `open`."""
-        return not self._original
+        """Whether every existing znode surely has the ACL that it would have without this run."""
+        return not self._original and not self._inherited.has_changed_acls
 
     async def open(self) -> None:
         """Give the existing znodes the ACLs under which they are written."""
@@ -138,9 +138,11 @@ class AclSteps:
             self._original[path] = _AclWrite(live_acl, version)  # The reply may never come.
             try:
                 stat = await self._client.set_acl(path, acl, version=stat.aversion)
-            except errors.RequestError:
+            except errors.RequestError as error:
                 del self._original[path]
                 self.interim.discard(path)
+                if isinstance(error, errors.NoNodeError):
+                    return
                 raise
         self._final[path] = _AclWrite(new_acl, version)
         if acl == new_acl:

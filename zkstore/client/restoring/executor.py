@@ -192,6 +192,7 @@ class _Run:
         self._sender = sender
         self._progress = progress
         self._written = 0
+        self._may_have_skipped_numbers = False
         self._omissions: list[Omission] = []
         self._warnings: list[str] = []
         self._already_gone: list[str] = []
@@ -206,6 +207,7 @@ class _Run:
                 live.pop(path.decode(), None)
         behind = await counters.distances(self._client, live)
         reachable = {path: count for path, count in behind.items() if count <= advance_max}
+        self._may_have_skipped_numbers = bool(reachable)
         await counters.advance(self._sender, reachable, self._progress)  # `advance` reports what fails here.
 
     async def write(self, steps_max: int, *, merges: bool) -> None:
@@ -315,7 +317,10 @@ class _Run:
         interim = sorted(self.acls.interim)
         is_refused = isinstance(error, errors.RequestError) or self.acls.expects_refusal
         if self.acls.are_untouched and not self.may_have_written and not interim:
-            error.__notes__ = ["nothing was written" if is_refused else f"nothing was written. {RUN_AGAIN}"]
+            result = "nothing was written"
+            if self._may_have_skipped_numbers:
+                result += ", but sequence numbers may have been skipped"
+            error.__notes__ = [result if is_refused else f"{result}. {RUN_AGAIN}"]
             return
         error.__notes__ = []
         if interim:

@@ -35,6 +35,7 @@ class InheritedAcls:
         self._client = client
         self._parents: dict[str, _Parent] = {}
         self._to_search: list[str] = []
+        self.has_changed_acls = False
         self.unsearched: list[str] = []
         """The parents with children that `clean_up` could not find."""
 
@@ -95,6 +96,7 @@ class InheritedAcls:
             return False
         self.on_opened(path, acl, None)
         await self.list_once_more(path)
+        self.has_changed_acls = True
         stat = await self._client.set_acl(path, interim_acls.lasting(acl), version=0)
         self._parents[path].children_at_end = children_created(stat.cversion, stat.num_children)
         return True

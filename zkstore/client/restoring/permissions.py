@@ -6,7 +6,6 @@ Settings such as skipACL may allow such a step anyway, so the server has the las
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import suppress
 from typing import Final
 
 import anyio.to_thread
@@ -36,18 +35,27 @@ def needs_of(plan: Plan) -> Iterator[tuple[SubtreeWrite, str, int]]:
 
 
 async def forbidden_steps(client: Client, plan: Plan, rights: Rights) -> list[SubtreeWrite]:
-    """Return one step for each ACL that denies a permission, unless the executor can open that ACL."""
+    """Return one step for each ACL that denies a permission, unless the executor can open that ACL.
+
+    An ACL that the client may not read could deny it too, so each such znode adds a step.
+    """
     if rights.is_super:
         return []
     examples = await anyio.to_thread.run_sync(lambda: {(path, perm): step for step, path, perm in needs_of(plan)})
     deciding = {path for path, _ in examples}
     in_plan = await anyio.to_thread.run_sync(_current_acls, plan, deciding)
 
+    unreadable: set[str] = set()
+
     async def read(path: str) -> tuple[Acl, ...] | None:
-        with suppress(errors.NoAuthError, errors.NoNodeError):
+        try:
             acl, _ = await client.get_acl(path)
-            return acl
-        return None
+        except errors.NoAuthError:
+            unreadable.add(path)
+            return None
+        except errors.NoNodeError:
+            return None
+        return acl
 
     outside = {path: acl async for path, acl in pipelining.pipelined(sorted(deciding - in_plan.keys()), read)}
 
@@ -59,7 +67,8 @@ async def forbidden_steps(client: Client, plan: Plan, rights: Rights) -> list[Su
                 can_open = path in in_plan and rights.allow(acl, acls.ADMIN)
                 if not can_open:
                     found[acl, perm] = step
-        return list(found.values())
+        doubtful = [step for (path, _), step in examples.items() if path in unreadable]
+        return [*found.values(), *doubtful]
 
     return await anyio.to_thread.run_sync(find)
 
