@@ -103,6 +103,11 @@ def _write_apache(
             f"the largest znode has {written.data_bytes_max:,} bytes of data: start the server with a -Djute.maxbuffer"
             " above that"
         )
+    if epoch:
+        notes.append(
+            "stop and disable this ensemble before clients can reach ZooKeeper on this data. Try the export only at"
+            " unused addresses: zkstore stops if the servers that it took over from run on it"
+        )
     return {
         "out": str(written.snapshot),
         "znodes": written.znodes,

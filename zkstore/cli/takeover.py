@@ -29,7 +29,7 @@ _FIRST_COMMIT_S_MAX: Final = 30.0
 _COMMIT_S_MAX: Final = 8.0
 
 _EPILOG: Final = """\
-  plan     check the new servers and, with --run, the old machines; show what start will do. It changes nothing
+  plan     check the new servers and the old machines, and show what start will do. It changes nothing
   start    check again and take over. Writes pause for about half a second, and no acknowledged write is lost.
            Clients reconnect and keep their sessions, ephemeral znodes and watches; local sessions can end
   status   show the state of each new server, test that the new ensemble commits, and name old servers that run
@@ -48,8 +48,8 @@ for the server's host and number, also in --pid-file, --service and --container.
 --hold-ms at most, and resumes automatically if this command dies. The automatic restart of a service or container is
 switched off. With --pid-file you must make sure that nothing restarts the process.
 
-If this machine cannot run commands on the others, give --listen HOST:PORT. `start` then prints a line for you to run on
-each old machine, and continues when all of them have connected to that port.
+If this machine cannot run commands on the others, give --listen HOST:PORT. The command then prints a line for you to
+run on each old machine, and continues when all of them have connected to that port.
 
 IF SOMETHING FAILS
   it takes too long     the old ensemble continues; try again when the machines are less busy
@@ -113,13 +113,20 @@ def _is_command(text: str) -> bool:
 
 async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     ensembles = await preflight.find_ensembles(servers)
-    access = MachineAccess(options.run, None, _place(options))
+    access = MachineAccess(options.run, options.listen, _place(options))
     async with old_machines.open_all(ensembles.old, access, 0, terminal.print_text) as machines:
         found = await preflight.run_checks(servers, ensembles, machines)
     terminal.print_text(_plan_text(ensembles, access.locator, options.hold_ms or plan.hold_ms(ensembles.new)))
     _show(found, options)
-    terminal.print_text(checks.conclude(found, options.accept))
+    terminal.print_text(_conclude(found, options))
     return 0
+
+
+def _conclude(found: Sequence[checks.Check], options: argparse.Namespace) -> str:
+    summary = checks.conclude(found, options.accept)
+    if _place(options).is_managed:
+        return summary
+    return f"{summary}. Only you can check that no script starts the old servers again, even at a reboot"
 
 
 def _show(found: Sequence[checks.Check], options: argparse.Namespace) -> None:
@@ -165,7 +172,7 @@ async def _start(options: argparse.Namespace, servers: NewServers) -> int:
         async with old_machines.open_all(ensembles.old, access, hold_ms, terminal.print_text) as machines:
             found = await preflight.run_checks(servers, ensembles, machines)
             _show(found, options)
-            summary = checks.conclude(found, options.accept)
+            summary = _conclude(found, options)
             if (await preflight.find_ensembles(servers)).old != ensembles.old:
                 raise ZkStoreError("nothing was changed. The old ensemble's members have just changed; try again")
             driver = TakeoverDriver(servers, ensembles, hold_ms, terminal.print_text)

@@ -61,7 +61,7 @@ async def run_checks(servers: NewServers, ensembles: Ensembles, machines: Sequen
     reports = await _rehearse(servers, ensembles.old)
     found = [*_judge_new_servers(reports), checks.clients(ensembles.old)]
     if not machines:
-        return checks.with_the_rest(found, "this needs a shell on the old machines; give --run")
+        return checks.with_the_rest(found, "this needs a shell on the old machines; give --run or --listen")
     found += checks.from_problems("machines", failures, f"all {len(machines)} old servers run, and can be stopped")
     if failures:
         return checks.with_the_rest(found, "this needs all old machines")
