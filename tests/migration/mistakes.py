@@ -23,10 +23,10 @@ def _reboot(story: Story, machines: Sequence[Machine], unit: str) -> None:
     story.site.administer(machines, "systemctl daemon-reload; systemctl start multi-user.target")
 
 
-def _await_refusal(machines: Sequence[Machine]) -> None:
+def _await_refusal(machines: Sequence[Machine], words: str = "ZooKeeper is the newer side.*zkstore reset") -> None:
     """Wait until these new servers have given way to ZooKeeper, with advice that keeps its data."""
     wait_until(lambda: all(state_of(each, "zkstore") == "failed" for each in machines), "both sides run")
-    advice = "journalctl -u zkstore | grep 'ZooKeeper is the newer side.*zkstore reset'"
+    advice = f"journalctl -u zkstore | grep '{words}'"
     wait_until(lambda: all(each.attempt(advice, "root")[0] == 0 for each in machines), "the log gives no advice")
     assert not any(map(mode_of, machines))
 
@@ -220,6 +220,19 @@ class MigratesAgainWithoutAReset(Story):
         super().reset_new_servers()
 
 
+class ForgetsToPutTheObserveLineBack(Story):
+    def put_observe_line_back(self) -> None:
+        pass
+
+    def reset_new_servers(self) -> None:
+        super().reset_new_servers()
+        await_serving(*self.site.old)
+        with self.site.programs.writing():
+            self.site.administer(self.site.new, "systemctl enable --now zkstore || true")
+            _await_refusal(self.site.new, "put zkstore.observe back")
+        super().put_observe_line_back()
+
+
 STORIES: Final[Sequence[type[Story]]] = (
     ClosesTheNewQuorumPorts,
     LeavesTheNewServersEnabled,
@@ -236,4 +249,5 @@ STORIES: Final[Sequence[type[Story]]] = (
     OmitsANewServer,
     LeavesOneOldServerItsData,
     LosesTheTerminal,
+    ForgetsToPutTheObserveLineBack,
 )

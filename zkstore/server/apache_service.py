@@ -13,6 +13,7 @@ from __future__ import annotations
 import ssl
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -31,7 +32,7 @@ from zkstore.server.runtime import late_imports
 from zkstore.server.service import Service
 from zkstore.server.takeover import client_settings, first_segment
 from zkstore.server.takeover.apache_epochs import EpochReader
-from zkstore.server.takeover.old_ensemble import OldEnsemble
+from zkstore.server.takeover.old_ensemble import OldEnsemble, require_none_running
 from zkstore.server.takeover.participant import TakeoverParticipant, has_succeeded_elsewhere
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -144,6 +145,18 @@ async def check_start(config: Config, auth: Authentication, store: Store) -> Non
         store.log.set_takeover_state(record._replace(has_succeeded=True))
     reader = EpochReader(ensemble.successor or ensemble, auth.peer_certificates)
     await OldEnsemble(record, reader, store.directory.root).check_start(ensemble)
+
+
+async def check_start_after_reset(config: Config, auth: Authentication, former: Path) -> None:
+    """Check the start of an empty server whose data was set aside in `former`. Raises ConfigError."""
+    ensemble = config.ensemble
+    if ensemble is None or ensemble.is_apaches:
+        return
+    if await trio.to_thread.run_sync(boot.listening_voters, ensemble):
+        return  # It will get their tree.
+    record = await trio.to_thread.run_sync(first_segment.read_former_record, former)
+    if record is not None:
+        await require_none_running(record, EpochReader(ensemble, auth.peer_certificates), former)
 
 
 def _client_tls(config: Config) -> ssl.SSLContext | None:

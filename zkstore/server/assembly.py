@@ -29,6 +29,7 @@ from zkstore.server.events import Events
 from zkstore.server.host import boot, crash_dump
 from zkstore.server.runtime import descriptors, memory
 from zkstore.server.service import Service
+from zkstore.storage import history_archive
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -74,6 +75,10 @@ async def open_service(config: Config) -> AsyncIterator[Service]:
             from zkstore.server.apache_service import check_start
 
             await check_start(config, auth, store)
+        elif not store.log.end.zxid and (former := history_archive.newest_former(store.directory)):
+            from zkstore.server.apache_service import check_start_after_reset
+
+            await check_start_after_reset(config, auth, former)
         with memory.limited_to(config.memory_bytes_max):
             service = assemble(config, auth, store, at_start[0])
             service.view.events.recent += events.recent

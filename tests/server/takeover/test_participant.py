@@ -30,12 +30,14 @@ from zkstore.control.takeover import plan
 from zkstore.control.takeover.new_servers import NewServers
 from zkstore.errors import ConfigError, ProtocolError
 from zkstore.model.paths import CONFIG
+from zkstore.offline.resetting import set_aside
 from zkstore.protocol.segment import Segment
-from zkstore.server import apache_service
+from zkstore.server import apache_service, assembly
 from zkstore.server.access import authentication
 from zkstore.server.host import boot
 from zkstore.server.takeover import apache_epochs, participant, rpc
 from zkstore.server.takeover import first_segment as foundings
+from zkstore.server.takeover.apache_epochs import Answer, EpochReader
 from zkstore.server.takeover.participant_state import Founding, Place, TakeoverRequest
 from zkstore.storage.store import Store
 from zkstore.testing.ports import free_ports
@@ -335,3 +337,33 @@ def test_a_server_that_died_while_armed_learns_the_outcome_before_it_starts_as_a
         wait_until(lambda: witness.mode in ("leader", "follower"))
         trio.run(check_start)
         assert foundings.read_record(store).has_succeeded
+
+
+def test_a_server_that_was_reset_begins_no_empty_ensemble_beside_apache(
+    new_servers: Participants, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def ask_voter(*_: object) -> Answer:
+        return answer
+
+    async def start() -> None:
+        async with assembly.open_service(config):
+            pass
+
+    new_servers.take_over()
+    first, *others = new_servers.servers
+    config = first.run(lambda service: service.view.config())
+    first.stop()
+    set_aside(first.data_dir, None)
+    answer = Answer(is_listening=True, epoch=1)
+    monkeypatch.setattr(EpochReader, "ask_voter", ask_voter)
+    former = next(first.data_dir.glob("former-*"))
+    check = partial(trio.run, apache_service.check_start_after_reset, config, authentication.load(config), former)
+    check()  # It may rejoin an ensemble that runs.
+    for server in others:
+        server.stop()
+    with pytest.raises(ConfigError, match=r"put zkstore\.observe back"):
+        trio.run(start)
+    answer = Answer(is_listening=False)
+    check()
+    (former / "log" / "data.mdb").write_bytes(b"damaged")
+    check()

@@ -10,10 +10,13 @@ writes the new members there.
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 from zkstore.common.checksum import crc32
-from zkstore.errors import DamageError
+from zkstore.errors import DamageError, StorageError
 from zkstore.model.apply import apply_segment
 from zkstore.model.paths import CONFIG
 from zkstore.model.tree import Tree
@@ -41,7 +44,21 @@ class TakeoverRecord(NamedTuple):
 
 def read_record(store: Store) -> TakeoverRecord | None:
     """Return the takeover record, or None if there was no takeover or it was aborted."""
-    fields = store.log.takeover_state
+    return _decode_record(store.log.takeover_state)
+
+
+def read_former_record(former: Path) -> TakeoverRecord | None:
+    """Return the takeover record in data that was set aside. Damage may be why it was, so that gives None too."""
+    from zkstore.offline.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
+
+    try:
+        with closing(StoredLog(former / "log")) as log:
+            return _decode_record(log.takeover_state)
+    except (StorageError, OSError, TypeError, ValueError):
+        return None
+
+
+def _decode_record(fields: Sequence[Any] | None) -> TakeoverRecord | None:
     if fields is None:
         return None
     founding, has_succeeded, order = fields

@@ -75,6 +75,22 @@ def age_of(epoch: int | None, first_epoch: int) -> Age:
     return Age.NEWER if epoch > first_epoch + EXPORT_SKIPPED_EPOCHS // 2 else Age.FORKED
 
 
+async def require_none_running(record: TakeoverRecord, reader: EpochReader, former: Path) -> None:
+    """Keep a server that was reset from beginning an empty ensemble beside Apache's. Raises ConfigError.
+
+    After a return to ZooKeeper, clients still have the addresses of both sides.
+    """
+    answers = await ask_all(reader.ask_voter, record.order.voters)
+    running = sorted(host_and_port(*place) for place, answer in answers.items() if answer.epoch is not None)
+    if running:
+        raise ConfigError(
+            f"Apache ZooKeeper runs at {', '.join(running)}. This server took over from it before it was reset, and"
+            " could begin a second, empty ensemble. If you have returned to ZooKeeper, put zkstore.observe back. If"
+            " another zkstore server has the current tree, start that one first. If you want an empty ensemble, move"
+            f" {former} elsewhere"
+        )
+
+
 class OldEnsemble:
     """The Apache servers that a takeover has ended.
 
