@@ -129,6 +129,11 @@ DIFFERENCES: Final = {
         " section. Apache's server uses any order, and always one txn.",
         "The order is unspecified. One txn for a million znodes would hold up all clients for seconds.",
     ),
+    "order of children": KnownDifference(
+        "getChildren often lists names in the order of their creation, and in another order after a restart. Apache's"
+        " server lists them in the order of their hashes.",
+        "The order is unspecified, so sort the names. A lock that forgets to sort can work here and fail on Apache.",
+    ),
     "order of identities": KnownDifference(
         "The ACL scheme auth expands to the connection's identities in the order of their logins. Apache's server "
         "uses any order.",

@@ -169,6 +169,7 @@ DELIBERATE: tuple[DeliberateDifference, ...] = (
     DeliberateDifference(
         "order of identities", "the entries of getACL are compared without their order", _with_sorted_acls
     ),
+    DeliberateDifference("order of children", "the names are compared without their order"),
     DeliberateDifference("odd quotas", "not sent"),
     DeliberateDifference("watches at the empty path", "not sent"),
     DeliberateDifference("odd reconfigs", "not sent"),
