@@ -12,6 +12,7 @@ Each message in either direction is a line of JSON: a name and one argument.
 
 from __future__ import annotations
 
+import errno
 import json
 import math
 import os
@@ -145,13 +146,18 @@ class _SupervisorLoop:
             system.die_with_parent()
             signal.pthread_sigmask(signal.SIG_SETMASK, self._signal_mask)
 
+        def run(*command: str) -> subprocess.Popen[bytes]:
+            # The command inherits the descriptors that the caller opened for it.
+            return subprocess.Popen(command, env=os.environ | variables, close_fds=False, preexec_fn=prepare)
+
         system.adopt_orphans()
-        self._process = subprocess.Popen(
-            self._command,
-            env=os.environ | variables,
-            close_fds=False,  # The command inherits the descriptors that the caller opened for it.
-            preexec_fn=prepare,
-        )
+        try:
+            self._process = run(*self._command)
+        except OSError as error:
+            if error.errno != errno.ENOEXEC:
+                raise
+            # The shell runs a script without `#!` itself, as it does for `flock`.
+            self._process = run("/bin/sh", "-c", 'exec "$@"', "sh", *self._command)
         os.setsid()
 
     def _watch(self, process: subprocess.Popen[bytes]) -> CommandOutcome:

@@ -131,6 +131,13 @@ def test_a_command_that_cannot_run_is_named(start: Start, tmp_path: Path) -> Non
     assert ended(folder)[0] == 126
 
 
+def test_a_script_that_names_no_interpreter_runs_in_the_shell(start: Start, tmp_path: Path) -> None:
+    script = tmp_path / "job"
+    script.write_text('echo "$1"; exit 3')
+    script.chmod(0o700)
+    assert ended(start([str(script), "two $words"])) == (3, "two $words\n", "")
+
+
 def test_signals_pass_through_and_end_what_the_command_leaves(start: Start) -> None:
     process = start("trap 'echo 1' USR1; sleep 600 & echo $!; while :; do wait; done")
     child = numbers(process, 1)
