@@ -493,6 +493,9 @@ def clock_s() -> float:
 _CLOCK: Final[int | None] = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 """On macOS, CLOCK_MONOTONIC counts suspended time, and time.monotonic does not. Windows has neither clock."""
 
+quick_clock_ns: Final = time.perf_counter_ns if _CLOCK is None else partial(time.clock_gettime_ns, _CLOCK)
+"""Times the work of each request, so it avoids a Python call. Like `clock_ns`, it runs on under freezegun."""
+
 
 @cache
 def started_s() -> float:

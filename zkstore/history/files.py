@@ -11,6 +11,7 @@ from contextvars import copy_context
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import system
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.zxid import lag_text
 from zkstore.offline.inspection.overlay import GUARD
@@ -71,7 +72,7 @@ class HistoryFiles:
 
     def source_up_to(self, end_zxid: int) -> Source:
         """Return a source that reaches at least `end_zxid`."""
-        source, now_s = self._source, time.monotonic()
+        source, now_s = self._source, system.clock_s()
         if source is not None and source.damage:  # Some readers skip what is damaged.
             self._on_damage()
         if source is not None and (source.info.end.zxid < end_zxid or now_s - self._opened_s > _SOURCE_S_MAX):

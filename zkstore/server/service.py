@@ -13,7 +13,6 @@ from __future__ import annotations
 import logging
 import random
 import secrets
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
@@ -22,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from zkstore import limits, native
-from zkstore.common import failpoints
+from zkstore.common import failpoints, system
 from zkstore.common.clock import monotonic_ms, wall_ms
 from zkstore.consensus.membership import ServerLine
 from zkstore.errors import ConfigError, StorageError
@@ -131,7 +130,7 @@ class Service:
             now_ms=monotonic_ms(),
             time_ms=wall_ms(),
             last_crc=boot.last_crc(self._store, recovered),
-            clock=time.perf_counter_ns,
+            clock=system.quick_clock_ns,
             make_password=lambda: secrets.token_bytes(limits.PASSWORD_BYTES),
             # Failpoints rely on replies being sent after the commit.
             send_early=None if failpoints.are_armed() else lambda: self.port.send_early(),

@@ -28,7 +28,7 @@ _CHUNKS_MAX: Final = 512
 class Urgency(Event):
     """An event that turns pacing off. It is set while a caller waits for the file.
 
-    `until_s` is the deadline, by `time.perf_counter`, at which the work is abandoned.
+    `until_s` is the deadline, by `system.clock_s`, at which the work is abandoned.
     """
 
     until_s = math.inf
@@ -43,16 +43,16 @@ class Pacer:
     def __init__(self, urgency: Urgency, share: float = 0.5) -> None:
         self._urgency = urgency
         self._share = share
-        self._began_s, self._cpu_s = time.perf_counter(), time.thread_time()
+        self._began_s, self._cpu_s = system.clock_s(), time.thread_time()
 
     def __call__(self) -> None:
-        now_s = time.perf_counter()
+        now_s = system.clock_s()
         if now_s >= self._urgency.until_s:
             raise GivenUpError("The server is stopping")
         if (took_s := now_s - self._began_s) >= _STEP_S:
             before_s, self._cpu_s = self._cpu_s, time.thread_time()
             self._urgency.wait(max(took_s, (self._cpu_s - before_s) / self._share - took_s))
-            self._began_s = time.perf_counter()
+            self._began_s = system.clock_s()
 
 
 def write(source: int, file: Path, size_bytes: int, urgency: Urgency) -> int:
@@ -65,7 +65,7 @@ def write(source: int, file: Path, size_bytes: int, urgency: Urgency) -> int:
     with open(file, "xb", buffering=0, opener=owner_only_opener) as target:
         while chunk := _read(source, chunk_bytes):
             checksum = crc32(chunk, checksum)
-            began_s = time.perf_counter()
+            began_s = system.clock_s()
             left = memoryview(chunk)
             while left:
                 left = left[target.write(left) :]
@@ -73,8 +73,8 @@ def write(source: int, file: Path, size_bytes: int, urgency: Urgency) -> int:
             if len(chunk) == chunk_bytes and (has_deadline or not is_urgent):
                 system.sync_data(target.fileno())
                 if not is_urgent:
-                    urgency.wait(time.perf_counter() - began_s)
-            if time.perf_counter() >= urgency.until_s:
+                    urgency.wait(system.clock_s() - began_s)
+            if system.clock_s() >= urgency.until_s:
                 raise GivenUpError("the server is stopping, and gave up writing this file", where=file)
         system.sync_data(target.fileno())
     return checksum
@@ -88,13 +88,13 @@ def sync(descriptor: int, file: Path, urgency: Urgency) -> None:
     size_bytes = os.fstat(descriptor).st_size
     chunk_bytes = _chunk_bytes(size_bytes)
     for at in range(0, size_bytes, chunk_bytes):
-        began_s = time.perf_counter()
+        began_s = system.clock_s()
         if began_s >= urgency.until_s:
             raise GivenUpError("the server is stopping, and gave up syncing this file", where=file)
         if not system.write_back(descriptor, at, chunk_bytes):
             break
         if at + chunk_bytes < size_bytes and not urgency.is_set():
-            urgency.wait(time.perf_counter() - began_s)
+            urgency.wait(system.clock_s() - began_s)
     # Writing back ranges is not durable: it covers neither the disk's cache nor the file's length.
     system.sync_data(descriptor)
 

@@ -22,7 +22,10 @@ def inherited() -> dict[str, str]:
 def harmful_patch() -> str:
     """Return why no server can run inside this process, and what to do; or "" if one can."""
     if type(os).__module__.startswith("pyfakefs"):
-        return "pyfakefs has replaced the files that a test server needs; start the server before the fixture `fs`"
+        return (
+            "pyfakefs has replaced the files that a test server needs; run `zkstore serve` in a process of its own,"
+            " as `zkstore manual test-servers` shows, and start it before the fixture `fs`"
+        )
     # Patched sockets alone do no harm, but trio needs real threads, and a poller.
     if green.is_patched("_thread") or (green.is_patched("select") and not system.has_kernel_poller()):
         name = "gevent" if getattr(sys.modules.get("gevent.monkey"), "saved", None) else "eventlet"

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import logging
 import re
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore import manual
 from zkstore.testing.ports import free_ports
+from zkstore.testing.servers import Server
 
 _FORKING = """
 import multiprocessing, socket, pytest
@@ -54,6 +57,7 @@ def test_ensemble(zk_ensemble, fork):
 """
 _FROZEN = """
 import subprocess, sys, time, pytest
+from concurrent.futures import ThreadPoolExecutor
 from freezegun import freeze_time
 from zkstore.client import connect_blocking
 from zkstore.testing.servers import Server
@@ -81,6 +85,14 @@ def test_sessions_end_and_last_during_and_after_a_freeze(day):
                     client.queue("/empty").take(timeout_ms=10).__enter__()
                 server.restart()
             outlive_another()
+
+def test_writes_overlap():
+    def write(count):
+        return len([client.create("/n", sequential=True) for _ in range(count)])
+
+    with freeze_time("2020-01-01"), Server() as server, connect_blocking(server.address) as client:
+        with ThreadPoolExecutor() as pool:
+            assert sum(pool.map(write, [3, 9, 27, 81])) == 120
 """
 _GREEN = """
 from zkstore.client import connect_blocking
@@ -108,7 +120,7 @@ def test_a_forked_worker_keeps_nothing_of_a_server_alive(tmp_path: Path) -> None
 
 @pytest.mark.heavy
 def test_a_frozen_clock_stops_neither_the_server_nor_the_blocking_client(tmp_path: Path) -> None:
-    assert "2 passed" in (output := pytest_in(tmp_path, _FROZEN)), output
+    assert "3 passed" in (output := pytest_in(tmp_path, _FROZEN)), output
 
 
 @pytest.mark.heavy
@@ -127,3 +139,10 @@ def test_a_server_runs_and_a_test_forks_if_only_sockets_are_patched(tmp_path: Pa
     tests = _GREEN.replace("zk_address)", "zk_server)", 1).replace("zk_address", "zk_server.address")
     tests += "        import subprocess\n        assert subprocess.call('true') == 0\n"
     assert "2 passed" in (output := pytest_in(tmp_path, tests, patch)), output
+
+
+def test_hanging_up_over_a_limit_is_logged_at_the_level_that_pytest_shows(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.WARNING)
+    with Server() as server, socket.create_connection(("127.0.0.1", server.port)) as client:
+        client.sendall((2_000_000).to_bytes(4) + bytes(100))
+        wait_until(lambda: "closed: a frame of 2000000 bytes is longer than jute.maxbuffer" in caplog.text)

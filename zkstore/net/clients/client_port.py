@@ -85,6 +85,16 @@ _CLOSE_WINDOW_MS: Final = 10_000
 _SWEEP_MS: Final = 500
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
+_LIMIT_WORDS: Final = (
+    "jute.maxbuffer",
+    "connection_throttle_tokens",
+    "request_stale_latency_check",
+    "zkstore limits",
+    "memory",
+    "bytes wait",
+    "bytes of events wait",
+)
+"""A reason for closing with such words names a limit. It is a warning, since the client sees only ConnectionLoss."""
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
 _CLOSING: Final = ConnectionState.CLOSING
@@ -188,10 +198,10 @@ class ClientPort:
     @compiled
     def take_turns(self) -> bool:
         """Take turns until the other trio tasks are due. Return False earlier if nothing more happens."""
-        back_to_trio_s = time.monotonic() + _TURN_BEFORE_TRIO_S
+        back_to_trio_s = system.quick_clock_ns() / 1e9 + _TURN_BEFORE_TRIO_S
         self._is_sampling = self._is_sampling or self.traffic.is_sample_due(back_to_trio_s)
         while self.turn(may_wait=True):
-            if time.monotonic() >= back_to_trio_s:
+            if system.quick_clock_ns() / 1e9 >= back_to_trio_s:
                 return True
         return False
 
@@ -613,7 +623,8 @@ class ClientPort:
         else:  # Connections without a session that close for the same reason are logged in summary.
             is_logged = log.admits(f"connections without a session closed: {reason}", None, LINE_EVERY_MS)
         if is_logged:
-            logger.info("connection from %s closed: %s", name_of(connection), reason)
+            level = logging.WARNING if any(words in reason for words in _LIMIT_WORDS) else logging.INFO
+            logger.log(level, "connection from %s closed: %s", name_of(connection), reason)
 
     # --- time -----------------------------------------------------------------------------------
 

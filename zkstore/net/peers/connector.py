@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import socket
-import time
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final
 
+from zkstore.common import system
 from zkstore.consensus.dialling.race import Address
 from zkstore.net.listeners import Encryption, unmapped
 from zkstore.net.peers.admission import PeerAdmission
@@ -179,7 +179,7 @@ class HostnameVerifier:
 
     def _non_member_mismatch(self, hello: Hello, names: CertificateNames, remote_host: str) -> str:
         sender = hello.sender
-        now_s = time.monotonic()
+        now_s = system.clock_s()
         looked_up_s, candidate = self._candidates.get(sender, (0.0, None))
         if candidate is None or candidate.addresses != hello.addresses or now_s - looked_up_s > _LOOK_UP_AGAIN_S:
             candidate = Dialler(hello.addresses, _LOOK_UP_TIMEOUT_S)

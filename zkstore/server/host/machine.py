@@ -28,7 +28,9 @@ class RealMachine:
     def __init__(self, store: Store) -> None:
         self.store, self.data_dir, self.urgency = store, store.directory.root, store.snapshots.urgency
         self.tree_lock: Lock = threading.Lock()
-        self.monotonic_ms, self.precise_ns = clock.monotonic_ms, time.perf_counter_ns
+        self.monotonic_ms = clock.monotonic_ms
+        # A test may freeze `time.perf_counter_ns`, and a batch of writes would then wait for ever.
+        self.precise_ns = system.clock_ns
         self.loop_time_s, self.sleep, self.in_thread = trio.current_time, trio.sleep, trio.to_thread.run_sync
         self.release_free_memory = memory.release_free_memory
         self.batch_bytes_max = lambda: store.checkpoint.batch_bytes_max
