@@ -4,7 +4,7 @@ The lag is the age of the oldest unanswered probe, because a reply waits in that
 arriving while the lag exceeds syncLimit, or initLimit just after joining, this server hangs up. It then waits, twice as
 long each time, and asks for a snapshot, because the leader would load all the missed txns into its heap at once.
 
-This is pure.
+This module is pure.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class _Moment(NamedTuple):
 
 
 class LagMeter:
-    """The lag of one connection. Until the leader accepts probes, the request to join stands in for one.
+    """The lag of one connection. Until the leader accepts probes, the request to join counts as the first probe.
 
     Attributes:
         age_ms: how long this server has run since it connected.
@@ -53,7 +53,10 @@ class LagMeter:
 
     @property
     def must_hang_up(self) -> bool:
-        """Whether the lag exceeds its limit. Catching up has one only for a server that has proved too slow."""
+        """Whether the lag exceeds its limit.
+
+        While this server catches up, there is a limit only if it has proved too slow before.
+        """
         if self._has_probed:
             return self._queue_ms > self._limit_ms
         if self._refetched_znodes is None:
@@ -67,7 +70,10 @@ class LagMeter:
 
     @property
     def has_proved_too_slow(self) -> bool:
-        """Whether the next snapshot gets a time limit. A large tree takes long on any server, so that is no proof."""
+        """Whether this server has proved too slow, so that its next snapshot gets a time limit.
+
+        A slow first snapshot is no proof, because a large tree takes long on any server.
+        """
         return self._refetched_znodes is not None or (self._has_probed and self.is_far_behind)
 
     def set_clock(self, now_ms: int) -> None:

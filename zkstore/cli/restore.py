@@ -74,7 +74,7 @@ class _Subtree(NamedTuple):
 
     Attributes:
         finish: how to go on after an interruption.
-        plan: compares it with the server.
+        plan: compares the subtree with the server's, and returns the writes that restore it.
     """
 
     description: str
@@ -115,11 +115,14 @@ def _restore(options: argparse.Namespace, report: Report) -> Result:
 def _into_directory(
     options: argparse.Namespace, source: Source, zxid: int | None, progress: Callable[[str], None]
 ) -> Result:
-    landed = restore.restore(source, options.directory, zxid, progress)
-    written = last_write(source, landed.zxid)
-    value = {"directory": str(options.directory), **tree_fields(landed), "last_write_ms": written and written.time_ms}
+    restored = restore.restore(source, options.directory, zxid, progress)
+    written = last_write(source, restored.zxid)
+    value = {"directory": str(options.directory), **tree_fields(restored), "last_write_ms": written and written.time_ms}
     advice = start_advice("restored", "--data-dir", str(options.directory))
-    text = f"restored into {options.directory}: {tree_text(value)}{f'; {written}' if written else ''}\n{advice}"
+    summary = f"restored into {options.directory}: {tree_text(value)}"
+    if written:
+        summary += f"; {written}"
+    text = f"{summary}\n{advice}"
     return Result(text, value if options.json else None, done="the directory was made")
 
 
@@ -133,8 +136,10 @@ def _into_server(
         subtree = _read_subtree(options, source, zxid, progress)
     else:
         subtree = _read_deletion(options, source, progress)
+
     finish = "" if options.dry_run else subtree.finish
     plan, outcome = planned_writes.run(partial(_restore_subtree, options, subtree, progress), lambda: finish)
+
     source.report.warn(*outcome.warnings)
     planned_writes.print_omissions("restore", outcome)
     code = 1 if outcome.omissions and not options.dry_run else 0
@@ -173,7 +178,8 @@ def _read_subtree(
         target = options.target or below
         return await live_plans.for_restore(client, target, wanted, progress, overwrites=options.overwrite)
 
-    # "1h ago" and "now" move on, and programs may add znodes to the part that is back.
+    # The advice names a zxid, because "1h ago" and "now" will mean another tree later. It adds --merge, because
+    # programs may write to the part that is already restored.
     finish = f"Run it again with --at {view.zxid:#x}{'' if options.overwrite else ' --merge'} to finish"
     return _Subtree(f"{below} as of zxid {view.zxid:#x}", view.zxid, ephemerals, finish, plan)
 

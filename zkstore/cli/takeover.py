@@ -113,7 +113,7 @@ def _is_command(text: str) -> bool:
 
 async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     ensembles = await preflight.find_ensembles(servers)
-    access = MachineAccess(options.run, options.listen, _place(options))
+    access = MachineAccess(options.run, options.listen, _locator(options))
     async with old_machines.open_all(ensembles.old, access, 0, terminal.print_text) as machines:
         found = await preflight.run_checks(servers, ensembles, machines)
     terminal.print_text(_plan_text(ensembles, access.locator, options.hold_ms or plan.hold_ms(ensembles.new)))
@@ -124,7 +124,7 @@ async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
 
 def _conclude(found: Sequence[checks.Check], options: argparse.Namespace) -> str:
     summary = checks.conclude(found, options.accept)
-    if _place(options).is_managed:
+    if _locator(options).is_managed:
         return summary
     return f"{summary}. Only you can check that no script starts the old servers again, even at a reboot"
 
@@ -133,14 +133,15 @@ def _show(found: Sequence[checks.Check], options: argparse.Namespace) -> None:
     terminal.print_text("\n".join(each.line(options.accept) for each in found))
 
 
-def _plan_text(ensembles: Ensembles, place: ProcessLocator, hold_ms: int) -> str:
+def _plan_text(ensembles: Ensembles, locator: ProcessLocator, hold_ms: int) -> str:
     report = ensembles.new[0].report
     held = [each for each in ensembles.old if each.is_voter and each != ensembles.leader]
-    places = [(each.host, place.at(each.host, each.server_id)) for each in ensembles.old]
+    places = [(each.host, locator.at(each.host, each.server_id)) for each in ensembles.old]
+    reminder = "" if locator.is_managed else " (YOU MUST DO THIS YOURSELF)"
     lines = [
         f"{report['znodes']} znodes and {report['sessions']} sessions will move. `start` will, in this order:",
         "",
-        f"1. keep the old servers from being started again{'' if place.is_managed else ' (YOU MUST DO THIS YOURSELF)'}",
+        f"1. keep the old servers from being started again{reminder}",
         f"2. stop {', '.join(map(str, held))} for {hold_ms} ms at most, and wait until all new servers",
         "   have every acknowledged write. If anything fails up to here, the old ensemble goes on",
         "3. end the stopped servers; from then on the new servers are the ensemble",
@@ -167,7 +168,7 @@ def _plan_text(ensembles: Ensembles, place: ProcessLocator, hold_ms: int) -> str
 async def _start(options: argparse.Namespace, servers: NewServers) -> int:
     ensembles = await preflight.find_ensembles(servers)
     hold_ms = options.hold_ms or plan.hold_ms(ensembles.new)
-    access = MachineAccess(options.run, options.listen, _place(options))
+    access = MachineAccess(options.run, options.listen, _locator(options))
     try:
         async with old_machines.open_all(ensembles.old, access, hold_ms, terminal.print_text) as machines:
             found = await preflight.run_checks(servers, ensembles, machines)
@@ -196,10 +197,10 @@ async def _start(options: argparse.Namespace, servers: NewServers) -> int:
     return 0
 
 
-def _called_off_text(reason: str, ended: Sequence[OldServer], place: ProcessLocator) -> str:
+def _called_off_text(reason: str, ended: Sequence[OldServer], locator: ProcessLocator) -> str:
     lines = [f"the takeover was called off, and the old ensemble goes on: {reason}"]
     for each in ended:
-        instructions = remote_script.restart_instructions(place.at(each.host, each.server_id))
+        instructions = remote_script.restart_instructions(locator.at(each.host, each.server_id))
         lines.append(f"{each} was already ended, and is missing from it. On its machine: {instructions}")
     return "\n".join(lines)
 
@@ -245,7 +246,9 @@ def _status_text(server: NewServer) -> str:
         return f"has taken over; the new ensemble is {report['name']}"
     if server.stage is TakeoverStage.FOLLOWING:
         leader = f"follows {report['leader']}" if report["epoch"] else "has no leader in the old ensemble"
-        return f"{leader}{report['reason'] and '; the last takeover: ' + report['reason']}"
+        if report["reason"]:
+            return f"{leader}; the last takeover: {report['reason']}"
+        return leader
     text = f"is {report['stage']} for the takeover {report['name']}"
     if server.stage is TakeoverStage.ARMED:
         text += (
@@ -262,7 +265,7 @@ async def _abort(_: argparse.Namespace, servers: NewServers) -> int:
     return 0
 
 
-def _place(options: argparse.Namespace) -> ProcessLocator:
+def _locator(options: argparse.Namespace) -> ProcessLocator:
     return ProcessLocator(options.pid_file, options.service, options.container)
 
 

@@ -60,22 +60,20 @@ _SELECTORS: Final = ("--txn", "--subtree", "--since", "--until", "--deleted")
 def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
-    if (options.txn is None) == (options.subtree is None) or None not in (options.txn, options.since):
-        parser.error("say what to undo: a znode's PATH, --txn ZXID, or --subtree PATH with --since ZXID|TIME")
-    if options.until is not None and options.since is None:
-        parser.error("--until needs --since")
-    if options.deleted is not None and (options.subtree is None or options.since is not None):
-        parser.error("--deleted needs --subtree PATH, and neither --txn nor --since")
-    options.words, options.pinned = _without_selection(arguments, options), []
+    _check_selection(parser, options)
+    # The commands that are printed as advice consist of these two lists of arguments.
+    options.words = _without_selection(arguments, options)
+    options.pinned = []
     if options.source is None and options.log_directory is not None:
         parser.error("--log-directory is for a data directory as SOURCE")
     if options.source is None or (options.apply and options.server is None):
         _use_local_server(parser, options)
+
     try:
         reverted = None if options.source is None else _plan_from_files(options)
         if reverted is None or options.server is not None:
             work = partial(_run_on_server, options, reverted)
-            reverted, outcome = planned_writes.run(work, partial(_finish, options))
+            reverted, outcome = planned_writes.run(work, partial(_how_to_finish, options))
         else:
             outcome = _show_preview(reverted)
         _print(options, reverted, outcome)
@@ -84,18 +82,36 @@ def main(arguments: list[str]) -> int:
         credentials.print_failure("undo", error)
         return 1
     except KeyboardInterrupt:
-        rest = f"; some of the writes may be made already. {_finish(options)}"
-        terminal.print_error(f"zkstore undo: stopped{rest if _finish(options) else ''}")
+        rest = f"; some of the writes may be made already. {_how_to_finish(options)}"
+        terminal.print_error(f"zkstore undo: stopped{rest if _how_to_finish(options) else ''}")
         return 1
+
+
+def _check_selection(parser: Parser, options: argparse.Namespace) -> None:
+    has_txn = options.txn is not None
+    has_subtree = options.subtree is not None
+    has_since = options.since is not None
+    if has_txn == has_subtree or (has_txn and has_since):
+        parser.error("say what to undo: a znode's PATH, --txn ZXID, or --subtree PATH with --since ZXID|TIME")
+    if options.until is not None and not has_since:
+        parser.error("--until needs --since")
+    if options.deleted is not None and (not has_subtree or has_since):
+        parser.error("--deleted needs --subtree PATH, and neither --txn nor --since")
+
+
+def _selects_last_change(options: argparse.Namespace) -> bool:
+    return options.txn is None and options.since is None and options.deleted is None
 
 
 def _without_selection(arguments: list[str], options: argparse.Namespace) -> list[str]:
     """Return the arguments that name the source, the server and the login. A password is left for the user to add."""
-    kept, words = [], iter(arguments)
+    kept = []
+    words = iter(arguments)
     for word in words:
         name, equals, _ = word.partition("=")
         if name in (*_SELECTORS, "--auth"):
-            kept += ["--auth", "..."] * (name == "--auth")
+            if name == "--auth":
+                kept += ["--auth", "..."]
             if not equals:
                 next(words, None)
         elif word not in ("--apply", "--json", "--") and str(Path(word)) != options.znode:
@@ -122,7 +138,7 @@ def _command(options: argparse.Namespace, *words: str) -> str:
     return shlex.join(["zkstore", "undo", *options.words, *words])
 
 
-def _finish(options: argparse.Namespace) -> str:
+def _how_to_finish(options: argparse.Namespace) -> str:
     """Return how to finish an interrupted undo. By then, programs may have changed the znodes that are back."""
     if not (options.apply and options.pinned):
         return ""
@@ -131,10 +147,13 @@ def _finish(options: argparse.Namespace) -> str:
 
 
 def _take_znode(options: argparse.Namespace) -> None:
-    """Take the argument for a znode if no option says what to undo, unless it is a data directory."""
-    path, options.znode = options.source, None
-    if path and path.is_absolute() and options.txn is options.subtree is None and not os.path.lexists(path / "format"):
-        options.source, options.subtree, options.znode = None, str(path), str(path)
+    """Treat the positional argument as a znode's path if no option says what to undo, unless it is a data directory."""
+    path = options.source
+    options.znode = None
+    has_selection = options.txn is not None or options.subtree is not None
+    if path and path.is_absolute() and not has_selection and not os.path.lexists(path / "format"):
+        options.source = None
+        options.subtree = options.znode = str(path)
 
 
 def _use_local_server(parser: Parser, options: argparse.Namespace) -> None:
@@ -146,14 +165,16 @@ def _use_local_server(parser: Parser, options: argparse.Namespace) -> None:
         names = [str(connect_string.Address(*address)) for address in found if address]
         if len(names) != 1:
             why = f"several servers run here ({', '.join(names)})" if names else "no server of yours was found here"
-            parser.error(f"{why}{f' for {source}' if source else ''}; name one with --to HOST:PORT, or with a profile")
+            if source:
+                why += f" for {source}"
+            parser.error(f"{why}; name one with --to HOST:PORT, or with a profile")
         options.server = names[0]
     server_options.log_in_as_owner_by_default(options)
 
 
 def _plan_from_files(options: argparse.Namespace) -> undo.Undo:
     with open_source(options.source, log_directory=options.log_directory) as source:
-        if options.txn is options.since is options.deleted is None:
+        if _selects_last_change(options):
             options.txn = zxids.text(undo.last_change(source, path_of(options.subtree)))
         if options.txn is not None:
             reverted = undo.of_txn(source, time_parsing.require_zxid(options.txn))
@@ -181,7 +202,7 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
     if reverted is None and (chroot := connect_string.parse(options.server).chroot):
         raise ConfigError(f"history has the server's own paths; name the servers without {chroot}")
     async with client_of(options.server, options) as client:
-        if options.txn is options.since is options.deleted is None:
+        if _selects_last_change(options):
             options.txn = zxids.text(await remote_history.last_change(client, path_of(options.subtree)))
         if reverted is None and options.txn is not None:
             reverted = await remote_history.of_txn(client, time_parsing.require_zxid(options.txn))
@@ -190,6 +211,7 @@ async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None
         elif reverted is None:
             reverted = await remote_history.since(client, path_of(options.subtree), options.since, _until(options))
         _pin(options, reverted)
+
         progress = progress_to_stderr("zkstore undo")
         if reverted.deleted is not None:
             plan = await live_plans.for_deletion(client, reverted.deleted, progress)
@@ -215,12 +237,15 @@ def _show_preview(reverted: undo.Undo) -> Outcome:
 def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -> None:
     planned_writes.print_omissions("undo", outcome)
     warnings = list(outcome.warnings)
-    back_to, plan, steps = zxids.text(reverted.back_to_zxid), reverted.plan, reverted.plan.steps
+    back_to = zxids.text(reverted.back_to_zxid)
+    plan = reverted.plan
+    steps = plan.steps
     warnings += put_back.warnings_of(
         reverted.missing, reverted.back_to_zxid, "preview", lambda selection: _command(options, *selection)
     )
     for warning in warnings:
         terminal.print_error(f"zkstore undo: warning: {warning}")
+
     command = None if options.apply or not steps else _command(options, *options.pinned, "--apply")
     if options.json:
         value = {"back_to": back_to, "steps": list(map(step_value, steps)), "ephemerals_left_out": plan.ephemerals}
@@ -228,11 +253,17 @@ def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -
         effects = planned_writes.effects_value(preview.of(plan), outcome)
         terminal.print_json({**value, **applied, **effects}, indent=2, is_ascii=True)
         return
+
     if options.txn and options.subtree:
         terminal.print_text(f"the last change at or below {path_text(path_of(options.subtree))} is --txn {options.txn}")
     for step in steps:
         terminal.print_text(step_text(step))
-    done = "done" if options.apply else "nothing was done" if steps else "nothing to do"
+    if options.apply:
+        done = "done"
+    elif steps:
+        done = "nothing was done"
+    else:
+        done = "nothing to do"
     print(f"back to {back_to}: {counted(outcome.written, 'write')}: {done}")
     note_ephemerals(plan.ephemerals)
     if shortfall := planned_writes.shortfall_line(outcome):

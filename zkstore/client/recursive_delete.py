@@ -54,7 +54,8 @@ class SubtreeDeletion:
 
     async def _list_all(self) -> list[bytes]:
         """Return all paths of the subtree, parents before their children."""
-        paths, listed = [self._top], 0
+        paths = [self._top]
+        listed = 0
         while listed < len(paths):
             batch = next(_in_batches(paths[listed : listed + _IN_FLIGHT_MAX]))
             listed += len(batch)
@@ -71,7 +72,8 @@ class SubtreeDeletion:
     async def _delete_together(self, version: int) -> bool:
         """Try a multi of deletes, and return whether it worked. Unlike removeRecursive, it names a refused znode."""
         paths = (await self._list_all())[::-1]
-        if next(in_batches(paths, lambda path: len(path) + _DELETE_BYTES, len(paths))) != paths:
+        first_batch = next(in_batches(paths, lambda path: len(path) + _DELETE_BYTES, len(paths)))
+        if first_batch != paths:  # The deletes do not fit into one request.
             return False
         ops = [Op(Opcode.DELETE, self._request_for(path, version)) for path in paths]
         index, code = await first_failure(self._sender, ops)

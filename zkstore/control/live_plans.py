@@ -34,14 +34,14 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
 
 
 async def for_deletion(client: Client, deleted: DeletedRecords, progress: Callable[[str], None]) -> Plan:
-    """Plan to put a deletion back. Raises StorageError and RequestError."""
+    """Plan to recreate deleted znodes. Raises StorageError and RequestError."""
     await logins.resume_login(client, deleted.parents.values())
     await client.sync()
 
     async def read(path: str) -> dict[bytes, bytes | None]:
         try:
             return {path.encode(): await subtrees.record(client, path)}
-        except NoAuthError:  # So it exists.
+        except NoAuthError:  # The parent exists, so it need not be recreated.
             return {}
 
     live_parents: dict[bytes, bytes | None] = {}
@@ -62,7 +62,7 @@ async def for_merge(client: Client, wanted: dict[bytes, bytes], progress: Callab
 
 
 class _LiveZnodes(NamedTuple):
-    """What the server has. Nothing is known about an `unreadable` znode, or about those below it."""
+    """The znodes on the server. Nothing is known about an `unreadable` znode, or about its descendants."""
 
     records: dict[bytes, bytes]
     unreadable: set[bytes]
@@ -177,7 +177,8 @@ async def _would_overwrite(client: Client, target: str) -> bool:
 
 async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
     live = await _read(client, [target], lambda path: not paths.is_reserved(path.encode()), progress)
-    # An interrupted run may have created znodes that its user cannot read. Its interim ACLs must still go.
+    # An interrupted run may have created znodes that its user cannot read. If that run has also left interim ACLs, go
+    # on despite the unreadable znodes, so that those ACLs are removed.
     if live.unreadable and all(records_.acl_of(each) == planner.own_acl(each) for each in live.records.values()):
         raise NoAuthError(min(live.unreadable))
     for path, record in live.records.items():
@@ -190,10 +191,14 @@ async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progres
 
 def _resumes_restore(plan: Plan) -> bool:
     """Return whether the plan resumes an interrupted restore: work remains, and all znodes are unmodified copies."""
-    return bool(plan.steps and not plan.ephemerals) and all(
-        then is not None
-        and planner.is_partly_restored(now, then)
-        and (path == paths.ROOT or (not records_.stat_of(now).version and not planner.is_same_znode(now, then)))
-        for path, now, then in plan.changes
-        if now is not None
-    )
+    if not plan.steps or plan.ephemerals:
+        return False
+    return all(_is_unmodified_copy(path, now, then) for path, now, then in plan.changes if now is not None)
+
+
+def _is_unmodified_copy(path: bytes, now: bytes, then: bytes | None) -> bool:
+    if then is None or not planner.is_partly_restored(now, then):
+        return False
+    if path == paths.ROOT:  # The root always exists, so a restore changes it and does not create it.
+        return True
+    return records_.stat_of(now).version == 0 and not planner.is_same_znode(now, then)

@@ -72,7 +72,8 @@ class ApacheService(Service):
 
     async def _run_peers(self, *, task_status: trio.TaskStatus[None]) -> None:
         """Communicate with the peers until cancelled, and switch to the new ones if a takeover happens."""
-        takeover, successor = self.takeover, self._config.ensemble and self._config.ensemble.successor
+        takeover = self.takeover
+        successor = self._config.ensemble.successor if self._config.ensemble else None
         async with trio.open_nursery() as nursery:
             await nursery.start(self.peers.run)
             task_status.started()
@@ -131,12 +132,13 @@ class ApacheService(Service):
 
 async def check_start(config: Config, auth: Authentication, store: Store) -> None:
     """Before any port opens, find out what has become of an earlier takeover. Raises ConfigError and StorageError."""
-    record, ensemble = first_segment.read_record(store), config.ensemble
+    record = first_segment.read_record(store)
+    ensemble = config.ensemble
     if record is None or ensemble is None:
         return
     if not record.has_succeeded:
         if ensemble.is_apaches:
-            return  # It learns the outcome while it runs.
+            return  # This server learns the outcome while it runs.
         if not await has_succeeded_elsewhere(record.order, partial(_client_tls, config)):
             raise ConfigError(
                 "this server stopped in the middle of a takeover, and no other new server confirms that it has"
@@ -153,7 +155,7 @@ async def check_start_after_reset(config: Config, auth: Authentication, former: 
     if ensemble is None or ensemble.is_apaches:
         return
     if await trio.to_thread.run_sync(boot.listening_voters, ensemble):
-        return  # It will get their tree.
+        return  # This server will get the tree from the voters that are running.
     record = await trio.to_thread.run_sync(first_segment.read_former_record, former)
     if record is not None:
         await require_none_running(record, EpochReader(ensemble, auth.peer_certificates), former)
@@ -175,7 +177,8 @@ def _after_takeover(config: Config, store: Store, recovered: Recovered) -> Confi
     """
     if store.log.takeover_state is None:
         return config
-    record, ensemble = first_segment.read_record(store), config.ensemble
+    record = first_segment.read_record(store)
+    ensemble = config.ensemble
     if record is None or not record.has_succeeded:
         return config
     first_segment.finish(store, recovered.tree, record.founding)

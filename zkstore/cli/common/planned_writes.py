@@ -35,7 +35,8 @@ def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T
                 raise
             stopped = StorageError("stopped")
             stopped.__notes__ = getattr(interrupt, "__notes__", [])
-            if not stopped.__notes__ and way_to_finish():  # It came before the first write, or after the last.
+            # Without a note, the interrupt came before the first write or after the last.
+            if not stopped.__notes__ and way_to_finish():
                 stopped.add_note(f"the writes so far stay. {RUN_AGAIN}")
             raise stopped from None
 
@@ -59,7 +60,7 @@ def print_omissions(command: str, outcome: Outcome) -> None:
 
 
 def shortfall_text(outcome: Outcome) -> str:
-    """Return the end of a last line that admits what is not done, or "" if all is."""
+    """Return a suffix for the command's last line that says what was left undone, or "" if everything was done."""
     parts = []
     if outcome.omissions:
         paths = dict.fromkeys(omission.path.encode() for omission in outcome.omissions)
@@ -70,7 +71,7 @@ def shortfall_text(outcome: Outcome) -> str:
 
 
 def shortfall_line(outcome: Outcome) -> str:
-    """Return a last line on what is not done, or "" if all is."""
+    """Return a whole line that says what was left undone, or "" if everything was done."""
     shortfall = shortfall_text(outcome)
     return f"not complete{shortfall}" if shortfall else ""
 
@@ -81,18 +82,22 @@ def effects_value(shown: Preview, outcome: Outcome) -> dict[str, Any]:
 
 
 def step_text(step: SubtreeWrite) -> str:
-    version = step.version
+    """Describe a planned write in one line."""
     words = [step.verb.value, path_text(step.path.encode())]
-    known = [] if version is None else [f"{'aversion' if step.verb is StepVerb.SET_ACL else 'version'} {version}"]
     if step.verb is StepVerb.SET_ACL:
         words.append(acl_text(step.acl))
     elif step.verb in (StepVerb.CREATE, StepVerb.SET):
         words.append(preview(step.data))
+
+    details = []
     if step.verb in (StepVerb.SET, StepVerb.DELETE):
-        known.insert(0, f"is {preview(step.was)}")
+        details.append(f"is {preview(step.was)}")
+    if step.version is not None:
+        field = "aversion" if step.verb is StepVerb.SET_ACL else "version"
+        details.append(f"{field} {step.version}")
     if step.counter:
-        known.append(f"sequential names continue at {step.counter}")
-    return " ".join(words) + (f"  ({', '.join(known)})" if known else "")
+        details.append(f"sequential names continue at {step.counter}")
+    return " ".join(words) + (f"  ({', '.join(details)})" if details else "")
 
 
 def note_ephemerals(count: int) -> None:

@@ -24,7 +24,7 @@ from zkstore.protocol.keeper import Feature
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-_SEARCHED_PARENTS_MAX: Final = 100  # Each costs a request, while the atomic delete itself costs only one.
+_SEARCHED_PARENTS_MAX: Final = 100  # Each parent costs a request, while the whole atomic delete costs only one.
 _DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh
 
 
@@ -108,7 +108,8 @@ async def set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...], version: int
 
 
 def _dry_run(plan: Plan, summary: str) -> CommandResult:
-    shown, expected = preview.of(plan), Outcome(len(plan.steps), plan.omissions)
+    shown = preview.of(plan)
+    expected = Outcome(len(plan.steps), plan.omissions)
     last_line = f"{summary}{planned_writes.shortfall_text(expected)}; nothing was done"
     text = "\n".join([*map(escape_line, shown.sentences), *_lines(plan.omissions), last_line])
     return CommandResult(text, {"count": len(plan.steps), **planned_writes.effects_value(shown, expected)})

@@ -44,13 +44,19 @@ class AclSteps:
         self._goals = goals
         self._rights = logins.Rights(())
         self._is_allowed = cache(lambda acl, perms: self._rights.allow(acl, perms))
+        # The permissions that the run needs on each znode.
         self._needs: defaultdict[str, int] = defaultdict(int)
+        # The ACLs that `close` sets.
         self._final = {
             step.path: _AclWrite(step.acl, step.version) for step in plan.steps if step.verb is StepVerb.SET_ACL
         }
+        # The ACLs that `roll_back` sets.
         self._original: dict[str, _AclWrite] = {}
+        # The existing znodes that grant less during the run than before it.
         self._narrowed: set[str] = set()
+        # The new znodes whose own ACL would refuse the writes, and which therefore get the temporary entry.
         self._created_with_entry: set[str] = set()
+        # The existing znodes that are empty, and whose value and ACL have never been changed.
         self._blank: set[str] = set()
         self._inherited = InheritedAcls(client)
         self._has_login = False
@@ -69,9 +75,12 @@ class AclSteps:
         guarded = await anyio.to_thread.run_sync(self._find_guarded)
         self._rights = await logins.rights_of(self._client)
         await self._require_permissions()
+
         for name, now, _ in self._plan.changes:
-            if now is not None and name.decode() in self._final:  # An interrupted run may have left it open.
+            # An interrupted run may have left an interim ACL on this znode.
+            if now is not None and name.decode() in self._final:
                 self._inherited.on_opened(name.decode(), acl_of(now), None)
+
         existing = []
         for change in guarded:
             path = change.path.decode()
@@ -92,7 +101,10 @@ class AclSteps:
         self.expects_refusal = False
 
     def _find_guarded(self) -> list[RecordChange]:
-        """Note what the writes need on each znode. Return those of these znodes that are not, or do not stay, open."""
+        """Record which permissions the writes need on each znode.
+
+        Return the changes of the znodes that need a permission, unless their old and new ACLs are both open.
+        """
         for step, path, perm in permissions.needs_of(self._plan):
             if step.verb is not StepVerb.SET_ACL:
                 self._needs[path] |= perm
@@ -109,13 +121,15 @@ class AclSteps:
         try:
             live_acl, stat = await self._client.get_acl(path)
         except errors.NoNodeError:
-            return  # Its writes will report that.
+            return  # The writes to this znode will report that it is missing.
+
         old_acl = interim_acls.lasting(live_acl)
         planned = self._final.get(path)
         if planned is None and not self._is_allowed(live_acl, acls.ADMIN):
-            return  # The server decides about its writes.
+            return  # This client cannot change the ACL, so the server allows or refuses the writes.
         if planned is not None and planned.version not in (None, stat.aversion):
             raise errors.BadVersionError(path, reason="its ACL was changed meanwhile")
+
         new_acl = old_acl if planned is None else planned.acl
         acl = interim_acls.common(old_acl, new_acl)
         if acl != old_acl:
@@ -130,7 +144,9 @@ class AclSteps:
             acl = (*acl, interim_acls.WRITER_ENTRY)
         if acl not in (old_acl, new_acl):
             self.interim.add(path)
-        self._inherited.on_opened(path, live_acl, None)  # It may itself have inherited an entry during this run.
+
+        # The znode itself may have inherited an interim entry during this run.
+        self._inherited.on_opened(path, live_acl, None)
         self._inherited.on_opened(path, acl, children_created(stat.cversion, stat.num_children))
         version = stat.aversion
         if acl != live_acl:
@@ -144,6 +160,7 @@ class AclSteps:
                 if isinstance(error, errors.NoNodeError):
                     return
                 raise
+
         self._final[path] = _AclWrite(new_acl, version)
         if acl == new_acl:
             del self._final[path]
@@ -187,7 +204,11 @@ class AclSteps:
             self._final[path] = original._replace(acl=interim_acls.lasting(original.acl))
 
     async def close(self) -> list[Omission]:
-        """Set every ACL to what the plan says. Return the znodes at which another client has come between."""
+        """Set every ACL to what the plan says.
+
+        Return an omission for each znode whose ACL another client has changed meanwhile, or whose children could not be
+        checked for inherited entries.
+        """
         results = pipelining.pipelined(list(self._final), lambda path: self._set(path, self._final[path]))
         reason = "its ACL was changed meanwhile, and stays as it is"
         omissions = [Omission(path, reason) async for path, is_set in results if not is_set]
@@ -200,16 +221,17 @@ class AclSteps:
 
     async def roll_back(self, *, has_written: bool, is_refused: bool) -> None:
         """Give existing znodes their old ACLs back after a failure, unless that could expose a new value."""
-        staying = self._narrowed
+        keeping_interim_acl = self._narrowed
         if not has_written:
             self.interim &= self._original.keys()
-            # The merge that finishes the run would take an ACL that was set twice for somebody's choice, and keep it.
-            staying = set() if is_refused else self._narrowed & self._blank
-        paths = [path for path in self._original if path not in staying]
+            # The merge that finishes an interrupted run gives a blank znode the planned ACL, unless the znode's ACL was
+            # changed. It would mistake a rollback for another user's choice, and keep the wider ACL.
+            keeping_interim_acl = set() if is_refused else self._narrowed & self._blank
+        paths = [path for path in self._original if path not in keeping_interim_acl]
 
         async def put_back(path: str) -> None:
             original = self._original[path]
-            with suppress(errors.RequestError):  # The run has closed it already.
+            with suppress(errors.RequestError):  # The znode may have its final ACL already, which can forbid this.
                 if await self._set(path, original):
                     del self._original[path]
             if original.acl != interim_acls.lasting(original.acl):
@@ -221,7 +243,7 @@ class AclSteps:
             await self._inherited.clean_up()
 
     async def _set(self, path: str, write: _AclWrite) -> bool:
-        """Set an ACL. Return False if it has another version."""
+        """Set a znode's ACL. Return False if the current ACL does not have the expected version."""
         if not self._is_allowed(write.acl, acls.READ):
             await self._inherited.list_once_more(path)
         try:

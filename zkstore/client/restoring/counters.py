@@ -29,7 +29,7 @@ _WITH_THE_WRITES_MAX: Final = 5_000  # About as many skipped numbers fit into on
 
 
 class Goal(NamedTuple):
-    """Where a znode's counter has to get.
+    """The value that a znode's sequence counter must reach.
 
     Attributes:
         stored: the counter in the source, or 0 if creating the children reaches it.
@@ -76,9 +76,10 @@ def goals_of(plan: Plan) -> dict[str, Goal]:
 
 
 def with_small_gaps(steps: list[SubtreeWrite], goals: Mapping[str, Goal], advance_max: int) -> list[SubtreeWrite]:
-    """Return the steps, and among them those that skip a few numbers below a new znode.
+    """Return `steps`, with ADVANCE steps added for each new znode that has only a few numbers to skip.
 
-    They follow the znode's last child, because the server deletes a container that has had children and has none.
+    The ADVANCE steps follow the create of the znode's last child, because the server deletes a container that has had
+    children and has none now.
     """
     gap_max = min(advance_max, _WITH_THE_WRITES_MAX)
     creates_left = {path: 1 + goal.children for path, goal in goals.items() if goal.is_new and 0 < goal.gap <= gap_max}
@@ -109,12 +110,12 @@ def unfinished_queues(transaction: list[SubtreeWrite], goals: Mapping[str, Goal]
 
 
 async def distances(client: Client, goals: Mapping[str, Goal]) -> dict[str, int]:
-    """Return how far each counter is behind on the server. Those that are not are left out."""
+    """Return how far each counter is behind on the server. Counters that have reached their goal are left out."""
 
     async def distance(path: str) -> int:
         try:
             stat = await client.exists(path)
-        except errors.NoAuthError:  # The executor has opened the new znodes, so this one has kept its counter.
+        except errors.NoAuthError:  # The executor can read all new znodes, so this znode is old and has its counter.
             return 0
         return 0 if stat is None else goals[path].distance_from(children_created(stat.cversion, stat.num_children))
 
@@ -124,10 +125,11 @@ async def distances(client: Client, goals: Mapping[str, Goal]) -> dict[str, int]
 async def advance(
     sender: sending.Sender, behind: Mapping[str, int], progress: Callable[[str], None]
 ) -> dict[str, errors.RequestError]:
-    """Skip so many numbers below each path. Return the server's error for each path at which it has refused that."""
+    """Skip `behind[path]` sequence numbers below each path. Return the server's error for each refused path."""
     left = dict(behind)
     refused: dict[str, errors.RequestError] = {}
-    total, done = sum(left.values()), 0
+    total = sum(left.values())
+    done = 0
     while left:
         try:
             steps = await sender.commit(list(islice(_skips(left), sending.STEPS_MAX // 2)))

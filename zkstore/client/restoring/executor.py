@@ -151,7 +151,8 @@ async def execute(
         bytes_max: the server's request limit, as far as it is known. If it turns out lower, smaller requests are sent.
         steps_max: the most steps in a transaction, even if all would fit into one.
         merges: go on after a conflict even if nothing is written yet.
-        is_indivisible: for a plan that `fits`. If its transaction is lost, fail, as a resent one may apply in part.
+        is_indivisible: fail if the transaction is lost, because it could be resent in several parts, of which only some
+            are applied. Set this only for a plan that `fits`.
     """
     schedule = await anyio.to_thread.run_sync(_schedule, plan, bytes_max, advance_max)
     if steps_max is None:
@@ -173,21 +174,25 @@ async def execute(
 
 
 def _deletes_before_not_empty(steps: list[SubtreeWrite], error: errors.RequestError) -> int:
-    """Return how many deletes to commit before a znode that was not empty is tried once more.
+    """Return how many leading deletes to commit before the delete that failed with NotEmpty is tried again.
 
-    In the log, only a later NotEmpty tells an unfinished recursive delete from a consumer that finishes its jobs.
+    This puts the NotEmpty after the successful deletes in the server's log. History needs that order to tell an
+    unfinished recursive delete from a consumer that deletes its finished jobs.
     """
     deleted = [step.path for step in takewhile(lambda step: step.verb is StepVerb.DELETE, steps)]
     return deleted.index(error.path) if isinstance(error, errors.NotEmptyError) and error.path in deleted else 0
 
 
 class _Run:
+    """One execution of a plan. `execute` calls its phases in order."""
+
     def __init__(
         self, client: Client, plan: Plan, schedule: _Schedule, sender: sending.Sender, progress: Progress
     ) -> None:
         self._client = client
         self._plan = plan
-        self._steps, self._goals = schedule.steps, schedule.goals
+        self._steps = schedule.steps
+        self._goals = schedule.goals
         self._fits = schedule.fits
         self._sender = sender
         self._progress = progress
@@ -200,11 +205,16 @@ class _Run:
         self.may_have_written = False
 
     async def advance_live_queues(self, advance_max: int) -> None:
-        """Advance the counters of queues in use before their old jobs return, or a producer would hit those names."""
+        """Advance the counters of queues that are in use, before their old children are created again.
+
+        Otherwise a producer could be given the name of a restored child.
+        """
         live = {path: goal for path, goal in self._goals.items() if goal.by_name and not goal.is_new}
-        for path, now, _ in self._plan.changes if live else ():
-            if now is not None and not interim_acls.lets_others_create(acl_of(now)):
-                live.pop(path.decode(), None)
+        if live:
+            for path, now, _ in self._plan.changes:
+                if now is not None and not interim_acls.lets_others_create(acl_of(now)):
+                    live.pop(path.decode(), None)
+
         behind = await counters.distances(self._client, live)
         reachable = {path: count for path, count in behind.items() if count <= advance_max}
         self._may_have_skipped_numbers = bool(reachable)
@@ -212,11 +222,14 @@ class _Run:
 
     async def write(self, steps_max: int, *, merges: bool) -> None:
         total = sum(step.verb is not StepVerb.ADVANCE for step in self._steps)
-        done, count_max = 0, steps_max
+        done = 0
+        count_max = steps_max
         while done < len(self._steps):
             steps = self._steps[done : done + count_max]
             if count_max < steps_max and self._fits and counters.unfinished_queues(steps, self._goals):
-                steps = self._steps[done : done + steps_max]  # The preview has not said that this queue closes.
+                # A shorter transaction would close this queue to producers, which the preview has not announced.
+                steps = self._steps[done : done + steps_max]
+
             self.may_have_written = True
             try:
                 sent = await self._sender.commit(steps, self.acls.adjust)
@@ -230,6 +243,7 @@ class _Run:
                 # Beside a busy program, a long transaction would meet a new conflict at every attempt.
                 count_max = max(1, count_max // 2)
                 continue
+
             self.acls.on_committed(steps, sent)
             done += len(sent)
             count_max = min(steps_max, 2 * count_max)
@@ -237,7 +251,7 @@ class _Run:
             self._progress(f"{self._written:,} of {total:,} writes are made")
 
     async def _resolve(self, error: errors.RequestError, start: int, *, goes_on: bool) -> None:
-        """Remove or replace the step that has failed, which is at or after `start`. Otherwise raise its error."""
+        """Remove or replace the failed step, which is at or after `start`. Raise `error` if the run cannot go on."""
         steps = self._steps
         index = next((at for at in range(start, len(steps)) if sending.written_path(steps[at]) == error.path), None)
         if index is None:
@@ -313,7 +327,7 @@ class _Run:
         return Outcome(written, [*self._plan.omissions, *self._omissions], self._warnings, self._already_gone)
 
     def explain(self, error: BaseException) -> None:
-        """Replace the notes of `error` by how far the run got. The last one says how to go on."""
+        """Replace the notes of `error` with notes on how far the run got. The last note says how to go on."""
         interim = sorted(self.acls.interim)
         is_refused = isinstance(error, errors.RequestError) or self.acls.expects_refusal
         if self.acls.are_untouched and not self.may_have_written and not interim:
@@ -330,5 +344,5 @@ class _Run:
                 " other clients"
             )
         made = f"at least {self._written:,} of {len(self._plan.steps):,}"
-        way_on = f"First remove that cause. {RUN_AGAIN}" if is_refused else RUN_AGAIN
-        error.add_note(f"some of the writes may be made already ({made}). {way_on}")
+        advice = f"First remove that cause. {RUN_AGAIN}" if is_refused else RUN_AGAIN
+        error.add_note(f"some of the writes may be made already ({made}). {advice}")

@@ -20,6 +20,12 @@ from zkstore.model.stat import Stat, children_created
 
 @dataclass(slots=True)
 class _Parent:
+    """A znode with an interim ACL.
+
+    `children_before`, `children_at_listing` and `children_at_end` count all creates below the znode up to that moment.
+    `own_children` are the children that the run itself has created.
+    """
+
     withholds_create: bool
     children_before: int | None
     own_children: set[str] = field(default_factory=set)
@@ -29,7 +35,7 @@ class _Parent:
 
 
 class InheritedAcls:
-    """Follows the znodes that have interim entries, so that `clean_up` reads only where others have created a child."""
+    """Tracks the znodes that have interim entries, so that `clean_up` looks only where others have added children."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -66,7 +72,7 @@ class InheritedAcls:
             self._to_search.append(path)
 
     async def clean_up(self) -> None:
-        """Remove the entries below the znodes that are closed."""
+        """Remove the inherited interim entries below the znodes that have their lasting ACLs again."""
         async for _ in pipelining.subtrees(self._to_search, self._visit, self._may_have_inherited):
             pass
 
@@ -89,7 +95,10 @@ class InheritedAcls:
             return parent.last_listing
 
     async def _remove_entries(self, path: str) -> bool:
-        """Return whether the znode had inherited any. A queue that another run has yet to finish stays closed."""
+        """Remove the interim entries that a znode has inherited, and return whether it had any.
+
+        A queue that another run has yet to finish keeps its interim ACL.
+        """
         acl, stat = await self._client.get_acl(path)
         is_like_parent = interim_acls.withholds_create(acl) == self._parents[parent_of(path)].withholds_create
         if stat.aversion or acl == interim_acls.lasting(acl) or not is_like_parent:

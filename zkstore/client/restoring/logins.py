@@ -17,7 +17,10 @@ _USER: Final = "zkstore-restore"
 
 
 class Rights:
-    """A client's permissions, as far as its identities show them. Servers before 3.7 report none (None)."""
+    """A client's permissions, as far as its identities show them.
+
+    `identities` is None for a server before 3.7, which does not report them.
+    """
 
     def __init__(self, identities: Sequence[Identity] | None) -> None:
         self._identities = identities
@@ -62,7 +65,10 @@ async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:
 
 
 async def resume_login(client: Client, wanted: Iterable[bytes]) -> None:
-    """Call this before you read the target, which an interrupted run may have left open only to its own login."""
+    """Get the login that an earlier run with the same `wanted` records had. Call this before you read the target.
+
+    An interrupted run may have left znodes that only its own login can read.
+    """
     closed = [record for record in wanted if acl_of(record) != acls.OPEN_ACL]
     if closed:
         await ensure_login(client, closed)

@@ -74,7 +74,7 @@ async def forbidden_steps(client: Client, plan: Plan, rights: Rights) -> list[Su
 
 
 def _current_acls(plan: Plan, paths: Collection[str]) -> Mapping[str, tuple[Acl, ...] | None]:
-    """Return the ACLs of those of these znodes that the plan has. A new one has None."""
+    """Return the current ACL of each znode in `paths` that is in the plan, or None if the znode does not exist yet."""
     known = ((path.decode(), now) for path, now, _ in plan.changes)
     return {path: None if now is None else acl_of(now) for path, now in known if path in paths}
 
@@ -82,7 +82,8 @@ def _current_acls(plan: Plan, paths: Collection[str]) -> Mapping[str, tuple[Acl,
 async def ask_server(client: Client, step: SubtreeWrite) -> None:
     """Raise NoAuthError if the server forbids a step.
 
-    This writes nothing. Once it has passed the ACL, the request fails on its version, or on the second create.
+    This writes nothing: if the ACL allows the request, the request still fails, because it has a wrong version or
+    creates the same znode twice.
     """
     try:
         if step.verb is StepVerb.CREATE:

@@ -75,7 +75,7 @@ class Plan(NamedTuple):
 
     Attributes:
         ephemerals: how many ephemerals, past or live, were left out.
-        live_ephemerals: the paths of those that exist now.
+        live_ephemerals: the paths of the ephemerals that exist now.
         kept_parents: the znodes that are not deleted, because a live ephemeral is below them.
         cautions: sentences for the preview that do not follow from the steps alone.
     """
@@ -113,19 +113,25 @@ def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spare
 
 
 def _steps_of(change: RecordChange, children_created: int) -> Iterator[SubtreeWrite]:
-    path, now, then = change.path.decode(), change.now, change.then
+    path = change.path.decode()
+    _, now, then = change
     if then is None:
         if now is not None:
             yield SubtreeWrite(StepVerb.DELETE, path, was=data_of(now), version=stat_of(now).version)
         return
-    data, acl, counter = data_of(then), own_acl(then), records_.children_ever(then)
+
+    data = data_of(then)
+    acl = own_acl(then)
+    counter = records_.children_ever(then)
     if counter <= children_created + (0 if now is None else records_.children_ever(now)):
         counter = 0
     if now is None:
         owner = _owner_of(then)
-        is_container, ttl_ms = owner == records_.CONTAINER_OWNER, records_.ttl_ms_of(owner)
+        is_container = owner == records_.CONTAINER_OWNER
+        ttl_ms = records_.ttl_ms_of(owner)
         yield SubtreeWrite(StepVerb.CREATE, path, data, acl, is_container, ttl_ms, counter=counter)
         return
+
     stat = stat_of(now)
     if data_of(now) != data:
         yield SubtreeWrite(StepVerb.SET, path, data, was=data_of(now), version=stat.version)
@@ -158,6 +164,7 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
             omissions.append(Omission(text_of(path), "a live ephemeral has the name of a znode above it"))
         else:
             kept.append(change)
+
     above_live = {ancestor for path in live for ancestor in ancestors(path)}
     kept_parents = frozenset(path for path, _, then in kept if then is None and path in above_live)
     kept = [each._replace(then=each.now) if each.path in kept_parents else each for each in kept]
@@ -165,21 +172,24 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
 
 
 def _without_forgotten_values(draft: Plan) -> Plan:
+    """Keep the plan from storing the placeholders that history has in place of forgotten values."""
     suspects = list(filter(_would_store_placeholder, draft.changes))
     if all(map(_may_be_real_and_replaces_nothing, suspects)):
-        return draft  # The preview names them.
+        return draft  # The preview warns of these values.
+
     forgotten = {change.path for change in suspects}
     restored = (path for path, _, then in draft.changes if then is not None and path not in forgotten)
     needed_parents = {ancestor for path in restored for ancestor in ancestors(path)}
-    changes, omissions = [], list(draft.omissions)
+    changes = []
+    omissions = list(draft.omissions)
     for change in draft.changes:
         path, now, then = change
         if then is None or path not in forgotten:
             changes.append(change)
             continue
         if now is not None:
-            # Its old ACL could show the new secret to the readers of the leaked one.
-            changes.append(change._replace(then=_as_it_is(now, then)))
+            # Keep the ACL too. The old ACL could show the current secret to those who could read the forgotten one.
+            changes.append(change._replace(then=_with_current_content(now, then)))
             result = "it keeps its current value and ACL"
         elif path in needed_parents:
             changes.append(change._replace(then=with_content(then, b"", acl_of(then))))
@@ -202,7 +212,8 @@ def _may_be_real_and_replaces_nothing(change: RecordChange) -> bool:
 
 def merge(changes: Iterable[RecordChange]) -> Plan:
     """Plan to add the desired znodes to the live tree. Nothing is deleted, and no value is overwritten."""
-    merged_changes, conflicts = [], []
+    merged_changes = []
+    conflicts = []
     for change in changes:
         result, conflict = merged(change)
         merged_changes.append(result)
@@ -223,6 +234,7 @@ def merged(change: RecordChange) -> tuple[RecordChange, str]:
         return change, ""
     if then is None or is_ephemeral(then):
         return change._replace(then=now), ""
+
     live_acl, old_acl = own_acl(now), own_acl(then)
     other_acl = "it has another ACL now, which stays"
     if _is_recreated_empty(path, now, then):
@@ -231,7 +243,8 @@ def merged(change: RecordChange) -> tuple[RecordChange, str]:
             return change, ""
         if interim_acls.is_within(live_acl, old_acl):
             return change._replace(then=with_content(then, data_of(then), live_acl)), other_acl
-    unchanged = change._replace(then=_as_it_is(now, then))
+
+    unchanged = change._replace(then=_with_current_content(now, then))
     if data_of(now) != data_of(then):
         return unchanged, f"it has another value{'' if live_acl == old_acl else ' and ACL'} now, and stays as it is"
     return unchanged, "" if live_acl == old_acl else other_acl
@@ -244,7 +257,7 @@ def _is_recreated_empty(path: bytes, now: bytes, then: bytes) -> bool:
     return is_blank and not is_same_znode(now, then) and sequence_number_of(path) is None
 
 
-def _as_it_is(now: bytes, then: bytes) -> bytes:
+def _with_current_content(now: bytes, then: bytes) -> bytes:
     """Return a desired record that keeps the value and ACL of `now`, and asks only for the counter of `then`."""
     return with_content(then, data_of(now), own_acl(now))
 

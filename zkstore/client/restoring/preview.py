@@ -72,12 +72,14 @@ def _access(plan: Plan) -> list[str]:
 def _effects(old: tuple[Acl, ...], new: tuple[Acl, ...]) -> Iterator[str]:
     """Yield phrases such as "digest:app loses write"."""
     before, after = interim_acls.perms_by_identity(old), interim_acls.perms_by_identity(new)
-    old_names, added = set(map(_name_of, before)), after.keys() - before.keys()
+    old_names = set(map(_name_of, before))
+    added = after.keys() - before.keys()
     for identity in {**before, **after}:
         name = _name_of(identity)
         if identity in added and name in old_names:
             name += " with another password"
-        gained, lost = after[identity] & ~before[identity], before[identity] & ~after[identity]
+        gained = after[identity] & ~before[identity]
+        lost = before[identity] & ~after[identity]
         if gained:
             yield f"{name} gains {_permissions(gained)}"
         if lost:

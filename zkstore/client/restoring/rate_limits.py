@@ -55,6 +55,6 @@ def _requests_below(client: Client, plan: Plan, top: bytes) -> int:
 async def _read(without_chroot: Operations) -> list[ClientLimit]:
     limits = []
     async for path, record in subtrees.read(without_chroot, LIMITS.decode(), with_zookeepers=True):
-        with suppress(ValueError):  # It is their parent, or no limit that counts.
+        with suppress(ValueError):  # This znode is the parent of the limits, or is not a valid limit.
             limits.append(client_limits.decode(path.encode(), record))
     return limits

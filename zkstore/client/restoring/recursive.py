@@ -1,7 +1,7 @@
 """Deletes a whole subtree, or gives it one ACL. The user asks for every znode, so ephemerals are included.
 
-Both plans are made from an `Outline`. A delete removes only the znodes of its plan. An ACL also reaches those that are
-created meanwhile, or a busy subtree could never be closed.
+Both plans are made from an `Outline`. A delete removes only the znodes of its plan. A new ACL is also set on the znodes
+that are created meanwhile, because otherwise a busy subtree could never be protected completely.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ class Outline(NamedTuple):
     """A subtree's records, parents first. Their values do not matter, and for a delete neither do their ACLs.
 
     Attributes:
-        unreadable: the znodes that the client may not read. Their children are unknown, and their records may be.
+        unreadable: the znodes that the client may not read. Their children are unknown, and their own records may be
+            missing from `records`.
         is_whole: False if the walk has stopped at its bound.
     """
 
@@ -170,10 +171,10 @@ async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
 
 
 def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
-    """Return a test for the server's own znodes below `top`, except the two kinds whose ACLs are for users to set.
+    """Return a function that says whether a path below `top` belongs to the server, and must keep its ACL.
 
-    A limit, a refusal or a request to forget counts only with the ACL that it was created with. Raises
-    BadArgumentsError if `top` itself holds limits.
+    A limit, a refusal or a request to forget is valid only with the ACL that it was created with. Users may set the
+    ACLs of /zookeeper itself, of its config and of the quotas. Raises BadArgumentsError if `top` itself holds limits.
     """
 
     def is_internal(path: str) -> bool:

@@ -34,18 +34,21 @@ async def refreshed(client: Client, plan: Plan, advice: str, *, merges: bool = F
 async def verify_unchanged(
     client: Client, changes: Sequence[RecordChange], advice: str, conflicts: list[Omission] | None = None
 ) -> list[RecordChange]:
-    """Return the changes with `now` read from the server, where it is unchanged or as an earlier run left it.
+    """Return the changes, with `now` updated from the server.
 
-    Raises ChangedSinceError if another client has changed a znode. If `conflicts` is given, it gets that znode instead.
+    Each znode must be unchanged, or as an earlier run has left it. If another client has changed a znode, this raises
+    ChangedSinceError. If you pass `conflicts`, an omission is appended to that list instead.
     """
 
     async def compare(path: str) -> RecordChange:
-        change, stat = by_path[path], await client.exists(path)
+        change = by_path[path]
+        stat = await client.exists(path)
         why = _difference(stat, None if change.now is None else record.stat_of(change.now))
         if why is None:
             if change.now is None or stat is None:
                 return change
             return change._replace(now=record.with_stat(change.now, stat))
+
         changed = _changed_error(path, why, advice)
         try:
             current = subtrees.with_known_digests(await subtrees.record(client, path), change.then)
@@ -57,7 +60,7 @@ async def verify_unchanged(
             return change._replace(now=current)
         if conflicts is None:
             raise changed
-        result, conflict = _giving_way(change._replace(now=current))
+        result, conflict = _keeping_newer_write(change._replace(now=current))
         if conflict:
             conflicts.append(Omission(path, conflict))
         return result
@@ -89,7 +92,7 @@ def _changed_error(path: str, why: str, advice: str) -> ChangedSinceError:
     return ChangedSinceError(f"{path} {why}; somebody has changed it since, and nothing was done", advice=advice)
 
 
-def _giving_way(change: RecordChange) -> tuple[RecordChange, str]:
+def _keeping_newer_write(change: RecordChange) -> tuple[RecordChange, str]:
     """Like `planner.merged`, for a znode that another client has changed or deleted."""
     if change.now is None:
         return change._replace(then=None), planner.DELETED_MEANWHILE
@@ -111,7 +114,7 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
 
 
 def is_left_by_earlier_run(current: bytes | None, change: RecordChange) -> bool:
-    """Return whether the executor passes through the record `current` while it makes this change."""
+    """Return whether an interrupted execution of `change` could have left the record `current`."""
     _, now, then = change
     if current is None:
         return then is None

@@ -63,7 +63,8 @@ class Sender:
                 if not self._resends:
                     raise
                 size = sum(map(bytes_of, part))
-                losses += len(part) == 1
+                if len(part) == 1:
+                    losses += 1
                 if losses == _LOSSES_MAX:
                     raise errors.ClientError(
                         f"the server closes the connection at the write of {part[0].path}, which has about {size:,}"
@@ -81,9 +82,10 @@ class Sender:
         return len(steps)
 
     async def _was_applied(self, part: Sequence[SubtreeWrite]) -> bool:
-        """Return whether a transaction whose reply was lost was applied, by its first and last detectable write.
+        """Return whether a transaction was applied although its reply was lost.
 
-        Another client may have made those writes too. But only one transaction gives both the same zxid.
+        This checks the first and the last write that a Stat can show. Another client may have made those writes too,
+        but they have the same zxid only if one transaction has made both.
         """
         await self._client.sync()
         detectable = [step for step in part if _leaves_a_trace(step)]
@@ -122,7 +124,7 @@ async def _send(client: Client, steps: Iterable[SubtreeWrite]) -> None:
 
 
 def written_path(step: SubtreeWrite) -> str:
-    """Return the path that a step's request names, and so does its error."""
+    """Return the path in a step's request. If the step fails, the error has the same path."""
     return f"{step.path.rstrip('/')}/{_FILLER_NAME}" if step.verb is StepVerb.ADVANCE else step.path
 
 

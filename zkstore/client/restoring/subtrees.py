@@ -39,7 +39,7 @@ async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[by
 
 
 def with_known_digests(read: bytes | None, known: bytes | None) -> bytes | None:
-    """Return a record that a client has read, with the ACL of `known` if that is what the server may have redacted."""
+    """Put the hidden digests back into the record `read`, if its ACL may be a redacted form of the ACL of `known`."""
     if read is None or known is None or not acls.may_be_redacted(acl_of(read), acl_of(known)):
         return read
     return with_content(read, records_.data_of(read), acl_of(known))
@@ -78,6 +78,7 @@ async def record(client: Operations, path: str) -> bytes | None:
     """Return a znode's record, or None if it is missing. To a client, containers and TTL znodes look persistent."""
     try:
         data, stat = await client.get(path)
-        return records_.make(data, stat, (await client.get_acl(path))[0], stat.ephemeral_owner)
+        acl, _ = await client.get_acl(path)
+        return records_.make(data, stat, acl, stat.ephemeral_owner)
     except NoNodeError:
         return None

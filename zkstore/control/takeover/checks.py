@@ -109,7 +109,9 @@ def identity(files: Mapping[OldServer, OldFiles]) -> list[Check]:
 
 
 def _why_another(server: OldServer, files: OldFiles, ensemble: Iterable[OldServer]) -> str:
-    lines, myid = files.server_lines(), files.myid.strip()
+    """Return why the process with these files is not `server`, or "" if it is. Raises ConfigError if in doubt."""
+    lines = files.server_lines()
+    myid = files.myid.strip()
     if not lines or not myid.isdecimal():
         raise ConfigError("the zoo.cfg or myid of that process cannot be read, so it may be another program")
     if int(myid) != server.server_id:
@@ -130,7 +132,7 @@ def _is_same_host(one: str, other: str) -> bool:
 
 
 def settings(files: Mapping[OldServer, OldFiles], new: Mapping[Address, Values]) -> list[Check]:
-    """Compare every old server with every new one, because a client may move from any to any."""
+    """Compare every old server's settings with every new server's, because a client may move between any two."""
     checks = []
     old = {}
     for server, shown in files.items():
@@ -141,9 +143,12 @@ def settings(files: Mapping[OldServer, OldFiles], new: Mapping[Address, Values])
         except ConfigError as error:
             unknown = {"settings": str(error)}
         checks += [Check(key, Outcome.NOT_CHECKED, f"{server}: {why}", may_accept=True) for key, why in unknown.items()]
+
     for key, agrees in AGREES.items():
         for server, values in old.items():
-            differing = {at: own[key] for at, own in new.items() if key in values and not agrees(values[key], own[key])}
+            if key not in values:
+                continue
+            differing = {address: own[key] for address, own in new.items() if not agrees(values[key], own[key])}
             if differing:
                 text = _difference(key, server, values[key], differing)
                 checks.append(Check(key, Outcome.FAILED, text, may_accept=True))

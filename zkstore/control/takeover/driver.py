@@ -69,13 +69,13 @@ class TakeoverDriver:
         held = [each for each in old if each.is_voter and each != leader]
         left = [leader, *(each for each in old if not each.is_voter)]
         self._order = TakeoverRequest(
-            secrets.token_hex(_NAME_BYTES),
-            new[0].report["epoch"],
-            plan.election_ports(held),
-            hold_ms,
-            time.time_ns() // 1_000_000,
-            tuple((each.host, each.port) for each in servers.addresses),
-            plan.election_ports(left),
+            name=secrets.token_hex(_NAME_BYTES),
+            epoch=new[0].report["epoch"],
+            held=plan.election_ports(held),
+            hold_ms=hold_ms,
+            time_ms=time.time_ns() // 1_000_000,
+            servers=tuple((each.host, each.port) for each in servers.addresses),
+            left=plan.election_ports(left),
         )
         self._held = {each.server_id for each in held}
         numbers = range(len(servers.addresses))
@@ -164,7 +164,8 @@ class TakeoverDriver:
 
     async def _command_server(self, action: CallServer) -> None:
         """Send a command to a new server, then poll its status for as long as the takeover waits in this step."""
-        takeover, number = self.takeover, action.server
+        takeover = self.takeover
+        number = action.server
         step = takeover.step
         message: dict[str, Any] = {"verb": action.verb.value, "name": self._order.name}
         if action.verb is TakeoverVerb.PREPARE:

@@ -59,7 +59,7 @@ class NewServers:
         """Return the reports, once each server that has taken over has looked for old servers again."""
         servers = []
         for server in await plan.fetch_reports(self.addresses, self.tls):
-            looks_begun = server.report.get("looks_begun")  # Releases before 0.9.0 do not count them.
+            looks_begun = server.report.get("looks_begun")  # Releases before 0.9.0 do not report this field.
             servers.append(server if looks_begun is None else await self._after_look(server, looks_begun))
         return servers
 
@@ -72,7 +72,7 @@ class NewServers:
         return plan.NewServer(server.address, server.report, "it has taken over, but has not looked for old servers")
 
     async def committing(self, timeout_s: float) -> set[Address]:
-        """Return the servers that have taken over, and are seen to commit a further txn in that time."""
+        """Return the servers that have taken over, and are seen to commit a further txn within `timeout_s`."""
         proved: set[Address] = set()
 
         async def prove(address: Address) -> None:
@@ -104,13 +104,13 @@ class NewServers:
     async def call(self, number: int, message: Mapping[str, Any]) -> Mapping[str, Any]:
         """Like `send`, but return all fields."""
         with trio.move_on_after(_COMMAND_TIMEOUT_S):
-            report = await self._order(number, message)
+            report = await self._call_with_credentials(number, message)
             if report["reason"] == rpc.NOT_AUTHORISED:  # The server may have restarted with a new token.
                 self._tokens[number] = await trio.to_thread.run_sync(local_servers.tokens_at, *self.addresses[number])
-                report = await self._order(number, message)
+                report = await self._call_with_credentials(number, message)
             return report
         raise TimeoutError(f"no answer within {_COMMAND_TIMEOUT_S:g} s")
 
-    async def _order(self, number: int, message: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _call_with_credentials(self, number: int, message: Mapping[str, Any]) -> Mapping[str, Any]:
         proof = {"auth": self._auth, "tokens": self._tokens[number]}
         return await rpc.call(*self.addresses[number], {**message, **proof}, self.tls)

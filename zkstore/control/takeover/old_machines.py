@@ -140,7 +140,8 @@ class OldMachine:
         if self._errors is not None and reply != "astray":
             self._errors.seek(0)
             lines = self._errors.read().decode(errors="replace").strip().splitlines()
-            what += f" ({lines[-1].strip()})" if lines else ""
+            if lines:
+                what += f" ({lines[-1].strip()})"
         return MachineError(f"{self.server}: {what}. {advice}")
 
 
@@ -166,9 +167,8 @@ async def open_shell(server: OldServer, run: str, script: str) -> AsyncIterator[
         finally:
             await trio.aclose_forcefully(process.stdin)
             await trio.aclose_forcefully(process.stdout)
-            with trio.move_on_after(
-                _EXIT_TIMEOUT_S
-            ):  # A shell with a suspended server stays until the hold time is over.
+            # Do not wait long: a shell with a suspended server stays until the hold time is over.
+            with trio.move_on_after(_EXIT_TIMEOUT_S):
                 await process.wait()
 
 
@@ -184,7 +184,7 @@ class MachineAccess(NamedTuple):
 async def open_all(
     old: Sequence[OldServer], access: MachineAccess, hold_ms: int, say: Callable[[str], None]
 ) -> AsyncIterator[list[OldMachine]]:
-    """Open a shell on each old machine, or on none if `access` has no way. Raises MachineError."""
+    """Open a shell on each old machine. Without `access.run` or `access.listen`, open none. Raises MachineError."""
     scripts = {
         each: control_script(access.locator.at(each.host, each.server_id), hold_ms, shows_secrets=bool(access.run))
         for each in old
@@ -231,7 +231,7 @@ class ShellListener:
                     with suppress(MachineError):
                         known = self._machines.pop(await caller.receive(), None)
                         if known is not None:
-                            caller.server = known[0]
+                            caller.server, _ = known
                             machines.append(caller)
         return machines
 

@@ -55,7 +55,7 @@ class OldFiles(NamedTuple):
 
 
 class OldSettings(NamedTuple):
-    """The values that are known, and for each other key the reason why it is not."""
+    """An old server's settings. `unknown` has the reason for each key whose value could not be determined."""
 
     values: Values
     unknown: dict[str, str]
@@ -82,7 +82,10 @@ def read(files: OldFiles, server_id: int) -> OldSettings:
             continue
         if isinstance(value, Adjusted):
             value = value.value
-        fields[setting.field] = fields.get(setting.field, frozenset()) | value if setting.several else value
+        if setting.several:
+            value = fields.get(setting.field, frozenset()) | value
+        fields[setting.field] = value
+
     fields["skip_acl"] = given.get("skipACL") == "yes"  # Apache ignores "true".
     _add_derived(fields, files.server_lines().get(server_id))
     values = client_settings.of_config(Config(**fields))
@@ -95,13 +98,17 @@ def read(files: OldFiles, server_id: int) -> OldSettings:
 
 
 def _in_force(files: OldFiles) -> Mapping[str, str]:
-    """Apache turns each key of its file that it does not know into the option `zookeeper.KEY`, so the file wins."""
+    """Return the settings that apply, from the Java options and the zoo.cfg.
+
+    Apache turns each key of the file that it does not know into the option `zookeeper.KEY`, so the file wins.
+    """
     given = {}
     for option in files.options.splitlines():
         name, _, value = option.removeprefix("-D").partition("=")
         key = name.removeprefix("zookeeper.")
         needs_prefix = key not in _ONLY_AS_OPTION
-        if needs_prefix == (key != name) and not _ONLY_IN_FILE.fullmatch(key):
+        has_prefix = key != name
+        if has_prefix == needs_prefix and not _ONLY_IN_FILE.fullmatch(key):
             given[key] = value
     return given | {key: value for key, value in files.entries().items() if key not in _ONLY_AS_OPTION}
 

@@ -51,13 +51,15 @@ async def find_ensembles(servers: NewServers) -> Ensembles:
 
 async def run_checks(servers: NewServers, ensembles: Ensembles, machines: Sequence[OldMachine]) -> list[Check]:
     """Make all checks. `machines` is empty if there is no way to reach them. Raises NotReadyError."""
-    files, failures = {}, []
+    files = {}
+    failures = []
     for machine in machines:
         try:
             await machine.check(ensembles.leader)
             files[machine.server] = await machine.read_files()
         except MachineError as error:
             failures.append(str(error))
+
     reports = await _rehearse(servers, ensembles.old)
     found = [*_judge_new_servers(reports), checks.clients(ensembles.old)]
     if not machines:
@@ -86,13 +88,14 @@ async def _rehearse(servers: NewServers, old: Sequence[OldServer]) -> dict[Addre
         if is_proved or trio.current_time() >= give_up_s:
             break
         await trio.sleep(_POLL_INTERVAL_S)
-    if problems := await servers.problems():  # Its request also ends the rehearsal.
+    if problems := await servers.problems():  # The request that `problems` sends also ends the rehearsal.
         raise NotReadyError(problems)
     return reports
 
 
 def _judge_new_servers(reports: Mapping[Address, Mapping[str, Any]]) -> list[Check]:
-    peers, old_voters = [], []
+    peers = []
+    old_voters = []
     for address, report in reports.items():
         if lines := report["unproved"]["peers"]:
             peers.append(f"{address}: {'; '.join(lines)}. Check firewalls, server.N lines, secrets and certificates")

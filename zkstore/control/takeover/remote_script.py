@@ -156,53 +156,71 @@ done
 
 def control_script(process: ProcessLocator, hold_ms: int, *, shows_secrets: bool = False) -> str:
     """Return the control script. Set `shows_secrets` only if nobody else can read its output."""
-    names = ("find_pids", "fence", "open_again", "start_again", "can_fence")
-    functions = "; ".join(
-        f"{name}() {{ {body}; }}" for name, body in zip(names, _function_bodies(process), strict=True)
-    )
+    functions = "; ".join(f"{name}() {{ {body}; }}" for name, body in _function_bodies(process)._asdict().items())
     hide = "cat" if shows_secrets else rf"sed -E 's/([Pp]assword|[Ss]ecret|superDigest).*/\1={HIDDEN}/'"
     variables = f"hold={hold_ms / 1000:g}; shows_secrets={str(shows_secrets).lower()}"
     return f"{functions}; hide() {{ {hide}; }}; {variables}{_SHOW}{_BODY}"
 
 
-def _function_bodies(process: ProcessLocator) -> tuple[str, str, str, str, str]:
-    """Return the bodies of the shell functions find_pids, fence, open_again, start_again and can_fence.
+class _FunctionBodies(NamedTuple):
+    """The shell functions that depend on how ZooKeeper is run. The body ":" does nothing.
 
-    They list the server's processes, disable its automatic restart, enable that again, make up for a restart that the
-    fence suppressed, and test whether fencing is possible.
+    Attributes:
+        find_pids: lists the server's processes.
+        fence: disables the server's automatic restart.
+        open_again: enables the automatic restart again.
+        start_again: makes up for a restart that the fence has suppressed.
+        can_fence: tests whether fencing is possible.
     """
+
+    find_pids: str
+    fence: str = ":"
+    open_again: str = ":"
+    start_again: str = ":"
+    can_fence: str = _UNMANAGED
+
+
+def _function_bodies(process: ProcessLocator) -> _FunctionBodies:
     if process.service is not None:
         unit = _unit(process.service)
         folder = f"/etc/systemd/system/{unit}.d"
         text = r"'[Unit]\nConditionPathExists=/nonexistent/zkstore-has-taken-over\n[Service]\nRestart=no\n'"
-        return (
+        return _FunctionBodies(
             # A unit that systemd generates from an init script, as in Debian 12 and 13, has no main process.
-            f"systemctl show -p MainPID --value {unit} | grep -v '^0$' || {{ "
-            f'group=$(systemctl show -p ControlGroup --value {unit}); [ -z "$group" ] || '
-            f"for p in $({_FIND_ZOOKEEPER_PIDS}); do "
-            'cut -d: -f3- "/proc/$p/cgroup" | grep -qxF "$group" && echo "$p"; done; }',
-            f"restart=$(systemctl show -p Restart --value {unit}); "
-            f"mkdir -p {folder} && printf {text} >{folder}/{_FENCE_FILE} && "
-            f"sync {folder}/{_FENCE_FILE} {folder} && systemctl daemon-reload",
-            f"rm -f {folder}/{_FENCE_FILE} && systemctl daemon-reload",
-            f'[ "${{restart:-no}}" = no ] || systemctl start --no-block {unit}',
-            "[ -w /etc/systemd/system ] && echo able || echo forbidden",
+            find_pids=(
+                f"systemctl show -p MainPID --value {unit} | grep -v '^0$' || {{ "
+                f'group=$(systemctl show -p ControlGroup --value {unit}); [ -z "$group" ] || '
+                f"for p in $({_FIND_ZOOKEEPER_PIDS}); do "
+                'cut -d: -f3- "/proc/$p/cgroup" | grep -qxF "$group" && echo "$p"; done; }'
+            ),
+            fence=(
+                f"restart=$(systemctl show -p Restart --value {unit}); "
+                f"mkdir -p {folder} && printf {text} >{folder}/{_FENCE_FILE} && "
+                f"sync {folder}/{_FENCE_FILE} {folder} && systemctl daemon-reload"
+            ),
+            open_again=f"rm -f {folder}/{_FENCE_FILE} && systemctl daemon-reload",
+            start_again=f'[ "${{restart:-no}}" = no ] || systemctl start --no-block {unit}',
+            can_fence="[ -w /etc/systemd/system ] && echo able || echo forbidden",
         )
     if process.container is not None:
         name = shlex.quote(process.container)
         policy = f"docker inspect -f '{{{{.HostConfig.RestartPolicy.Name}}}}' {name}"
-        return (
+        return _FunctionBodies(
             # `top` is not portable: Podman's has other options than Docker's, and prints the container's own pids.
-            f'first=$(docker inspect -f \'{{{{.State.Pid}}}}\' {name}) && [ "$first" -gt 0 ] && family "$first"',
-            f'policy=$({policy}) && {{ [ "${{policy:-no}}" = no ] || docker update --restart=no {name}; }}',
-            f'[ "${{policy:-no}}" = no ] || docker update --restart="$policy" {name}',
-            f'[ "${{policy:-no}}" = no ] || docker start {name}',
-            f"case $({policy}) in ''|no) ;; *) docker update --help | grep -q -e --restart ;; esac"
-            " && echo able || echo restarts",
+            find_pids=(
+                f'first=$(docker inspect -f \'{{{{.State.Pid}}}}\' {name}) && [ "$first" -gt 0 ] && family "$first"'
+            ),
+            fence=f'policy=$({policy}) && {{ [ "${{policy:-no}}" = no ] || docker update --restart=no {name}; }}',
+            open_again=f'[ "${{policy:-no}}" = no ] || docker update --restart="$policy" {name}',
+            start_again=f'[ "${{policy:-no}}" = no ] || docker start {name}',
+            can_fence=(
+                f"case $({policy}) in ''|no) ;; *) docker update --help | grep -q -e --restart ;; esac"
+                " && echo able || echo restarts"
+            ),
         )
     if process.pid_file is not None:
-        return f"cat {shlex.quote(process.pid_file)}", ":", ":", ":", _UNMANAGED
-    return _FIND_ZOOKEEPER_PIDS, ":", ":", ":", _UNMANAGED
+        return _FunctionBodies(find_pids=f"cat {shlex.quote(process.pid_file)}")
+    return _FunctionBodies(find_pids=_FIND_ZOOKEEPER_PIDS)
 
 
 def disable_instructions(process: ProcessLocator) -> str:

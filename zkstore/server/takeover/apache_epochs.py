@@ -52,11 +52,11 @@ class EpochReader:
         self._certificates = certificates
 
     async def ask_voter(self, election_port: Place) -> Answer:
-        """Ask a server, which answers even if it has no leader."""
+        """Ask a server for its epoch at its election port. It answers even if it has no leader."""
         return await self._ask(election_port, self._read_vote)
 
     async def ask_leader(self, quorum_port: Place) -> Answer:
-        """Ask a server that may lead. Only a leader with a quorum answers."""
+        """Ask a server for its epoch at its quorum port. Only a leader with a quorum answers."""
         return await self._ask(quorum_port, self._read_leader_info)
 
     async def _ask(self, place: Place, read: Callable[[trio.abc.Stream], Awaitable[int]]) -> Answer:
@@ -107,7 +107,7 @@ class EpochReader:
 
 
 async def ask_all(ask: Callable[[Place], Awaitable[Answer]], places: Iterable[Place]) -> dict[Place, Answer]:
-    """Ask at all places at once, and return the answers of those that listen."""
+    """Call `ask` for all addresses at once. Return the answers by address, wherever a server listens."""
     answers: dict[Place, Answer] = {}
 
     async def ask_one(place: Place) -> None:

@@ -1,4 +1,4 @@
-"""The settings that clients depend on, and when a new server's value is as good for them as an old server's."""
+"""The settings that clients depend on, and the rules for comparing a new server's values with an old server's."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ AGREES: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
     SUPER_PASSWORD: _is_kept,
     USERS: _are_users_kept,
 }
-"""For each key of a zoo.cfg, a test of the old value and the new one."""
+"""For each key of a zoo.cfg, a function of the old and the new value. It says whether clients will go on working."""
 
 
 def of_server(config: Config, auth: Authentication) -> Values:

@@ -136,7 +136,7 @@ class Coordinator:
 
     @property
     def is_withdrawn(self) -> bool:
-        """Whether it is aborted and all new servers know that. Dead old servers may then be restarted."""
+        """Whether the takeover is aborted and all new servers know that. Dead old servers may then be restarted."""
         return self.step is Step.CALLED_OFF and self._following.issuperset(self._reports)
 
     def _broadcast(self, verb: TakeoverVerb, after_zxid: int = 0) -> None:
@@ -204,10 +204,12 @@ class Coordinator:
         self._running.add(voter)
         if self.step is Step.ENDING:
             self.actions.append(KillVoter(voter))
-        elif self.step is not Step.DONE and (
-            self.step is not Step.KILLING or are_quorum(1 + len(self._running), voters=1 + len(self._held))
-        ):
+        elif self.step is not Step.DONE and not self._can_still_succeed():
             self._abort(f"old server {voter} runs again, because the takeover took longer than --hold-ms")
+
+    def _can_still_succeed(self) -> bool:
+        """Return whether the kills have begun, and the resumed voters and the leader are too few for a quorum."""
+        return self.step is Step.KILLING and not are_quorum(1 + len(self._running), voters=1 + len(self._held))
 
     def fail(self, reason: str) -> None:
         """Abort because of any other error.
@@ -222,7 +224,8 @@ class Coordinator:
             return
         if self.step is Step.KILLING:  # A voter whose kill was already attempted is dead or running.
             self._stopped.intersection_update(each.voter for each in self.actions if isinstance(each, KillVoter))
-        self.step, self.reason = Step.CALLED_OFF, reason
+        self.step = Step.CALLED_OFF
+        self.reason = reason
         self.actions = []
         self._release()
         self._broadcast(TakeoverVerb.WITHDRAW)

@@ -48,7 +48,10 @@ def read_record(store: Store) -> TakeoverRecord | None:
 
 
 def read_former_record(former: Path) -> TakeoverRecord | None:
-    """Return the takeover record in data that was set aside. Damage may be why it was, so that gives None too."""
+    """Return the takeover record in data that was set aside, or None if there is no readable record.
+
+    Damage is not an error here, because it may be the reason why the data was set aside.
+    """
     from zkstore.offline.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
 
     try:

@@ -31,7 +31,7 @@ from zkstore.storage.durable_files import replace_file
 logger = logging.getLogger("zkstore.server.takeover.participant")  # Released configurations name it.
 
 RETURNED_FILE: Final = "returned-to-zookeeper"
-"""Holds the name of the takeover that was undone, so it says nothing about later data in the same directory."""
+"""A file with the name of the takeover that was undone. It does not affect a later takeover in the same directory."""
 
 _WATCH_EVERY_S: Final = 3.0
 _WATCH_CLOSELY_EVERY_S: Final = 1.0
@@ -71,7 +71,8 @@ def age_of(epoch: int | None, first_epoch: int) -> Age:
         return Age.UNKNOWN
     if epoch < first_epoch:
         return Age.OLDER
-    # An export may be of a point shortly before the takeover. Elections alone get nowhere near half of the gap.
+    # An export may hold a tree from shortly before the takeover, so its epoch can be a little less than the full skip
+    # ahead. Elections alone raise the epoch by far less than half of the skip.
     return Age.NEWER if epoch > first_epoch + EXPORT_SKIPPED_EPOCHS // 2 else Age.FORKED
 
 
@@ -95,8 +96,8 @@ class OldEnsemble:
     """The Apache servers that a takeover has ended.
 
     Attributes:
-        running: those that run again, by their election ports.
-        looks_begun, looks_finished: let a caller wait for a result that is newer than its question.
+        running: the age of each old server that runs again, by its election port.
+        looks_begun, looks_finished: count the calls of `look`, so that a caller can wait for a fresh result.
     """
 
     def __init__(self, record: TakeoverRecord, reader: EpochReader, data_dir: Path) -> None:
@@ -122,7 +123,7 @@ class OldEnsemble:
         for place, answer in (await ask_all(self._reader.ask_leader, ports)).items():
             age = age_of(answer.epoch, self._first_epoch)
             if age is Age.NEWER:
-                self._give_way([place])
+                self._refuse_to_serve([place])
             if age is Age.FORKED and not await trio.to_thread.run_sync(boot.listening_voters, own):
                 raise ConfigError(
                     f"Apache ZooKeeper serves at {host_and_port(*place)}, but this server has taken over from it"
@@ -153,9 +154,9 @@ class OldEnsemble:
         self.looks_finished += 1
         newer = [place for place in self._order.voters if self.running.get(place) is Age.NEWER]
         if are_quorum(len(newer), voters=1 + len(self._order.held)):
-            self._give_way(newer)
+            self._refuse_to_serve(newer)
 
-    def _give_way(self, places: Iterable[Place]) -> NoReturn:
+    def _refuse_to_serve(self, places: Iterable[Place]) -> NoReturn:
         try:
             replace_file(self._returned_file, f"{self._order.name}\n".encode())
         except (OSError, StorageError) as error:

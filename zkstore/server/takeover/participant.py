@@ -108,7 +108,8 @@ class TakeoverParticipant:
         self._to_arm: tuple[str, int] | None = None
         self._arm_error = ""
         self._interpreter: LeaderAdapter | None = None
-        self._has_sent_barrier = self._is_parting = False
+        self._has_sent_barrier = False
+        self._is_switching = False
         self._replica.words[rpc.WORD] = self._word
         self._client_settings = client_settings
         self._rehearsal = Rehearsal(self._own, peer_certificates)
@@ -170,7 +171,9 @@ class TakeoverParticipant:
             reason = f"{verb!r:.40} is not a request that this server understands ({error})"
         if self._interpreter is not None:  # Set this before the command learns that this server is prepared.
             self._interpreter.is_exact = self.state.stage is not TakeoverStage.FOLLOWING
-        return {**self.report(), **({"reason": reason} if reason else {})}
+        if reason:
+            return {**self.report(), "reason": reason}
+        return self.report()
 
     def _is_authorised(self, message: Mapping[str, Any], address: str) -> bool:
         with suppress(AuthFailedError, TypeError, ValueError):
@@ -186,7 +189,8 @@ class TakeoverParticipant:
         return {"unproved": self._rehearsal.request(old_voters), "settings": self._client_settings()}
 
     def _execute(self, verb: TakeoverVerb, message: Mapping[str, Any]) -> str:
-        state, now_ms = self.state, monotonic_ms()
+        state = self.state
+        now_ms = monotonic_ms()
         self._arm_error = ""
         self._rehearsal.end()
         if verb is TakeoverVerb.PREPARE:
@@ -202,7 +206,8 @@ class TakeoverParticipant:
 
     def report(self) -> Mapping[str, Any]:
         """Return the fields of a `coordinator.ParticipantReport`, plus those that `zkstore takeover plan` needs."""
-        state, tree = self.state, self._replica.tree
+        state = self.state
+        tree = self._replica.tree
         config = tree.records.get(CONFIG)
         digest = tree.digest - (0 if config is None else crc32(config, crc32(CONFIG)))
         old = self._old_ensemble
@@ -263,25 +268,27 @@ class TakeoverParticipant:
                     self._dispatch(self.wake)
             nursery.cancel_scope.cancel()
         assert state.founding is not None and state.request is not None, "a server that succeeds was armed"
-        await self._write(TakeoverRecord(state.founding, True, state.request))
+        await self._write(TakeoverRecord(state.founding, has_succeeded=True, order=state.request))
 
     async def _update_record(self) -> None:
         """Store the takeover record before this server becomes ARMED, and remove it if the takeover is aborted."""
         state = self.state
         state.tick(monotonic_ms())
         if self._to_arm is not None and state.request is not None:
-            (name, after_zxid), self._to_arm = self._to_arm, None
-            await self._write(TakeoverRecord(founding_of(state.request, after_zxid), False, state.request))
+            name, after_zxid = self._to_arm
+            self._to_arm = None
+            founding = founding_of(state.request, after_zxid)
+            await self._write(TakeoverRecord(founding, has_succeeded=False, order=state.request))
             self._arm_error = state.arm(name, after_zxid, monotonic_ms())
         elif self._is_recorded and state.founding is None:
             await self._write(None)
 
     def _hold_new_connections(self) -> None:
         """Make new connections wait from ARMED on, because the old voters' clients arrive during the switch."""
-        is_parting = self.state.stage in (TakeoverStage.ARMED, TakeoverStage.SUCCEEDED)
-        if is_parting != self._is_parting:
-            self._is_parting = is_parting
-            self._dispatch(partial(self._replica.set_switching, is_parting))
+        is_switching = self.state.stage in (TakeoverStage.ARMED, TakeoverStage.SUCCEEDED)
+        if is_switching != self._is_switching:
+            self._is_switching = is_switching
+            self._dispatch(partial(self._replica.set_switching, is_switching))
 
     async def _write(self, record: TakeoverRecord | None) -> None:
         await trio.to_thread.run_sync(self._store.log.set_takeover_state, record)
@@ -324,9 +331,10 @@ class TakeoverParticipant:
 
     async def watch_old_servers(self) -> None:
         """Watch for Apache's servers after the takeover. Raises ConfigError if they have replaced this ensemble."""
-        founding, order = self.state.founding, self.state.request
+        founding = self.state.founding
+        order = self.state.request
         if founding is not None and order is not None:
-            record = TakeoverRecord(founding, True, order)
+            record = TakeoverRecord(founding, has_succeeded=True, order=order)
             self._old_ensemble = OldEnsemble(record, self._epoch_reader, self._store.directory.root)
             await self._old_ensemble.watch(self._replica.stats)
 

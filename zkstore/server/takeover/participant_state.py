@@ -86,12 +86,16 @@ class TakeoverRequest(NamedTuple):
         """Build a request from its fields as decoded from JSON or msgpack. Raises ValueError."""
         try:
             name, epoch, held, hold_ms, time_ms, servers, left = fields
-            places = [tuple((str(host), int(port)) for host, port in each) for each in (held, servers, left)]
-            if len(bytes.fromhex(name)) != _NAME_BYTES or not places[0]:
+            held, servers, left = _places(held), _places(servers), _places(left)
+            if len(bytes.fromhex(name)) != _NAME_BYTES or not held:
                 raise ValueError(name)
-            return cls(name, int(epoch), places[0], int(hold_ms), int(time_ms), *places[1:])
+            return cls(name, int(epoch), held, int(hold_ms), int(time_ms), servers, left)
         except (TypeError, ValueError) as error:
             raise ValueError(f"{fields!r:.80} is not an order for a takeover") from error
+
+
+def _places(pairs: Sequence[Any]) -> tuple[Place, ...]:
+    return tuple((str(host), int(port)) for host, port in pairs)
 
 
 class Founding(NamedTuple):
@@ -161,7 +165,8 @@ class ParticipantState:
         Earlier refused connections no longer count, because such a voter may have been restarted.
         """
         error = self._check_stage(name, TakeoverStage.PREPARED, now_ms)
-        self.needs_barrier = self.needs_barrier or not error
+        if not error:
+            self.needs_barrier = True
         self._refusing.clear()
         return error
 
@@ -198,7 +203,8 @@ class ParticipantState:
     def _check_stage(self, name: str, stage: TakeoverStage, now_ms: int) -> str:
         self.tick(now_ms)
         if self.stage is not stage or self.name != name:
-            return f"this server is {self.stage.value}, not {stage.value}{self.reason and f': {self.reason}'}"
+            reason = f": {self.reason}" if self.reason else ""
+            return f"this server is {self.stage.value}, not {stage.value}{reason}"
         return ""
 
     @property
@@ -231,17 +237,18 @@ class ParticipantState:
 
     @property
     def are_held_stopped(self) -> bool:
-        """Whether the command has reported them stopped. A voter that refused a connection earlier may be back."""
+        """Whether the command has reported the held voters as stopped.
+
+        A connection that was refused before then proves nothing, because that voter may have been restarted.
+        """
         return self.needs_barrier or self.stage in (TakeoverStage.PASSED, TakeoverStage.ARMED)
 
     @property
     def to_watch(self) -> tuple[Place, ...]:
         """The addresses that the caller must dial repeatedly, reporting each result."""
-        return (
-            ()
-            if self.request is None or self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED)
-            else self.request.held
-        )
+        if self.request is None or self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED):
+            return ()
+        return self.request.held
 
     @property
     def reachable_count(self) -> int:
@@ -262,7 +269,8 @@ class ParticipantState:
     def _decide(self) -> None:
         if self.stage is TakeoverStage.ARMED and self.request is not None:
             ended = len(self._refusing.intersection(self.request.held))
-            if not are_quorum(1 + len(self.request.held) - ended, voters=1 + len(self.request.held)):
+            voters = 1 + len(self.request.held)
+            if not are_quorum(voters - ended, voters=voters):
                 self.stage = TakeoverStage.SUCCEEDED
 
     def committed(self, zxid: int) -> None:
@@ -274,10 +282,13 @@ class ParticipantState:
         """Record that this server is in sync with Apache's leader of `epoch`."""
         if self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED):
             return
-        since = (
-            epoch_of(self.founding.zxid) - 1 if self.founding is not None else self.request.epoch if self.request else 0
-        )
-        if epoch != since:
+        if self.founding is not None:
+            expected_epoch = epoch_of(self.founding.zxid) - 1
+        elif self.request is not None:
+            expected_epoch = self.request.epoch
+        else:
+            expected_epoch = 0
+        if epoch != expected_epoch:
             self._begin(TakeoverStage.FOLLOWING, f"the old ensemble has a new leader, of epoch {epoch}")
 
     def lost(self) -> None:
@@ -291,7 +302,8 @@ class ParticipantState:
             self._begin(TakeoverStage.FOLLOWING, "it took too long")
 
     def _begin(self, stage: TakeoverStage, reason: str = "") -> None:
-        self.stage, self.reason = stage, reason
+        self.stage = stage
+        self.reason = reason
         self.needs_barrier = False
         self.barrier_zxid = 0
         self.founding = None
@@ -299,7 +311,7 @@ class ParticipantState:
         self._refusing.clear()
 
 
-_FIRST: Final = 1
+_FIRST_COUNTER: Final = 1
 
 
 def are_quorum(count: int, *, voters: int) -> bool:
@@ -309,4 +321,4 @@ def are_quorum(count: int, *, voters: int) -> bool:
 
 def founding_of(order: TakeoverRequest, after_zxid: int) -> Founding:
     """Return the `Founding` for a request, once the common end of the old history is known."""
-    return Founding(order.name, after_zxid, make(order.epoch + 1, _FIRST), order.time_ms)
+    return Founding(order.name, after_zxid, make(order.epoch + 1, _FIRST_COUNTER), order.time_ms)

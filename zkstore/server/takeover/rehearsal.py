@@ -37,7 +37,7 @@ class Unproved(TypedDict):
 
 
 class Rehearsal:
-    """Runs from the first `request` until `end`, so that each one makes fresh connections."""
+    """A rehearsal lasts from the first `request` until `end`. The next rehearsal makes fresh connections."""
 
     def __init__(self, ensemble: EnsembleConfig, certificates: Certificates | None) -> None:
         self._ensemble = ensemble

@@ -21,7 +21,7 @@ from zkstore.web.writing.single import missing_parent_error
 PLANNED_ZNODE_BYTES: Final = 1_500
 """The memory for a znode's record and its step in a plan, without its path, value and ACL."""
 COPIES: Final = 4
-"""How often a value is in memory at once: as read, as wanted, in the plan and in the request."""
+"""How many copies of a value are in memory at once: as read, as wanted, in the plan and in the request."""
 
 
 class Writer(NamedTuple):
@@ -66,7 +66,7 @@ class Action(NamedTuple):
     Attributes:
         execute: makes the writes with the given client.
         terms: returns what the user agrees to by confirming the preview. Each term is a series of values; see
-            `previews.mark`. They must hold nothing that the user may not read.
+            `previews.mark`. The terms must hold nothing that the user may not read.
         cautions: what the user should know, besides the sentences of `preview.of`.
         may_be_atomic: False if it takes several transactions, even if its steps would fit into one.
     """
@@ -84,7 +84,7 @@ def is_public(acl: tuple[Acl, ...]) -> bool:
 
 
 def public_below_closed(plan: Plan, tree: TreeAt) -> list[str]:
-    """Warn of the new znodes that everybody can read, below an existing parent that suggests otherwise."""
+    """Return a warning if everybody can read a new znode, although its existing parent is protected."""
     paths = []
     for path, now, then in plan.changes:
         if now is None and then is not None and is_public(acl_of(then)):

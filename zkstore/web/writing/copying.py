@@ -81,12 +81,14 @@ class _Copy:
                 raise ConflictError(f"nothing was moved, because the copy would lack a value ({creates.omissions[0]})")
             cautions += self._check_deletable()
             deletes = planner.plan(RecordChange(path, record, None) for path, record in self.source.items())
+
         whole = _joined(creates, deletes)._replace(ephemerals=len(self.source) - len(self.wanted))
         executor.check_request_sizes(whole, self.writer.bytes_max)
         if self.existing:
             cautions += self._check_resumable(deletes)
         else:
             self.writer.check_parent(self.target.encode(), acls.CREATE)
+
         is_one_step = not self.existing and self._is_one_transaction(whole)
         if not self.moves:
             execute = partial(self._copy_at_once, plan=creates) if is_one_step else partial(self._execute, plan=creates)
@@ -130,20 +132,22 @@ class _Copy:
         error = errors.NodeExistsError(self.target)
         top = self.target.encode()
         is_older = czxid_of(self.existing[top]) <= czxid_of(self.wanted[top])
-        # The first run has copied the source as it was then, which either side may still show.
-        sources = (self.existing | self.wanted, self.wanted | self.existing)
-        if is_older or all(
-            self._is_one_transaction(_joined(self._plan_creates(each, {}), deletes)) for each in sources
-        ):
+        if is_older:
             raise error
+        # A copy in one transaction cannot be left half done. The first run has copied the source as it was then, and
+        # either the source or the target may still have those values, so both versions are tried.
+        sources = (self.existing | self.wanted, self.wanted | self.existing)
+        if all(self._is_one_transaction(_joined(self._plan_creates(each, {}), deletes)) for each in sources):
+            raise error
+
         surplus = [path for path in self.existing if path not in self.wanted]
         if differing := self._differences(surplus):
-            way_on = self._advice_to_keep_copy if self.moves and surplus else self._advice_to_drop_copy
+            advice = self._advice_to_keep_copy if self.moves and surplus else self._advice_to_drop_copy
             if any(stat_of(self.existing[path]).version for path in differing):
-                way_on = "Somebody has written to the copy since, so compare the two before you delete either"
+                advice = "Somebody has written to the copy since, so compare the two before you delete either"
             error.add_note(
                 f"it differs from {self.top} at {preview.listed(differing)}. Choose another path, unless an"
-                f" interrupted run has left it. In that case: {way_on}"
+                f" interrupted run has left it. In that case: {advice}"
             )
             raise error
         if not surplus:
@@ -152,7 +156,10 @@ class _Copy:
         return [f"only the copy has {preview.listed(surplus)}. {deleter} may have taken them from {self.top}"]
 
     def _differences(self, surplus: list[bytes]) -> list[bytes]:
-        """Return the target's znodes that differ from the source's, or have more children than those ever lost."""
+        """Return the target's znodes that cannot be copies of the source's znodes.
+
+        Such a znode has another value or ACL, or has more `surplus` children than were ever deleted from its original.
+        """
         surplus_children = Counter(map(parent_of, surplus))
         differing = []
         for path, copied in self.existing.items():
@@ -278,16 +285,16 @@ async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
 async def _walk(client: Client, tree: TreeAt, top: str) -> AsyncGenerator[tuple[str, bytes], None]:
     """Yield a subtree as the user may read it, within the server's memory limit. Raises HttpError beyond it.
 
-    Many reads are in flight at once, so each znode is paid for before it is requested, by its size in `tree`.
+    Many reads are in flight at once, so memory is reserved before each znode is requested, by its size in `tree`.
     """
-    paid: dict[str, int] = {}
+    reserved_bytes: dict[str, int] = {}
 
-    def pay(path: str) -> None:
-        paid[path] = len(tree.get(path.encode()) or b"")
-        memory.borrow(PLANNED_ZNODE_BYTES + COPIES * (len(path) + paid[path]))
+    def reserve(path: str) -> None:
+        reserved_bytes[path] = len(tree.get(path.encode()) or b"")
+        memory.borrow(PLANNED_ZNODE_BYTES + COPIES * (len(path) + reserved_bytes[path]))
 
-    pay(top)
-    async with aclosing(subtrees.read(client, top, on_found=pay)) as znodes:
+    reserve(top)
+    async with aclosing(subtrees.read(client, top, on_found=reserve)) as znodes:
         async for path, record in znodes:
-            memory.borrow(COPIES * max(0, len(record) - paid.pop(path)))  # It may have grown since.
+            memory.borrow(COPIES * max(0, len(record) - reserved_bytes.pop(path)))  # It may have grown since.
             yield path, record

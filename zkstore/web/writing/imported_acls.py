@@ -1,8 +1,10 @@
 """Chooses the ACLs of imported znodes.
 
-An existing znode keeps its ACL. A new one gets the file's, or without one what a plain create would get. But if the
-file merely leaves it as open as its parent, it gets the ACL of its new parent: settings from an open /staging must not
-be public below a closed /prod. If the user asks for the file's ACLs, they apply exactly, to existing znodes too.
+An existing znode keeps its ACL. A new znode gets the ACL in the file. If the file gives it none, it gets the same ACL
+as in a plain create. But a new znode that is merely as open in the file as its parent gets the ACL of its new parent:
+settings from an open /staging must not be public below a protected /prod.
+
+If the user asks for the file's ACLs, they apply exactly, to existing znodes too.
 """
 
 from __future__ import annotations
@@ -63,7 +65,8 @@ class AclChoice:
         raise errors.NoAuthError(path)
 
     def _for_new(self, path: bytes, in_file: tuple[Acl, ...]) -> tuple[Acl, ...]:
-        writer, parent = self._writer, parent_of(path)
+        writer = self._writer
+        parent = parent_of(path)
         if parent not in self._file.records:
             writer.check_parent(path, acls.CREATE)
         if not self._follows_parent(path, in_file):

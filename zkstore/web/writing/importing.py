@@ -71,23 +71,28 @@ async def _read_existing(writer: Writer, file: ImportedFile) -> dict[bytes, byte
 
 
 def _inherited_bytes(file: ImportedFile, choice: AclChoice) -> int:
-    """Return the size of the ACLs that are not in the file, and so are not paid for with it."""
+    """Return the size of the ACLs that are not in the file. The memory reserved for the file does not cover them."""
     return sum(acls.expanded_bytes(acl) for path, acl in choice.by_path.items() if acl != own_acl(file.records[path]))
 
 
 def _action(writer: Writer, file: ImportedFile, existing: dict[bytes, bytes], choice: AclChoice) -> Action:
-    changes, exposed = [], []
+    changes = []
+    exposed = []
     for path, in_file in file.records.items():
-        now, then, acl = existing.get(path), in_file, choice.by_path[path]
+        now = existing.get(path)
+        then = in_file
+        acl = choice.by_path[path]
         if acl != own_acl(in_file):
             then = planner.with_content(in_file, data_of(in_file), acl)
         if now is not None and data_of(now) != data_of(then) and is_public(acl) and not is_public(own_acl(in_file)):
             exposed.append(path)
         changes.append(RecordChange(path, now, then))
+
     planned = planner.plan(changes, checks_versions=False)._replace(ephemerals=file.ephemerals)
     planner.check_digests(planned)
     choice.check_digests_stay_hidden(planned)
     executor.check_request_sizes(planned, writer.bytes_max)
+
     cautions = actions.public_below_closed(planned, writer.tree)
     if exposed:
         cautions.append(

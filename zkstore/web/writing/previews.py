@@ -1,4 +1,7 @@
-"""The preview of an action, and its fingerprint (`mark`). Call these functions in a thread, as plans can be large."""
+"""The preview of an action, and its fingerprint, which the HTTP API calls `mark`.
+
+Call these functions in a thread, because plans can be large.
+"""
 
 from __future__ import annotations
 
@@ -40,9 +43,12 @@ def mark(action: Action, effects: preview.Preview) -> str:
     return "-".join(hashes)
 
 
-def is_covered(current_mark: str, confirmed_mark: str) -> bool:
-    """Return whether the user has agreed to every term. It does no harm if a lock was released or a queue drained."""
-    return all(each in confirmed_mark for each in current_mark.split("-"))
+def is_covered(current: str, confirmed: str) -> bool:
+    """Return whether every term of the `current` fingerprint is in the fingerprint that the user has confirmed.
+
+    Terms may have vanished since the preview: it does no harm if a lock was released or a queue drained.
+    """
+    return all(each in confirmed for each in current.split("-"))
 
 
 def _hash(term: Iterable[object]) -> str:
@@ -73,7 +79,7 @@ def value(action: Action, bytes_max: int) -> dict[str, Any]:
 
 
 def first(sentences: Sequence[object]) -> list[str]:
-    """Return as many sentences as a person reads, and count the others."""
+    """Return the first sentences, shortened if necessary, and a last line that counts the others."""
     shown = [shorten(str(each), _SENTENCE_CHARACTERS_MAX) for each in sentences[:_SENTENCES_MAX]]
     left = len(sentences) - len(shown)
     return [*shown, f"and {left:,} more"] if left else shown
@@ -119,6 +125,7 @@ def _begin_of_change(before: bytes, after: bytes) -> int:
     common = bisect_left(lengths, True, key=lambda length: before[:length] != after[:length]) - 1
     line = before.rfind(b"\n", max(0, common - _LEAD_BYTES), common) + 1
     begin = line or max(0, common - _LEAD_BYTES)
+    # Step back over the continuation bytes of a UTF-8 character, which has at most three.
     while begin and common - begin < _LEAD_BYTES + 3 and before[begin : begin + 1] and before[begin] & 0xC0 == 0x80:
         begin -= 1
     return begin

@@ -95,29 +95,29 @@ class UserSessions:
         self, visitor: WebUser, peer: tuple[str, int], http_address: str, *, task_status: trio.TaskStatus[Client]
     ) -> None:
         dial = dial_in_process(lambda server_end: self._adopt(server_end, peer, visitor.identities, http_address))
-        own = None
+        opened = None
         await self._make_room()
         self._count += 1
         try:
             async with connect(
                 _SERVER, timeout_ms=_TIMEOUT_MS, connect_timeout_ms=_CONNECT_TIMEOUT_MS, dial=dial
             ) as client:
-                self._clients[visitor] = own = client
-                self._close_events[client] = forgotten = trio.Event()
+                self._clients[visitor] = opened = client
+                self._close_events[client] = close_event = trio.Event()
                 task_status.started(client)
                 while self._clients.get(visitor) is client and client.state not in _FINAL:
                     if client not in self._busy and not self._is_active(visitor):
                         break
                     with trio.move_on_after(_IDLE_CHECK_S):
-                        await forgotten.wait()
+                        await close_event.wait()
         except errors.ClientError:
-            if own is None:
+            if opened is None:
                 raise
         finally:
             self._count -= 1
-            if own is not None:
-                del self._close_events[own]
-            if self._clients.get(visitor) is own:  # otherwise the user already has a new session
+            if opened is not None:
+                del self._close_events[opened]
+            if self._clients.get(visitor) is opened:  # otherwise the user already has a new session
                 self._clients.pop(visitor, None)
             if visitor not in self._clients and not self._is_opening(visitor):
                 self._opening.pop(visitor, None)

@@ -33,7 +33,7 @@ _UNKNOWN_RECORD: Final = records_.make(None, Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 
 async def _walk(writer: Writer, top: str) -> dict[bytes, bytes]:
     """Return the znodes that the user finds by listing, parents first and without values. Some may be unreadable.
 
-    This reads the server's own tree. Asking for each of thousands through the client would take many seconds.
+    This reads the server's own tree, because requesting thousands of znodes through the client would take many seconds.
     """
     found: dict[bytes, bytes] = {}
     paths = [top.encode()]
@@ -81,6 +81,7 @@ async def plan_delete(writer: Writer, top: str, version: int) -> Action:
 
 def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes]) -> Action:
     unreadable = _unreadable_leaves(writer, top, found)
+    # A parent's ACL decides about all of its children, so one child of each parent is checked.
     for child in {parent_of(path): path for path in found}.values():
         parent = writer.tree.get(parent_of(child))
         if parent is not None and not writer.may(acls.DELETE, acl_of(parent)):
@@ -89,6 +90,7 @@ def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes])
             raise error
     if version not in (ANY_VERSION, stat_of(found[top.encode()]).version):
         raise errors.BadVersionError(top)
+
     records = found | dict.fromkeys(unreadable, _UNKNOWN_RECORD)
     plan = recursive.plan_delete(recursive.Outline(records, []), checks_versions=False)
     plan.steps[-1] = plan.steps[-1]._replace(version=version)  # The top goes last.
