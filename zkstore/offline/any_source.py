@@ -1,4 +1,4 @@
-"""Opens what people have, by its content: zkstore's files, Apache's, or an archive of either."""
+"""Opens zkstore's files, Apache's files, or an archive of either. The content decides which kind a source is."""
 
 from __future__ import annotations
 
@@ -61,11 +61,12 @@ def _explaining_memory(path: Path, snapshots: list[Path]) -> Iterator[None]:
     try:
         yield
     except MemoryError as error:
-        traceback.clear_frames(error.__traceback__)  # They hold the tree.
+        traceback.clear_frames(error.__traceback__)  # The frames hold the tree.
         used_bytes = peak_resident_bytes()
         need = f"more than {used_bytes >> 20:,} MiB"
         with suppress(MemoryError, OSError):
-            for file in sorted(snapshots, key=lambda each: each.stat().st_size)[-1:]:
+            if snapshots:
+                file = sorted(snapshots, key=lambda each: each.stat().st_size)[-1]
                 if (needed_bytes := _PROGRAM_BYTES + snapshot_reader.needed_bytes(file)) > used_bytes:
                     need = f"about {needed_bytes >> 20:,} MiB"
         raise StorageError(
@@ -85,7 +86,10 @@ def is_own(path: Path, log_directory: Path | None = None) -> bool:
 
 
 def check(source: Source, progress: Progress, maxbuffer_bytes: int | None = None) -> checking.CheckResult:
-    """Check an open source of any kind, Apache's with this jute.maxbuffer. Damage is in the result, and not raised."""
+    """Check an open source of any kind. Damage is reported in the result, and not raised.
+
+    `maxbuffer_bytes` is the jute.maxbuffer with which Apache's files are checked.
+    """
     if isinstance(source, ApacheSource):
         return source.check(maxbuffer_bytes or snapshot_reader.JUTE_MAXBUFFER)
     return checking.check(source, progress)
@@ -95,12 +99,14 @@ def _opener(
     path: Path, log_directory: Path | None, unpacker: Unpacker, progress: Progress, snapshots: list[Path]
 ) -> Callable[[], Source]:
     """Return a function that opens the source, and add Apache's snapshots in it to `snapshots`."""
-    as_named = partial(open_source, path, log_directory=log_directory)  # It also says what a wrong path is.
+    as_named = partial(open_source, path, log_directory=log_directory)  # Its errors also explain a wrong path.
     if is_own(path, log_directory) or not os.access(path, os.R_OK):
         return as_named
+
     files = _files(path, unpacker)
     if path.is_file() and (own := _own_opener(path, files, log_directory, unpacker)):
         return own
+
     log_files = None if log_directory is None else _files(log_directory, unpacker)
     found = layout.classify(path, files, log_files, log_directory)
     snapshots += found.snapshots
@@ -109,20 +115,36 @@ def _opener(
             logs = list(map(unpacker.plain, found.logs))
             source = ApacheSource(path, found._replace(logs=logs), progress)
             return lambda: source
-        if found.unopened and found.homes is not None:
-            raise DirectoryUnusableError(found.unread[found.unopened[0]], advice="Check its owner and mode")
-        messages = [finding.message for finding in unpacker.report.findings]
-        if messages := messages or [text for text in found.unread.values() if found.homes is not None]:
-            raise DirectoryUnusableError(
-                messages[0], advice="Take another copy of it: nothing can be saved from this one"
-            )
-        if found.homes is not None:
-            raise DirectoryUnusableError("there is no snapshot and no log, so Apache would start empty", where=path)
+        _reject_unusable_files(path, found, unpacker)
     except StorageError as error:
-        for problem in startup.predict(found.homes, {}).problems if found.homes and not found.unopened else ():
-            needs_repair = "--repair-to" in problem.cure  # A repair cannot open these files either.
-            error.add_note(problem.text if needs_repair else f"{problem.text}. Cure: {problem.cure}")
+        if found.homes and not found.unopened:
+            for problem in startup.predict(found.homes, {}).problems:
+                needs_repair = "--repair-to" in problem.cure  # A repair cannot open these files either.
+                error.add_note(problem.text if needs_repair else f"{problem.text}. Cure: {problem.cure}")
         raise
+
+    _reject_foreign_files(path, files)
+    return as_named
+
+
+def _reject_unusable_files(path: Path, found: layout.ApacheFiles, unpacker: Unpacker) -> None:
+    """Raise DirectoryUnusableError if a damaged archive, or a directory of Apache's, gave no snapshot and no log."""
+    is_apache_directory = found.homes is not None
+    if is_apache_directory and found.unopened:
+        raise DirectoryUnusableError(found.unread[found.unopened[0]], advice="Check its owner and mode")
+
+    messages = [finding.message for finding in unpacker.report.findings]
+    if is_apache_directory:
+        messages += found.unread.values()
+    if messages:
+        raise DirectoryUnusableError(messages[0], advice="Take another copy of it: nothing can be saved from this one")
+
+    if is_apache_directory:
+        raise DirectoryUnusableError("there is no snapshot and no log, so Apache would start empty", where=path)
+
+
+def _reject_foreign_files(path: Path, files: list[Path]) -> None:
+    """Raise DirectoryUnusableError for ClickHouse Keeper's files, and for an archive in which no data was found."""
     if any(_KEEPER_NAME.match(file.name) for file in [path, *files]):
         raise DirectoryUnusableError(
             "these are ClickHouse Keeper's files, which zkstore cannot read",
@@ -135,7 +157,6 @@ def _opener(
                 f"this archive holds another one, {inner.name}", where=path, advice="Unpack it first, and name that one"
             )
         raise DirectoryUnusableError("this archive holds no data directory, snapshot, log or backup", where=path)
-    return as_named
 
 
 def _files(path: Path, unpacker: Unpacker) -> list[Path]:
@@ -157,11 +178,13 @@ def _own_opener(
     images = [file for file in files if head_of(file).startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT)]
     homes = [file.parent for file in images if file.name == "data.mdb"]
     logs = [home.parent for home in homes if (home / "generation").exists()]
-    roots = [home.parent for home in homes if home == locate(home.parent).tree and (home.parent / "format").exists()]
-    roots = [root for root in roots if not set(root.parents) & set(roots)] or logs
-    places = roots or [file for file in files if head_of(file).startswith(backup_file.MAGIC)] or images
+    places = _outermost_data_directories(homes) or logs
+    if not places:
+        backups = [file for file in files if head_of(file).startswith(backup_file.MAGIC)]
+        places = backups or images
     if not places:
         return None
+
     layout.require_one(path, places)
     (place,) = places
     if place in images and place.name != "data.mdb":
@@ -171,3 +194,9 @@ def _own_opener(
     elif log_directory is None and len(logs) == 1 and logs != places:
         (log_directory,) = logs
     return partial(open_source, place, log_directory=log_directory)
+
+
+def _outermost_data_directories(homes: list[Path]) -> list[Path]:
+    """Return the data directories whose tree image is in one of these folders, except for nested directories."""
+    roots = [home.parent for home in homes if home == locate(home.parent).tree and (home.parent / "format").exists()]
+    return [root for root in roots if not set(root.parents) & set(roots)]

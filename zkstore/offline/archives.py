@@ -30,7 +30,7 @@ _PIECE_BYTES: Final = 1 << 16
 _ENDING_SIGNALS: Final = (signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
 _TAR: Final = "a tar archive"
 _ZIP: Final = "a zip archive"
-# The modules that open them. Each is imported on use, because a Python may be built without bz2 or lzma.
+# The module that opens each kind. Each is imported on use, because a Python may be built without bz2 or lzma.
 _STREAMS: Final = {_TAR: "io", "a gzip archive": "gzip", "a bzip2 archive": "bz2", "an xz archive": "lzma"}
 # zipfile raises RuntimeError for a password or an unknown compression, and bz2 raises OSError for bad data.
 _ERRORS: Final = (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OSError)
@@ -39,7 +39,7 @@ _ADVICE: Final = "If you trust it, unpack it yourself and name the folder"
 
 
 def _errors() -> tuple[type[Exception], ...]:
-    """Return what the modules that are imported by now raise for a damaged archive."""
+    """Return the exceptions that mean a damaged archive, including those of the optional modules loaded so far."""
     return *_ERRORS, *(getattr(sys.modules.get(module), name, OSError) for module, name in _OPTIONAL_ERRORS.items())
 
 
@@ -78,9 +78,10 @@ class Unpacker:
     def new_folder(self) -> Path:
         """Return an empty folder that lasts until `close`."""
         if self._root is None:
-            for number in _ENDING_SIGNALS if threading.current_thread() is threading.main_thread() else ():
-                if signal.getsignal(number) not in (signal.SIG_IGN, None):  # nohup ignores SIGHUP.
-                    self._handlers[number] = signal.signal(number, self._end_on_signal)
+            if threading.current_thread() is threading.main_thread():
+                for number in _ENDING_SIGNALS:
+                    if signal.getsignal(number) not in (signal.SIG_IGN, None):  # nohup ignores SIGHUP.
+                        self._handlers[number] = signal.signal(number, self._end_on_signal)
             self._root = TemporaryDirectory(prefix="zkstore-")
         return Path(mkdtemp(dir=self._root.name))
 
@@ -91,7 +92,8 @@ class Unpacker:
 
     def unpack(self, archive: Path) -> Path:
         """Return a folder with what can be read of the archive. Raises DirectoryUnusableError."""
-        folder, kind = self.new_folder(), source_kind.archive(head_of(archive))
+        folder = self.new_folder()
+        kind = source_kind.archive(head_of(archive))
         try:
             if kind == _ZIP:
                 self._unzip(archive, folder)

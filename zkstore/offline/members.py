@@ -49,11 +49,11 @@ class Scope(NamedTuple):
 
 @dataclass(slots=True)
 class LogDifference:
-    """A run of txns that only one log has, or that the two have differently.
+    """A run of txns that only one of two logs has, or that differ between the logs.
 
     Attributes:
-        txns: the first one, as each member has it, or None for a member that lacks it.
-        next_zxid: the first zxid from there on that both have, or None.
+        txns: the run's first txn as each member has it, or None for a member that lacks it.
+        next_zxid: the first zxid from `zxid` on that both members have, or None.
     """
 
     zxid: int
@@ -70,10 +70,10 @@ class Comparison:
         zxid: the last zxid at which both trees can be seen, or None if there is none.
         znodes, znodes_more: the first znodes that differ at `zxid`, and the number of the others.
         sessions: the timeout in ms of each session that differs there, on each member, or None where it is missing.
-        agreed_zxid: if they differ, the last zxid at which they were seen to agree, or None.
-        differed_zxid: the first zxid after that at which they were seen to differ.
-        cause: the first difference of their logs between those two, if there is one.
-        tail: the txns after `zxid` that the second member has, and the first has gone on without.
+        agreed_zxid: if the trees differ, the last zxid at which they were seen to agree, or None.
+        differed_zxid: the first zxid after `agreed_zxid` at which the trees were seen to differ.
+        cause: the first difference of the logs between those two zxids, if there is one.
+        tail: the txns after `zxid` that the second member has, and that the first member's history skips.
     """
 
     first: MemberFiles
@@ -93,22 +93,38 @@ class Comparison:
         return bool(self.znodes or self.sessions)
 
 
+class _Step(NamedTuple):
+    """What two members have at one zxid. A member has a zxid if it has that txn, or a snapshot of that zxid."""
+
+    zxid: int
+    is_in_first: bool
+    is_in_second: bool
+    txns: tuple[Txn | None, Txn | None]
+    has_image: bool
+
+
 def compare_all(members: list[MemberFiles], scope: Scope) -> tuple[list[Comparison], list[list[MemberFiles]]]:
-    """Compare each member with the newest, and those that differ from it among themselves.
+    """Compare each member with the newest. Then compare the members that differ from it with each other.
 
     Return the comparisons, and the groups of members that agree, newest first. Raises StorageError.
     """
     for member in members:
         if isinstance(member.source, ApacheSource):
             member.source.is_as_loaded = True
-    comparisons, groups = [], []
+    comparisons = []
+    groups = []
     left = sorted(members, key=lambda member: member.vote, reverse=True)
     while left:
         newest, *others = left
-        group, left = [newest], []
+        group = [newest]
+        left = []
         for other in others:
-            comparisons.append(found := compare(newest, other, scope))
-            (left if found.differs or found.zxid is None else group).append(other)
+            found = compare(newest, other, scope)
+            comparisons.append(found)
+            if found.differs or found.zxid is None:
+                left.append(other)
+            else:
+                group.append(other)
             _forget_trees(other)
         _forget_trees(newest)
         groups.append(group)
@@ -119,25 +135,35 @@ def compare(first: MemberFiles, second: MemberFiles, scope: Scope) -> Comparison
     """Compare a member with one that is no newer. Raises StorageError."""
     found = Comparison(first, second)
     points, runs = _walk_logs(first.source, second.source)
-    while points and (views := _views(found, points[-1])) is None:
-        points.pop()
-    if not points or views is None:
+    views = None
+    while points and views is None:
+        zxid = points.pop()
+        views = _views(found, zxid)
+    if views is None:
         return found
-    found.zxid = zxid = points.pop()
+
+    found.zxid = zxid
     znodes = _znodes(views, scope)
     found.znodes = list(islice(znodes, ZNODES_MAX))
     found.znodes_more = sum(1 for _ in znodes)
     found.sessions = _sessions(views, scope)
     del views, znodes
-    found.tail = next((run for run in runs if run.zxid > zxid and run.next_zxid is None and run.txns[1]), None)
+
+    for run in runs:
+        _, second_txn = run.txns
+        if run.zxid > zxid and run.next_zxid is None and second_txn:
+            found.tail = run
+            break
     if found.differs:
         _find_beginning(found, points, scope)
-        low, high = found.agreed_zxid or 0, found.differed_zxid or zxid
+        low = found.agreed_zxid or 0
+        high = found.differed_zxid or zxid
         found.cause = next((run for run in runs if low < run.zxid <= high), None)
     return found
 
 
 def _find_beginning(found: Comparison, points: list[int], scope: Scope) -> None:
+    """Set `agreed_zxid` and `differed_zxid` by a binary search over the zxids in `points`."""
     found.differed_zxid = found.zxid
     while points:
         middle = len(points) // 2
@@ -145,50 +171,83 @@ def _find_beginning(found: Comparison, points: list[int], scope: Scope) -> None:
         if views is None:
             del points[middle]
         elif _sessions(views, scope) or any(_znodes(views, scope)):
-            found.differed_zxid, points = points[middle], points[:middle]
+            found.differed_zxid = points[middle]
+            points = points[:middle]
         else:
-            found.agreed_zxid, points = points[middle], points[middle + 1 :]
+            found.agreed_zxid = points[middle]
+            points = points[middle + 1 :]
         del views
 
 
 def _walk_logs(first: Source, second: Source) -> tuple[list[int], list[LogDifference]]:
     """Return the common zxids at which to compare the trees, oldest first, and the differences of the logs.
 
-    Those zxids are the first and the last, those of snapshots, and those on both sides of each difference.
+    The trees are compared at the first and the last common zxid, at snapshots, and on both sides of each difference.
     """
-    sources = first, second
-    start_zxid, end_zxid = max(each.info.start.zxid for each in sources), second.info.end.zxid
-    entries = merge(
-        *(_entries(side, each, start_zxid, end_zxid) for side, each in enumerate(sources)), key=itemgetter(0)
-    )
     points: set[int] = set()
     runs: list[LogDifference] = []
-    open_runs: dict[tuple[bool, bool], LogDifference] = {}
-    last_zxid, was_different = None, False
-    for zxid, group in groupby(entries, itemgetter(0)):
-        has, is_image = [False, False], False
-        txns: list[Txn | None] = [None, None]
-        for _, side, txn in group:
-            has[side], txns[side], is_image = True, txn or txns[side], is_image or txn is None
-        is_common = all(has)
-        lacking = sources[has[0]]
-        if txns[0] != txns[1] if all(txns) else not is_common and any(txns) and _has_passed(lacking, zxid):
-            if run := open_runs.get((has[0], has[1])):
-                run.count += 1
-            else:
-                runs.append(open_runs.setdefault((has[0], has[1]), LogDifference(zxid, (txns[0], txns[1]))))
-                points.update(() if last_zxid is None else (last_zxid,))
-                was_different = True
-        elif is_common:
-            open_runs.clear()
+    new_runs: list[LogDifference] = []  # the runs that began since the last common zxid
+    open_runs: dict[tuple[bool, bool], LogDifference] = {}  # by which members have the run's zxids
+    last_common_zxid = None
+    for step in _steps(first, second):
+        holders = (step.is_in_first, step.is_in_second)
+        is_common = all(holders)
+        if not _is_difference(step, first, second):
+            if is_common:
+                open_runs.clear()
+        elif holders in open_runs:
+            open_runs[holders].count += 1
+        else:
+            run = open_runs[holders] = LogDifference(step.zxid, step.txns)
+            runs.append(run)
+            new_runs.append(run)
+            if last_common_zxid is not None:
+                points.add(last_common_zxid)
+
         if is_common:
-            if is_image or was_different or last_zxid is None:
-                points.add(zxid)
-            for run in runs[-3:] if was_different else ():
-                run.next_zxid = run.next_zxid or zxid
-            last_zxid, was_different = zxid, False
-    points.update(() if last_zxid is None else (last_zxid,))
+            if step.has_image or new_runs or last_common_zxid is None:
+                points.add(step.zxid)
+            for run in new_runs:
+                run.next_zxid = step.zxid
+            new_runs.clear()
+            last_common_zxid = step.zxid
+
+    if last_common_zxid is not None:
+        points.add(last_common_zxid)
     return sorted(points), runs
+
+
+def _steps(first: Source, second: Source) -> Iterator[_Step]:
+    """Merge the txns and snapshots of two members by zxid, up to the end of the second member's log."""
+    start_zxid = max(first.info.start.zxid, second.info.start.zxid)
+    end_zxid = second.info.end.zxid
+    sides = [_entries(side, source, start_zxid, end_zxid) for side, source in enumerate((first, second))]
+    zxid_of = itemgetter(0)
+    for zxid, entries in groupby(merge(*sides, key=zxid_of), zxid_of):
+        has_zxid = [False, False]
+        txns: list[Txn | None] = [None, None]
+        has_image = False
+        for _, side, txn in entries:
+            has_zxid[side] = True
+            if txn is None:
+                has_image = True
+            else:
+                txns[side] = txn
+        is_in_first, is_in_second = has_zxid
+        first_txn, second_txn = txns
+        yield _Step(zxid, is_in_first, is_in_second, (first_txn, second_txn), has_image)
+
+
+def _is_difference(step: _Step, first: Source, second: Source) -> bool:
+    """Return whether the members have different txns at this zxid, or one of them has skipped the other's txn."""
+    first_txn, second_txn = step.txns
+    if first_txn and second_txn:
+        return first_txn != second_txn
+    if first_txn and not step.is_in_second:
+        return _has_passed(second, step.zxid)
+    if second_txn and not step.is_in_first:
+        return _has_passed(first, step.zxid)
+    return False
 
 
 def _entries(side: int, source: Source, start_zxid: int, end_zxid: int) -> Iterator[tuple[int, int, Txn | None]]:

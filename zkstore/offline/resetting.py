@@ -24,6 +24,7 @@ def set_aside(root: Path, log_directory: Path | None) -> list[str]:
     place = directory.locate(root, log_directory)
     if holder := holder_of(place.root):
         raise ZkStoreError(f"{root} is in use by {holder}; stop that server first")
+
     former = history_archive.newest_former(place)
     has_log = place.log.exists() or (former and history_archive.unfinished_move(place) and (former / "log").exists())
     if history_archive.has_data(place) and not has_log and (log_directory is None or place.log_root != place.root):
@@ -32,6 +33,7 @@ def set_aside(root: Path, log_directory: Path | None) -> list[str]:
             " itself if the log is lost"
         )
     _check_own_log(place, place if history_archive.has_data(place) or former is None else directory.locate(former))
+
     if (kept := history_archive.move(place)) is not None:
         return _describe(place, kept)
     if former is None or (place.log / "data.mdb").exists():
@@ -43,7 +45,9 @@ def _describe(place: directory.DataDirectory, kept: Path) -> list[str]:
     lines = [f"the old data is in {kept}"]
     if (home := history_archive.log_home(place, kept)) != kept and home.exists():
         lines.append(f"its log stays on its volume, in {home}")
-    for volume, tree_bytes in {place.log_root: 0, place.root: disk_usage_bytes(kept / "tree")}.items():
+    tree_bytes_by_volume = {place.log_root: 0}
+    tree_bytes_by_volume[place.root] = disk_usage_bytes(kept / "tree")
+    for volume, tree_bytes in tree_bytes_by_volume.items():
         if (free_bytes := shutil.disk_usage(volume).free) < 2 * (tree_bytes + JOURNAL_BYTES):
             lines.append(f"{volume} has only {free_bytes:,} bytes free: make room, or move the old data elsewhere")
     if _names_other_members(kept):

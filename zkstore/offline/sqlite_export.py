@@ -59,7 +59,7 @@ def write(source: Source, zxid: int, out: Path, progress: Progress) -> dict[str,
     view = source.view(zxid) if source.info.has_whole_tree else None
     try:
         with (
-            atomic_write(out) as file,  # It holds the lock.
+            atomic_write(out) as file,  # This locks the file, so SQLite need not.
             closing(sqlite3.connect(f"{Path(file.name).absolute().as_uri()}?nolock=1", uri=True)) as database,
         ):
             database.executescript(_SCHEMA)
@@ -96,10 +96,15 @@ def _znodes(view: View, forgotten: ForgottenZnodes, progress: Progress) -> Itera
     count = 0
     for rows in view.slices():
         for path, record in forgotten.noting(rows):
-            stat, parent = records_.stat_of(record), None if path == ROOT else text_of(parent_of(path))
+            stat = records_.stat_of(record)
+            parent = None if path == ROOT else text_of(parent_of(path))
             owner = hex_text(stat.ephemeral_owner) if stat.ephemeral_owner else None
-            data, acl = _data(records_.data_of(record)), _acl(records_.acl_of(record))
-            yield text_of(path), parent, data, acl, *stat[:7], owner, *stat[8:]
+            data = _data(records_.data_of(record))
+            acl = _acl(records_.acl_of(record))
+            yield (
+                text_of(path), parent, data, acl, stat.czxid, stat.mzxid, stat.ctime_ms, stat.mtime_ms,
+                stat.version, stat.cversion, stat.aversion, owner, stat.data_length, stat.num_children, stat.pzxid,
+            )  # fmt: skip
         count += len(rows)
         progress(f"{progress_text(count, view.znodes_expected)} znodes written")
 
@@ -107,7 +112,8 @@ def _znodes(view: View, forgotten: ForgottenZnodes, progress: Progress) -> Itera
 def _write_history(
     database: sqlite3.Connection, source: Source, up_to_zxid: int, view: View | None, progress: Progress
 ) -> None:
-    origins, tracker = OriginNotes(), SessionTracker()
+    origins = OriginNotes()
+    tracker = SessionTracker()
 
     def address(session_id: int, zxid: int) -> str | None:
         origin = origins.at(session_id, zxid)
@@ -123,16 +129,19 @@ def _write_history(
             if ended := tracker.follow(zxid, txn):
                 add_session(ended, ended.ending)
             who = txn.time_ms, hex_text(txn.session_id), address(txn.session_id, zxid), txn.cxid
-            for number, part in enumerate(parts_of(txn) or (txn,), isinstance(txn, MultiTxn)):
-                paths, data = list(map(text_of, paths_of(part))), getattr(part, "data", None)
+            first_number = 1 if isinstance(txn, MultiTxn) else 0
+            for number, part in enumerate(parts_of(txn) or (txn,), first_number):
+                paths = list(map(text_of, paths_of(part)))
+                data = getattr(part, "data", None)
                 is_close = isinstance(part, CloseSessionTxn)
                 yield (
                     zxid, number, *who, TXN_TYPE_NAMES[part.kind], paths[0] if paths and not is_close else None,
                     _data(data), len(data or b""), getattr(part, "version", None), _acl(getattr(part, "acl", None)),
                     getattr(part, "code", None),
                 )  # fmt: skip
-                for place, path in enumerate(paths if is_close else (), 1):
-                    yield zxid, place, *who, "delete", path, None, 0, None, None, None
+                if is_close:  # Each ephemeral of the session gets a row of its own.
+                    for place, path in enumerate(paths, 1):
+                        yield zxid, place, *who, "delete", path, None, 0, None, None, None
             if count % _PROGRESS_TXNS == 0:
                 progress(f"{count:,} txns written")
 
@@ -140,7 +149,7 @@ def _write_history(
     for session_id, session in without_tombstones({} if view is None else view.sessions).items():
         life = tracker.open.pop(session_id, SessionLifetime(session_id))
         add_session(life._replace(timeout_ms=session.timeout_ms), "open")
-    for life in tracker.open.values():  # If the tree does not have it, its end fell into a gap.
+    for life in tracker.open.values():  # If the tree lacks a session, it was closed within a gap in the log.
         add_session(life, "open" if view is None else None)
 
 

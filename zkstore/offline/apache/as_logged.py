@@ -1,4 +1,7 @@
-"""Describes a txn as Apache has logged it, in zkTxnLogToolkit's words. Its translation keeps only what has changed."""
+"""Describes a txn as Apache has logged it, in zkTxnLogToolkit's words.
+
+The translation into a zkstore txn keeps only the changes. It drops the checks of a multi, for example.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Turns an Apache server's directory into a zkstore data directory. Everything is read before anything is written.
 
-An import reads the newest intact snapshot and the logs since, and refuses any finding, because the files are never read
-again. With `up_to_zxid`, it accepts those that cannot affect the tree at that zxid. The last txns in a member's log may
-never have been committed. They are applied anyway, as in Apache.
+An import reads the newest intact snapshot and the logs after it. It fails on any finding, because the files are never
+read again. With `up_to_zxid`, it accepts the findings that cannot affect the tree at that zxid. The last txns in a
+member's log may never have been committed. They are applied anyway, as in Apache.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _OTHER_COPY: Final = "Name the directory of another server of the ensemble, or a
 
 
 class Recovery(NamedTuple):
-    """A tree to import, the files that it came from, and messages about those that were not used."""
+    """A tree to import, the files that it came from, and messages about the files that were not used."""
 
     past: PastTree
     used: list[Path]
@@ -54,7 +54,8 @@ def import_directory(
     """
     require_empty(target)
     try:
-        before = _fingerprint(files := layout.find(source, log_directory))
+        files = layout.find(source, log_directory)
+        before = _fingerprint(files)
         if files.homes is None or not before:
             raise _not_apaches(source)
         recovery = recover(files, progress, up_to_zxid=up_to_zxid, ignores_digests=ignores_digests)
@@ -66,15 +67,16 @@ def import_directory(
         raise DirectoryUnusableError("there is no such file or directory", where=error.filename) from error
     except OSError as error:
         raise to_storage_error(error, Path(error.filename or source)) from error
+
     if epochs.current:  # The export of a standalone server has epoch 0.
         recovery.notes.append(
             "the server was a member of an ensemble: its last txns may not have been committed; take the member with"
             " the highest zxid"
         )
-    landed = _land(recovery, epochs, target, progress, gives_up_later=up_to_zxid is not None)
+    directory = _write_directory(recovery, epochs, target, progress, gives_up_later=up_to_zxid is not None)
     if (files.homes.snapshots.parent / "myid").is_file():
         recovery.left_out.append("myid; put it there yourself if the new server is to have this number")
-    return landed, recovery
+    return directory, recovery
 
 
 def import_snapshot(
@@ -83,7 +85,8 @@ def import_snapshot(
     """Like `import_directory`, for a single snapshot without logs. Raises StorageError."""
     require_empty(target)
     tree, digest = snapshot_reader.read(file, progress)
-    past, report = PastTree(file.name, tree, 0, digest), Report(file)
+    past = PastTree(file.name, tree, 0, digest)
+    report = Report(file)
     past.zxid = past.held_zxid
     if past.fails_digest:
         report.add(Kind.UNVERIFIED, "somebody wrote while this snapshot was taken, so it fails its digest", file)
@@ -94,28 +97,33 @@ def import_snapshot(
     )
     report.require()
     recovery = Recovery(past, [file], report, ["what the server has written since this snapshot is not in it"], [])
-    return _land(recovery, Epochs(0, 0), target, progress, gives_up_later=True), recovery
+    return _write_directory(recovery, Epochs(0, 0), target, progress, gives_up_later=True), recovery
 
 
 def recover(
     files: ApacheFiles, progress: Progress, *, up_to_zxid: int | None = None, ignores_digests: bool = False
 ) -> Recovery:
-    """Return the tree that the server would have after a restart, or that at `up_to_zxid`. Raises StorageError."""
+    """Return the tree that the server would have after a restart, or the tree at `up_to_zxid`. Raises StorageError."""
     limit_zxid = LAST_ZXID if up_to_zxid is None else up_to_zxid
-    snapshots, logs = _by_zxid(files, "snapshot"), _by_zxid(files, "log")
-    report, unfinished = Report(), Report()
+    snapshots = _by_zxid(files, "snapshot")
+    logs = _by_zxid(files, "log")
     readable = {zxid: file for zxid, file in snapshots.items() if file not in files.unopened}
+
     with closing(Unpacker(progress)) as unpacker, gc_paused():
         past, skipped = _load_snapshot(readable, limit_zxid, progress)
-        base_zxid, digest = past.zxid, past.digest
-        # A follower that was sent some txns twice may have the missing ones in an earlier log.
-        for first_zxid in (max((zxid for zxid in logs if zxid <= base_zxid + 1), default=0), 0):
+        base_zxid = past.zxid
+        digest = past.digest
+        # Try the logs from the snapshot on, and then all logs: a follower that was sent some txns twice may have
+        # the missing txns in an earlier log.
+        covering_log_zxid = max((zxid for zxid in logs if zxid <= base_zxid + 1), default=0)
+        for first_zxid in (covering_log_zxid, 0):
             needed = [file for zxid, file in logs.items() if zxid >= first_zxid]
             plain = {unpacker.plain(file): file for file in needed if file not in files.unread}
             unread = {file: files.unread[file] for file in files.unread.keys() & needed}
             index = LogIndex(list(plain), progress, unread, base_zxid)
             if not index.gaps(base_zxid, min(index.last_zxid(), limit_zxid)):
                 break
+
         end_zxid = max(base_zxid, index.last_zxid(limit_zxid))
         if not readable and not files.unopened and not past_trees.is_whole_history(index):
             raise StorageError(
@@ -124,46 +132,78 @@ def recover(
             )
         index.snapshot_zxids = list(snapshots)
         past.replay(index, end_zxid, progress)
-    for part in (index.report, unpacker.report, unfinished):
-        report.include(part)
-    for zxid, damage in skipped.items():
-        is_covered = follows(end_zxid, zxid + 1)
-        # A server that is stopped during a snapshot leaves it unfinished, which is no reason to refuse.
-        part = report if snapshot_reader.is_sealed(snapshots[zxid]) else unfinished
-        text = damage if is_covered else f"{damage}. And the logs end before it, at {end_zxid:#x}"
-        part.add(Kind.REDUNDANT if is_covered else Kind.MISSING, text, snapshots[zxid])
-    unfinished.accepted.add(Kind.REDUNDANT)
+
+    report = Report()
+    report.include(index.report)
+    report.include(unpacker.report)
+    _report_skipped_snapshots(report, skipped, snapshots, end_zxid)
     for file in files.unopened:
         report.add(Kind.MISSING, files.unread[file])
     lost = files.missing_logs(index.last_zxid(), base_zxid)
     if lost and base_zxid < limit_zxid and not files.is_unused_export(digest):
         report.add(Kind.MISSING, lost)
-    left_out = []
-    for file in sorted({*files.snapshots, *files.logs, *files.unread} - {*snapshots.values(), *logs.values()}):
-        left_out.append(f"{file.name}: ZooKeeper writes no files with such names; unpack or rename it if you need it")
-        if (named := zxid_in_name(file)) is None or named > end_zxid:
-            report.add(Kind.MISSING, f"{file} may be newer than all that was read, but ZooKeeper writes no such name")
+    left_out = _report_misnamed_files(report, files, {*snapshots.values(), *logs.values()}, end_zxid)
+
     _judge(past, report, index.first_flaw(base_zxid, limit_zxid), up_to_zxid, ignores_digests=ignores_digests)
-    if files.unopened:  # Nothing may be lost yet, so nobody is told to give up txns.
+    if files.unopened:  # These files may be intact, so do not advise the user to give up txns.
         report.advice = "Run this as a user who may read the server's files, and check their links and their disk"
     report.require()
-    notes = [f"there is nothing between {end_zxid:#x} and {limit_zxid:#x}"] if end_zxid < (up_to_zxid or 0) else []
-    replayed = dict.fromkeys(plain[index.blocks[number].file] for number in index.between(base_zxid, end_zxid))
-    return Recovery(past, [*filter(None, [readable.get(base_zxid)]), *replayed], report, notes, left_out)
+
+    notes = []
+    if end_zxid < (up_to_zxid or 0):
+        notes.append(f"there is nothing between {end_zxid:#x} and {limit_zxid:#x}")
+    used = [readable[base_zxid]] if base_zxid in readable else []
+    used += dict.fromkeys(plain[index.blocks[number].file] for number in index.between(base_zxid, end_zxid))
+    return Recovery(past, used, report, notes, left_out)
+
+
+def _report_skipped_snapshots(
+    report: Report, skipped: dict[int, str], snapshots: dict[int, Path], end_zxid: int
+) -> None:
+    """Add a finding for each damaged snapshot. `skipped` maps a snapshot's zxid to a description of its damage."""
+    unfinished = Report()
+    report.include(unfinished)
+    for zxid, damage in skipped.items():
+        file = snapshots[zxid]
+        part = report if snapshot_reader.is_sealed(file) else unfinished
+        if follows(end_zxid, zxid + 1):
+            part.add(Kind.REDUNDANT, damage, file)
+        else:
+            part.add(Kind.MISSING, f"{damage}. And the logs end before it, at {end_zxid:#x}", file)
+    # A server that is stopped during a snapshot leaves it unfinished, which is no reason to refuse.
+    unfinished.accepted.add(Kind.REDUNDANT)
+
+
+def _report_misnamed_files(report: Report, files: ApacheFiles, well_named: set[Path], end_zxid: int) -> list[str]:
+    """Return a message for each file that is not in `well_named`, and add a finding if it may hold newer data."""
+    left_out = []
+    for file in sorted({*files.snapshots, *files.logs, *files.unread} - well_named):
+        left_out.append(f"{file.name}: ZooKeeper writes no files with such names; unpack or rename it if you need it")
+        named_zxid = zxid_in_name(file)
+        if named_zxid is None or named_zxid > end_zxid:
+            report.add(Kind.MISSING, f"{file} may be newer than all that was read, but ZooKeeper writes no such name")
+    return left_out
 
 
 def _judge(
     past: PastTree, report: Report, flaw_zxid: int | None, up_to_zxid: int | None, *, ignores_digests: bool
 ) -> None:
-    """Add the tree's doubts, accept what the user allows, and advise. The log is damaged after `flaw_zxid`."""
-    report.include(tree_report := Report())
+    """Add the doubts about the tree to the report, accept the findings that the user allows, and set the advice.
+
+    `flaw_zxid` is the last zxid before the damage in the log, or None if the log is intact.
+    """
+    tree_report = Report()
+    report.include(tree_report)
     for doubt in past.doubts():
         tree_report.add(Kind.DAMAGED if past.lacks else Kind.UNVERIFIED, doubt)
     if ignores_digests:
         tree_report.accepted.add(Kind.UNVERIFIED)
     if up_to_zxid is not None and flaw_zxid is None and not tree_report.failures:
         report.accepted = set(Kind)
-    ends = [past.zxid, flaw_zxid, past.mismatch_zxid and past.mismatch_zxid - 1, *(zxid for zxid, _ in past.holes)]
+
+    ends = [past.zxid, flaw_zxid, *(zxid for zxid, _ in past.holes)]
+    if past.mismatch_zxid:
+        ends.append(past.mismatch_zxid - 1)
     valid_zxid = min(zxid for zxid in ends if zxid is not None)
     report.advice = f"{_OTHER_COPY}; or give --up-to {valid_zxid:#x} to do without any later txns"
     if tree_report.has(Kind.UNVERIFIED) and not ignores_digests:
@@ -171,7 +211,10 @@ def _judge(
 
 
 def _by_zxid(files: ApacheFiles, kind: str) -> dict[int, Path]:
-    """Return the snapshots or logs that have a server's names, oldest first. A plain one beats its compressed copy."""
+    """Return the snapshots or logs that are named as a server names them, oldest first.
+
+    An uncompressed file is preferred to its compressed copy.
+    """
     found: dict[int, Path] = {}
     for file in sorted([*files.snapshots, *files.logs, *files.unread], key=lambda each: each.name):
         if (match := _SERVERS_NAME.fullmatch(file.name)) and match[1] == kind:
@@ -189,7 +232,8 @@ def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progre
                 skipped[zxid] = past.damage
             elif limit_zxid == LAST_ZXID or past.held_zxid <= limit_zxid:
                 return past, skipped
-    for zxid, damage in skipped.items():
+    if skipped:
+        zxid, damage = next(iter(skipped.items()))
         raise StorageError(
             f"none of the snapshots can be read; of the newest, {snapshots[zxid]}: {damage}", advice=_OTHER_COPY
         )
@@ -208,17 +252,19 @@ def _not_apaches(root: Path) -> DirectoryUnusableError:
     what = "this is not the data directory of an Apache ZooKeeper server: no snapshot.* and no log.* in it"
     advice = f"Name its dataDir, the directory with {VERSION_DIRECTORY}/ in it"
     if (root / "format").is_file():
-        what, advice = "this is a data directory of zkstore already", "Start it as it is: `zkstore serve`"
+        what = "this is a data directory of zkstore already"
+        advice = "Start it as it is: `zkstore serve`"
     elif name := next((name for name in ("zoo.cfg", "zookeeper.properties") if (root / name).is_file()), ""):
         advice = f"Name the {name} in it, which says where the data is"
     return DirectoryUnusableError(what, where=root, advice=advice)
 
 
-def _land(
+def _write_directory(
     recovery: Recovery, epochs: Epochs, target: Path, progress: Progress, *, gives_up_later: bool
 ) -> NewDirectory:
     """Write the new directory, which consumes the tree."""
-    tree, zxid = recovery.past.tree, recovery.past.zxid
+    tree = recovery.past.tree
+    zxid = recovery.past.zxid
     orphans, old_members = conversion.clean_up(tree, zxid)
     if orphans:
         names = ", ".join(path.decode(errors="replace") for path in orphans[:3])
@@ -228,7 +274,8 @@ def _land(
         recovery.left_out.append(
             "the members of the old ensemble in /zookeeper/config; the new server's configuration names its own"
         )
-    records, sessions = conversion.records(tree, lambda _: None), conversion.sessions(tree)
+    records = conversion.records(tree, lambda _: None)
+    sessions = conversion.sessions(tree)
     with gc_paused():
         return create_data_directory(
             target, records, sessions, zxid, epochs, progress, expected=len(tree.nodes), gives_up_later=gives_up_later

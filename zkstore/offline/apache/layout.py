@@ -43,8 +43,8 @@ class ApacheFiles(NamedTuple):
 
     Attributes:
         unread: a message for each file that should be a snapshot or a log, or may be one, but is of no use.
-        unopened: those of them that the system does not let this user read.
-        homes: where Apache would look for the files, or None if they are no data directory.
+        unopened: the files in `unread` that the system does not let this user read.
+        homes: where Apache would look for the files, or None if they are not in a data directory.
         log_directory: the dataLogDir, if the user has named one apart from the dataDir.
     """
 
@@ -56,23 +56,29 @@ class ApacheFiles(NamedTuple):
     log_directory: Path | None
 
     def missing_logs(self, logged_zxid: int, snapshot_zxid: int) -> str:
-        """Say what shows that the newest logs are missing, or return "". The zxids are the newest of each kind."""
-        what, unless = "there is no log", ", unless the server is new, or was sent this snapshot and no txn since"
+        """Return a message if the newest logs seem to be missing, or else "".
+
+        `logged_zxid` is the last zxid in the logs, and `snapshot_zxid` is the zxid of the newest snapshot.
+        """
+        what = "there is no log"
+        unless = ", unless the server is new, or was sent this snapshot and no txn since"
         if self.logs or logged_zxid or any(file.name.startswith("log.") for file in self.unread):
             # A member may have been sent its snapshot, but a standalone server logs each txn first.
             if not 0 < logged_zxid < snapshot_zxid or epoch_of(snapshot_zxid):
                 return ""
-            what, unless = f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}", ""
+            what = f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}"
+            unless = ""
         what += f", so any later writes are missing{unless}"
         if self.log_directory is not None:
             return f"{self.log_directory}: {what}. Is the right volume mounted there?"
         return f"{what}. If there is a dataLogDir, give --log-directory"
 
     def is_unused_export(self, digest: SnapshotDigest | None) -> bool:
-        """Return whether this is as an export or a repair writes it. `digest` is that of the newest snapshot.
+        """Return whether an export or a repair wrote these files, and no server has run on them since.
 
-        They write the epoch files, and one snapshot with the digest of its own zxid. Apache keeps several snapshots,
-        and the one that it writes at a start has no digest until a txn is replayed.
+        `digest` is the digest in the newest snapshot. An export or a repair writes the epoch files, and one snapshot
+        with the digest of its own zxid. Apache keeps several snapshots, and the snapshot that it writes at a start has
+        no digest until a txn is replayed.
         """
         if self.logs or self.log_directory is not None or len(self.snapshots) != 1 or digest is None:
             return False
@@ -85,13 +91,17 @@ def find(root: Path, log_directory: Path | None = None) -> ApacheFiles:
 
 
 def files_in(directory: Path, *, looks_below: bool = False) -> list[Path]:
-    """List a directory's version-2, or else itself. `looks_below` adds the version-2 of its subdirectories."""
+    """List the files in a directory's version-2 folder, or in the directory itself if there is no such folder.
+
+    `looks_below` adds the version-2 folders of its subdirectories.
+    """
     home = directory / VERSION_DIRECTORY
     for place in (directory, home):  # Either may be a symlink to another disk.
         reject_dangling_link(place)
     entries = sorted(directory.iterdir())
     homes = [home] if home in entries else []
-    if looks_below and not any(home.glob("log.*")):  # Otherwise it is whole, so the others are copies.
+    # A version-2 folder that has logs is complete, so any folders further down are copies.
+    if looks_below and not any(home.glob("log.*")):
         homes += directory.glob(f"*/{VERSION_DIRECTORY}")
     files = sorted(file for each in homes for file in each.iterdir()) if homes else entries
     return [file for file in files if _is_expected(file) or file.is_file()]
@@ -99,32 +109,42 @@ def files_in(directory: Path, *, looks_below: bool = False) -> list[Path]:
 
 def classify(where: Path, files: list[Path], log_files: list[Path] | None, log_directory: Path | None) -> ApacheFiles:
     """Sort the files of `where`, and those of `log_directory`, by kind. Raises StorageError."""
-    kinds: dict[Path, str] = {}
-    errors: dict[Path, str] = {}
-    for file in [*files, *(log_files or ())]:
-        try:
-            kinds[file] = kind_of(file)
-            is_log = file.name.startswith("log") and _is_expected(file) and files != [where]
-            if not kinds[file] and is_log and holds_txns(file):
-                kinds[file] = "log"
-        except OSError as error:
-            link = f" (a link to {file.readlink()})" if os.path.islink(file) else ""  # noqa: PTH114 - It cannot raise.
-            kinds[file], errors[file] = "", f"{file}{link} cannot be read: {error.strerror or error}"
+    kinds, errors = _read_kinds([*files, *(log_files or ())], is_single_file=files == [where])
     unread = {
         file: f"{file} is {'neither a snapshot nor a log' if file.stat().st_size else 'empty'}, and is left out"
         for file, kind in kinds.items()
         if not kind and file not in errors and _is_expected(file) and file.name not in EPOCH_FILES
     }
+
     snapshots = [file for file in files if kinds[file] == "snapshot"]
     logs = [file for file in (files if log_files is None else log_files) if kinds[file] == "log"]
     for some in (snapshots, logs):
         require_one(where, {file.parent for file in some})
+
     homes = _homes(where, files, log_files, log_directory)
-    if homes is not None and log_files is not None:  # Files lie in the wrong one after a change of dataLogDir.
-        snapshots, logs = ([file for file in kinds if kinds[file] == kind] for kind in ("snapshot", "log"))
+    if homes is not None and log_files is not None:  # After a change of dataLogDir, files may be in either folder.
+        snapshots = [file for file in kinds if kinds[file] == "snapshot"]
+        logs = [file for file in kinds if kinds[file] == "log"]
     if homes is not None and homes.snapshots == homes.logs:
         log_directory = None
     return ApacheFiles(snapshots, logs, errors | unread, list(errors), homes, log_directory)
+
+
+def _read_kinds(files: list[Path], *, is_single_file: bool) -> tuple[dict[Path, str], dict[Path, str]]:
+    """Return the kind of each file, and a message for each file that cannot be read."""
+    kinds: dict[Path, str] = {}
+    errors: dict[Path, str] = {}
+    for file in files:
+        try:
+            kinds[file] = kind_of(file)
+            is_named_as_log = file.name.startswith("log") and _is_expected(file) and not is_single_file
+            if not kinds[file] and is_named_as_log and holds_txns(file):  # The log's header is damaged.
+                kinds[file] = "log"
+        except OSError as error:
+            link = f" (a link to {file.readlink()})" if os.path.islink(file) else ""  # noqa: PTH114 - It cannot raise.
+            kinds[file] = ""
+            errors[file] = f"{file}{link} cannot be read: {error.strerror or error}"
+    return kinds, errors
 
 
 def _is_expected(file: Path) -> bool:
@@ -141,9 +161,16 @@ def _homes(where: Path, files: list[Path], log_files: list[Path] | None, log_dir
     home = folder(files, "snapshot", "currentEpoch", "log")
     if home is None or not (where.is_dir() or (files != [where] and home.name == VERSION_DIRECTORY)):
         return None
-    empty = log_directory / VERSION_DIRECTORY if log_directory is not None and log_directory.is_dir() else None
-    logs = folder(files, "log") or home if log_files is None else folder(log_files, "log", "snapshot") or empty
-    return None if logs is None else Homes(home, home if logs.resolve() == home.resolve() else logs)
+
+    if log_files is None:
+        logs: Path | None = folder(files, "log") or home
+    else:
+        logs = folder(log_files, "log", "snapshot")
+    if logs is None and log_directory is not None and log_directory.is_dir():
+        logs = log_directory / VERSION_DIRECTORY
+    if logs is None:
+        return None
+    return Homes(home, home if logs.resolve() == home.resolve() else logs)
 
 
 def require_one(where: Path, places: Collection[Path]) -> None:

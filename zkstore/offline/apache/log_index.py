@@ -43,7 +43,7 @@ _LIKE_AN_ENTRY: Final = re.compile(rb"(?=\0{4}(?!\0{4}).{4}[\0-\x7f])", re.DOTAL
 
 
 class Block(NamedTuple):
-    """Adjacent entries with consecutive zxids. Those before `first_zxid` are in another block too."""
+    """Adjacent entries with consecutive zxids. Any entries before `first_zxid` are in another block too."""
 
     first_zxid: int
     last_zxid: int
@@ -79,7 +79,12 @@ class Conflict(NamedTuple):
 
 
 class Stop(NamedTuple):
-    """What a log has in place of an entry: the checksum and length, and the byte where the entry would end."""
+    """The bytes that a log has where an intact entry was expected.
+
+    Attributes:
+        head: the bytes in place of the checksum and the length.
+        trailer: the byte where an entry of that length would end, or b"" beyond the end of the file.
+    """
 
     head: bytes
     trailer: bytes
@@ -104,8 +109,10 @@ def zxid_in_name(file: Path) -> int | None:
 
 def read_blocks(file: Path, content: BinaryIO, at: int) -> Iterator[tuple[Block, list[bytes]]]:
     """Yield the blocks from an offset up to the first flaw or the end, each with its txns. Raises OSError."""
-    while (entries := _entries_at(content, at, _BLOCK_BYTES))[0]:
-        bodies, last_zxid, size = entries
+    while True:
+        bodies, last_zxid, size = _entries_at(content, at, _BLOCK_BYTES)
+        if not bodies:
+            return
         yield Block(last_zxid - len(bodies) + 1, last_zxid, file, at, size), bodies
         at += size
 
@@ -117,7 +124,10 @@ def holds_txns(file: Path) -> bool:
 
 
 def follows(before_zxid: int, zxid: int, snapshot_zxids: Iterable[int] = ()) -> bool:
-    """Return whether no txn is known to be missing between these two. Only a snapshot shows how far an epoch went."""
+    """Return whether `zxid` comes after `before_zxid` with no txn known to be missing in between.
+
+    The logs do not show where an epoch ended, so only `snapshot_zxids` can reveal a gap before a new epoch.
+    """
     if zxid <= before_zxid + 1:
         return True
     is_new_epoch = epoch_of(zxid) > epoch_of(before_zxid) and counter_of(zxid) <= 1
@@ -130,14 +140,17 @@ class LogIndex:
     Attributes:
         report: names corrupt entries and cut files, and warns of torn and repeated entries.
         conflicts: where the files contradict each other. The index has the txn of the file that begins first.
-        late_zxids: the txns that a file has after those of a later epoch, and that are no repetition.
+        late_zxids: the txns that a file has after txns of a later epoch, and that do not repeat earlier entries.
         snapshot_zxids: set it to the zxids of the server's snapshots, which reveal gaps at the end of an epoch.
     """
 
     def __init__(
         self, files: list[Path], progress: Progress, unread: Mapping[Path, str] = {}, snapshot_zxid: int = 0
     ) -> None:
-        """`unread` has a message for each further log that is of no use. `snapshot_zxid` is the newest snapshot's."""
+        """Scan `files`.
+
+        `unread` maps each unusable log to a message about it. `snapshot_zxid` is the zxid of the newest snapshot.
+        """
         self.blocks: list[Block] = []
         self.report = Report()
         self.conflicts: list[Conflict] = []
@@ -146,13 +159,16 @@ class LogIndex:
         self._odd_versions: set[int] = set()
         self._flaws: list[int] = []  # the zxids after which txns may be missing
         self._names = {zxid_in_name(file) or 0 for file in files}
+
         found: list[Block] = []
-        done, total = 0, sum(file.stat().st_size for file in files)
+        done = 0
+        total = sum(file.stat().st_size for file in files)
         for file in files:
             for block in self._scan(file):
                 found.append(block)
                 progress(f"{done + block.offset >> 10:,} of {total >> 10:,} KiB of the logs checked")
             done += file.stat().st_size
+
         late = {
             new for old, new in pairwise(found) if old.file == new.file and old.last_zxid >> 32 > new.last_zxid >> 32
         }
@@ -162,8 +178,10 @@ class LogIndex:
                 self._compare(block)
             if block.last_zxid > last_zxid:
                 self.blocks.append(block._replace(first_zxid=max(block.first_zxid, last_zxid + 1)))
-                self.late_zxids += [self.blocks[-1].first_zxid] if block in late else []
+                if block in late:
+                    self.late_zxids.append(self.blocks[-1].first_zxid)
                 last_zxid = block.last_zxid
+
         for file, text in unread.items():
             zxid = zxid_in_name(file) or LAST_ZXID
             is_next = last_zxid < zxid and follows(max(last_zxid, snapshot_zxid), zxid) and snapshot_zxid <= zxid
@@ -184,7 +202,8 @@ class LogIndex:
 
     def last_zxid(self, up_to_zxid: int = LAST_ZXID) -> int:
         """Return the zxid of the last txn up to this one, or 0."""
-        return max((min(self.blocks[at].last_zxid, up_to_zxid) for at in self.between(0, up_to_zxid)[-1:]), default=0)
+        numbers = self.between(0, up_to_zxid)
+        return min(self.blocks[numbers[-1]].last_zxid, up_to_zxid) if numbers else 0
 
     def first_flaw(self, after_zxid: int, up_to_zxid: int = LAST_ZXID) -> int | None:
         """Return the zxid before the first damage that may have cost a txn in this range, or None."""
@@ -222,7 +241,7 @@ class LogIndex:
                 self.report.warn(REPEATED)
                 continue
             conflict = Conflict(zxid, self.blocks[self.between(zxid - 1, zxid).start].file, block.file)
-            if all(each[1:] != conflict[1:] for each in self.conflicts):
+            if all((each.first, each.second) != (conflict.first, conflict.second) for each in self.conflicts):
                 self.conflicts.append(conflict)
                 self.report.add(Kind.DAMAGED, f"{conflict}; the first one is shown")
             return
@@ -243,7 +262,8 @@ class LogIndex:
                 while at is not None:
                     for block, _ in read_blocks(file, content, at):
                         yield block
-                        at, zxid = block.offset + block.size_bytes, block.last_zxid
+                        at = block.offset + block.size_bytes
+                        zxid = block.last_zxid
                     at = self._skip(file, content, at, zxid)
         except OSError as error:
             self._add_flaw(zxid, f"{file} cannot be read after the txn {zxid:#x}: {error.strerror}")
@@ -253,7 +273,11 @@ class LogIndex:
         self.report.add(Kind.MISSING, text)
 
     def _check_version(self, version: int, file: Path, content: BinaryIO) -> None:
-        """Apache ignores the version. It is a newer format only if two logs agree on it, or the entries are foreign."""
+        """Report an unknown version in a log's header as damage, or raise if it means a newer format.
+
+        Apache ignores the version. So it counts as a newer format only if two logs agree on it, or if no entry of the
+        log can be read.
+        """
         if version == FORMAT_VERSION:
             return
         if may_be_newer(version):
@@ -269,10 +293,10 @@ class LogIndex:
     def _skip(self, file: Path, content: BinaryIO, at: int, zxid: int) -> int | None:
         """Note why there is no entry at `at`, after the txn `zxid`, and return where the next one is."""
         head, trailer = Stop.read(content, at)
-        # In an earlier log, the next one shows whether a txn is missing.
+        # Only the newest log needs this check. After any other log, the next log shows whether a txn is missing.
         has_more = (zxid_in_name(file) or 0) == max(self._names) and _has_more(content)
         following = _next_entry(content, at)
-        if _entries_at(content, at, _BODY_AT)[0]:  # A running server has written on.
+        if _has_entry_at(content, at):  # A running server has appended to the log meanwhile.
             return None
         is_filled = any(head) and any(trailer)
         if not is_filled and at > FILE_HEADER_BYTES and zxid + 1 in self._names:
@@ -299,7 +323,8 @@ def _entries(data: bytes) -> tuple[list[bytes], int, int]:
     """Return the bodies of the leading entries that are intact and consecutive, their last zxid, and their size."""
     bodies: list[bytes] = []
     at = last_zxid = 0
-    size, unpack = len(data), _ENTRY.unpack_from
+    size = len(data)
+    unpack = _ENTRY.unpack_from
     last_at = size - _ENTRY.size
     while at < last_at:
         checksum, length, zxid = unpack(data, at)
@@ -310,7 +335,8 @@ def _entries(data: bytes) -> tuple[list[bytes], int, int]:
         if adler32(body) != checksum:
             break
         bodies.append(body)
-        at, last_zxid = end + 1, zxid
+        at = end + 1
+        last_zxid = zxid
     return bodies, last_zxid, at
 
 
@@ -323,6 +349,11 @@ def _entries_at(content: BinaryIO, at: int, size_bytes: int) -> tuple[list[bytes
         content.seek(at)
         data = content.read(_BODY_AT + length + 1)
     return _entries(data)
+
+
+def _has_entry_at(content: BinaryIO, at: int) -> bool:
+    bodies, _, _ = _entries_at(content, at, _BODY_AT)
+    return bool(bodies)
 
 
 def _is_intact(content: BinaryIO, at: int, length: int, checksum: int) -> bool:
@@ -350,6 +381,6 @@ def _next_entry(content: BinaryIO, at: int) -> int | None:
             return None
         if data != bytes(len(data)):
             for match in _LIKE_AN_ENTRY.finditer(data):
-                if _entries_at(content, at + match.start(), _BODY_AT)[0]:
+                if _has_entry_at(content, at + match.start()):
                     return at + match.start()
         at += _BLOCK_BYTES

@@ -27,7 +27,7 @@ from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.tree_image import ImageMark, Progress, TreeCounts
 
 TXN_ERRORS: Final = (DamageError, ProtocolError, StructError)
-"""What applying a txn that cannot be read raises. StructError means a number that is too large to store."""
+"""The errors from applying an unreadable txn. StructError means that a number is too large to store."""
 
 _PROGRESS_TXNS: Final = 8192
 _ZNODES_PER_LEAF: Final = 16
@@ -40,14 +40,14 @@ class PastTree:
     """A tree while it is being rebuilt.
 
     Attributes:
-        name: what it began with.
-        digest: the newest digest that the files state for it. A snapshot's may be of a later zxid than the tree.
-        lacks: messages about data that is missing from it.
+        name: what the tree was started from, such as the name of a snapshot.
+        digest: the newest digest that the files state for the tree. A snapshot's digest may belong to a later zxid.
+        lacks: messages about data that is missing from the tree.
         txns: the number of txns replayed.
-        base_zxid: the zxid that it began with.
+        base_zxid: the zxid at which the replay began.
         damage: why its snapshot could not be read whole, or "".
         holes: the zxids on both sides of each place where txns are missing or in doubt.
-        has_conflict: whether the logs have another txn for one of its zxids.
+        has_conflict: whether the logs have two different txns for a replayed zxid, or txns out of order.
         mismatch_zxid: the txn since which the tree has failed the digests in the log, or None.
     """
 
@@ -82,7 +82,7 @@ class PastTree:
 
     @property
     def is_proved(self) -> bool:
-        """Whether the server had these znodes. After a hole, a matching digest shows that."""
+        """Whether the server certainly had these znodes. If txns are missing, a later digest that matches proves it."""
         if not self.lacks:
             return not self.doubts()
         if self.damage or self.has_conflict or not self.holes or self.digest is None or self.fails_digest:
@@ -91,7 +91,7 @@ class PastTree:
 
     @property
     def worth(self) -> int:
-        """Ranks the doubtful trees of one zxid: a missing txn counts as much as a missing znode."""
+        """A score to choose among doubtful trees of one zxid. A missing txn costs as much as a missing znode."""
         missing = sum(max(txns_between(before, after - 1), 1) for before, after in self.holes)
         return len(self.tree.nodes) - missing - bool(self.damage)
 
@@ -111,7 +111,8 @@ class PastTree:
 
     def replay(self, index: LogIndex, up_to_zxid: int, progress: Progress) -> None:
         """Apply all txns that the logs have, up to `up_to_zxid`."""
-        self.base_zxid, self.holes = self.zxid, index.gaps(self.zxid, up_to_zxid)
+        self.base_zxid = self.zxid
+        self.holes = index.gaps(self.zxid, up_to_zxid)
         self.lacks += [
             f"the tree at {up_to_zxid:#x} lacks the changes of the txns between {before:#x} and {after:#x}"
             for before, after in self.holes
@@ -121,12 +122,14 @@ class PastTree:
                 self.has_conflict = True
                 self.holes.append((zxid - 1, zxid + 1))
                 self.lacks.append(f"the tree at {up_to_zxid:#x} may mix two histories, from {zxid:#x} on")
+
         blocks = [index.blocks[number] for number in index.between(self.zxid, up_to_zxid)]
         total = sum(block.last_zxid - block.first_zxid + 1 for block in blocks)
         fuzzy_zxid = self.digest.zxid if self.digest else 0
         for zxid, body in index.bodies(self.zxid, up_to_zxid):
             header = txns.header_of(body)
-            self.zxid, self.txns = zxid, self.txns + 1
+            self.zxid = zxid
+            self.txns += 1
             try:
                 digest = txns.apply(self.tree, header, body)
             except TXN_ERRORS as error:
@@ -136,9 +139,13 @@ class PastTree:
             if zxid > fuzzy_zxid and header.kind != txns.ERROR:
                 self.digest = None if digest is None else SnapshotDigest(zxid, digest)
                 if digest is not None:
-                    self.mismatch_zxid = None if digest == self.tree.wrapped_digest else self.mismatch_zxid or zxid
+                    if digest == self.tree.wrapped_digest:
+                        self.mismatch_zxid = None
+                    elif not self.mismatch_zxid:
+                        self.mismatch_zxid = zxid
             if self.txns % _PROGRESS_TXNS == 0:
                 progress(f"{self.txns:,} of {total:,} txns replayed")
+
         if self.tree.missing_acl_keys() and not self.doubts():
             self.lacks.append(f"neither {self.name} nor the log has the ACLs that some znodes refer to")
 
@@ -161,7 +168,8 @@ def from_snapshot(file: Path, zxid: int, progress: Progress) -> PastTree:
     try:
         past.digest = snapshot_reader.read(file, progress, past.tree).digest
     except DamageError as error:
-        past.damage, count = error.problem.removeprefix(f"{file}: "), len(past.tree.nodes)
+        past.damage = error.problem.removeprefix(f"{file}: ")
+        count = len(past.tree.nodes)
         past.lacks.append(f"{file.name}: {past.damage}. Znodes may be missing or wrong; {count:,} could be read")
     return past
 
@@ -180,7 +188,10 @@ def is_whole_history(index: LogIndex) -> bool:
     An ensemble may have had several leaders before its first write, so the epoch alone does not tell. The first create
     does, because it records how many children its parent has ever had.
     """
-    if not index.blocks or not follows(0, first_zxid := index.blocks[0].first_zxid):
+    if not index.blocks:
+        return False
+    first_zxid = index.blocks[0].first_zxid
+    if not follows(0, first_zxid):
         return False
     write_zxid = next((zxid for zxid, part in readable_parts(index) if any(paths_of(part))), None)
     if epoch_of(first_zxid) <= 1 or write_zxid is None:
@@ -188,7 +199,9 @@ def is_whole_history(index: LogIndex) -> bool:
     past = PastTree("", first_tree(), 0)
     count = len(past.tree.nodes)
     past.replay(index, write_zxid, lambda _: None)
-    return 0 < len(past.tree.nodes) - count == sum(split(raw)[1].created for raw in past.tree.nodes.values())
+    created_in_log = len(past.tree.nodes) - count
+    created_ever = sum(stat.created for _, stat in map(split, past.tree.nodes.values()))
+    return created_in_log > 0 and created_in_log == created_ever
 
 
 def from_log_alone(index: LogIndex, zxid: int, progress: Progress) -> PastTree:
@@ -228,7 +241,9 @@ class ConvertedImage:
     """
 
     def __init__(self, past: PastTree, *, is_ahead: bool = False) -> None:
-        self.name, self.lacks, self.is_ahead = past.name, past.lacks, is_ahead
+        self.name = past.name
+        self.lacks = past.lacks
+        self.is_ahead = is_ahead
         if past.txns:
             conversion.count_quotas(past.tree)
         self._sessions = conversion.sessions(past.tree)
@@ -257,7 +272,8 @@ class ConvertedImage:
         leaves: int = SLICE_LEAVES,
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
-        paths, step = self._paths, leaves * _ZNODES_PER_LEAF
+        paths = self._paths
+        step = leaves * _ZNODES_PER_LEAF
         end = len(paths) if stop is None else bisect_left(paths, stop)
         for at in range(bisect_left(paths, start), end, step):
             yield [(path, self._records[path]) for path in paths[at : min(at + step, end)]]

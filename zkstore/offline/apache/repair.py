@@ -1,4 +1,4 @@
-"""Writes a directory that Apache ZooKeeper starts on, from one that is damaged. The damaged one is only read.
+"""Copies a damaged data directory into a new one that Apache ZooKeeper can start on. The original is only read.
 
 The new directory has one snapshot, and no log. Its tree is the newest one that can be proved: an intact snapshot and
 the txns up to the first flaw, or beyond that if the digest in the log shows that the flaw has left no trace.
@@ -69,14 +69,17 @@ def repair(
     require_empty(out)
     with gc_paused():
         past = _tree_to_save(source, skips_damage=skips_damage)
-        is_proved, doubts, is_ahead = past.is_proved, past.doubts(), past.held_zxid > past.zxid
+        is_proved = past.is_proved
+        doubts = past.doubts()
+        is_ahead = past.held_zxid > past.zxid
         if doubts:
             past.make_presentable()
         if has_root_quota := ROOT_LIMITS in past.tree.nodes:
             past.tree.remove(ROOT_LIMITS)
         image = ConvertedImage(past)
     try:
-        epochs, server_id = _epochs(source), source.homes and _server_id(source.homes.snapshots.parent / "myid")
+        epochs = _epochs(source)
+        server_id = _server_id(source.homes.snapshots.parent / "myid") if source.homes else b""
         written = snapshot_writer.write(View([lambda: image], None, past.zxid), epochs, out, progress)
         if server_id:
             replace_file(out / "myid", server_id + b"\n")
@@ -84,7 +87,8 @@ def repair(
         raise to_storage_error(error, Path(error.filename or out)) from error
 
     field_bytes_max = startup.field_bytes_max(maxbuffer_bytes)
-    report, notes = source.report, _notes(written, image, field_bytes_max)
+    report = source.report
+    notes = _notes(written, image, field_bytes_max)
     if has_root_quota:
         notes.append(f"{ROOT_LIMITS.decode()} is left out, because Apache cannot load a quota on the root")
     end_zxid = max(source.info.end.zxid, source.held_zxid)
@@ -96,9 +100,8 @@ def repair(
     if follows(past.zxid, end_zxid + 1):
         end_zxid = past.zxid
     else:
-        report.add(
-            Kind.MISSING, f"the txns after {past.zxid:#x} up to {end_zxid:#x} are {'partly ' * is_ahead}left out"
-        )
+        left_out = "partly left out" if is_ahead else "left out"
+        report.add(Kind.MISSING, f"the txns after {past.zxid:#x} up to {end_zxid:#x} are {left_out}")
     if source.missing_logs or not source.info.log_file_bytes:
         report.add(Kind.MISSING, source.missing_logs or "there is no log, so any later writes are missing")
     if not doubts:
@@ -108,7 +111,8 @@ def repair(
         report.add(Kind.REFUSED, f"a znode has {written.data_bytes_max:,} bytes of data, so {cure}")
     report.accepted |= {Kind.DAMAGED, Kind.REDUNDANT}
 
-    count, paths = 0, dict[bytes, None]()
+    count = 0
+    paths: dict[bytes, None] = {}
     for _, txn in source.txns(past.zxid):
         count += 1
         paths.update(dict.fromkeys(paths_of(txn)))

@@ -43,12 +43,14 @@ def decompress(block: bytes) -> bytes:
     size, at = _varint(block)
     if size > _BLOCK_BYTES_MAX:
         raise ValueError(f"it claims {size} bytes")
-    content, end = bytearray(), len(block)
+    content = bytearray()
+    end = len(block)
     while at < end and len(content) <= size:
         tag = block[at]
         at += 1
-        kind, length = tag & 3, tag >> 2
-        if kind == 0:
+        kind = tag & 3
+        length = tag >> 2
+        if kind == 0:  # A literal. The other kinds are back-references, with offsets of 11, 16 or 32 bits.
             if length >= 60:
                 wide = length - 59
                 length = int.from_bytes(block[at : at + wide], "little")
@@ -57,11 +59,13 @@ def decompress(block: bytes) -> bytes:
             at += length + 1
             continue
         if kind == 1:
-            offset, length = (tag >> 5) << 8 | block[at], (length & 7) + 4
+            offset = (tag >> 5) << 8 | block[at]
+            length = (length & 7) + 4
             at += 1
         else:
             wide = 2 if kind == 2 else 4
-            offset, length = int.from_bytes(block[at : at + wide], "little"), length + 1
+            offset = int.from_bytes(block[at : at + wide], "little")
+            length += 1
             at += wide
         _copy(content, offset, length)
     if len(content) != size or at != end:

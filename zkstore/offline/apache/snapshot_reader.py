@@ -34,7 +34,7 @@ SEAL_END: Final = b"\0\0\0\1/"
 JUTE_MAXBUFFER: Final = 0xFFFFF
 """Apache's default for jute.maxbuffer, the limit for one field. When it reads a file, it allows twice as much."""
 
-_VERSION_MAX: Final = 0xFF  # A higher one is damage, and no format of the future.
+_VERSION_MAX: Final = 0xFF  # A higher version counts as damage, not as a future format.
 _SAMPLE_BYTES: Final = 1 << 20
 _ZNODE_BYTES: Final = 230  # what a znode takes in memory, beyond its bytes in the file
 _SEAL_BYTES: Final = 13
@@ -54,7 +54,7 @@ class _VersionError(DamageError):
 
 
 class SnapshotDigest(NamedTuple):
-    """The digest in a snapshot: that of the tree at `zxid`, when the snapshot's last znode was written."""
+    """The digest in a snapshot. It describes the tree at `zxid`, when the snapshot's last znode was written."""
 
     zxid: int
     digest: int
@@ -131,7 +131,8 @@ def is_sealed(path: Path) -> bool:
 
 def needed_bytes(path: Path) -> int:
     """Estimate the memory for a snapshot's tree, from its first znodes. It keeps none of their data. Raises OSError."""
-    tree, count = ApacheTree(), 0
+    tree = ApacheTree()
+    count = 0
     with path.open("rb") as content:
         window = StreamWindow(pieces(content, path), path, lambda: None)
         with suppress(DamageError, ProtocolError, FormatTooNewError):
@@ -140,7 +141,8 @@ def needed_bytes(path: Path) -> int:
                 # A compressed piece is used up only when the next one is read.
                 read_bytes = content.tell()
                 window.need(needed)
-                tree.nodes.update(dict.fromkeys(islice(reversed(tree.nodes), len(tree.nodes) - count), b""))
+                new_paths = list(islice(reversed(tree.nodes), len(tree.nodes) - count))
+                tree.nodes.update(dict.fromkeys(new_paths, b""))
                 count = len(tree.nodes)
                 if content.tell() > read_bytes >= _SAMPLE_BYTES:
                     return (window.offset + _ZNODE_BYTES * len(tree.nodes)) * path.stat().st_size // read_bytes
@@ -190,7 +192,9 @@ def _read_ending(window: StreamWindow) -> SnapshotDigest | None:
     has_digest, has_last_zxid = _ENDINGS[left]
     digest = None
     if has_digest:
-        zxid, version, value = window.int64(), window.int32(), window.int64()
+        zxid = window.int64()
+        version = window.int32()
+        value = window.int64()
         _check_seal(window)
         if zxid and version == DIGEST_VERSION:
             digest = SnapshotDigest(zxid, value & 0xFFFFFFFFFFFFFFFF)
@@ -201,6 +205,7 @@ def _read_ending(window: StreamWindow) -> SnapshotDigest | None:
 
 
 def _check_seal(window: StreamWindow) -> None:
-    computed, written = window.checksum(), window.int64()
+    computed = window.checksum()
+    written = window.int64()
     if window.buffer() != b"/" or computed != written:
         raise window.damage(f"the checksum of the content is {computed:08x}, but the file says {written:08x}")

@@ -159,24 +159,32 @@ def _pieces(
         size += len(record)
         if len(piece) == _PIECE_ZNODES or size >= _PIECE_BYTES:
             yield b"".join(piece)
-            piece, size = [], 0
+            piece = []
+            size = 0
         if totals.znodes % (_PIECE_ZNODES * _PROGRESS_PIECES) == 0:
             progress(f"{progress_text(totals.znodes, znode_count(content))} znodes written")
     yield b"".join(piece) + jute.buffer(ROOT)
 
 
 def _znode(path: bytes, record: bytes, keys: dict[tuple[Acl, ...], int], totals: _Totals) -> bytes:
-    stat, extras = records_.stat_of(record), records_.extras_of(record)
-    key, owner, has_overflowed = OPEN_ACL_KEY, stat.ephemeral_owner, False
+    stat = records_.stat_of(record)
+    extras = records_.extras_of(record)
+    key = OPEN_ACL_KEY
+    owner = stat.ephemeral_owner
+    has_overflowed = False
     if extras is not None:
         has_overflowed = extras.has_overflowed
         owner = extras.owner
         key = OPEN_ACL_KEY if extras.acl == OPEN_ACL else keys[extras.acl]
         totals.ttl_znodes += is_ttl(owner)
         totals.containers += owner == records_.CONTAINER_OWNER
+
     created = children_created(stat.cversion, stat.num_children, has_overflowed=has_overflowed)
-    raw_stat = RawStat(*stat[:5], created, stat.aversion, owner, 0, stat.pzxid)
-    content, raw_tail = jute.buffer(records_.data_of(record)), raw_stat.encode()
+    raw_stat = RawStat(
+        stat.czxid, stat.mzxid, stat.ctime_ms, stat.mtime_ms, stat.version, created, stat.aversion, owner, 0, stat.pzxid
+    )
+    content = jute.buffer(records_.data_of(record))
+    raw_tail = raw_stat.encode()
     name = b"" if path == ROOT else path
     totals.digest += node_digest(name, content + raw_tail)
     totals.data_bytes_max = max(totals.data_bytes_max, stat.data_length)

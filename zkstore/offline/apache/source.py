@@ -1,4 +1,4 @@
-"""Apache's snapshots and logs as a `Source`, so that every question about zkstore's files works on them too."""
+"""Apache's snapshots and logs as a `Source`, so that they can be inspected like zkstore's own files."""
 
 from __future__ import annotations
 
@@ -37,11 +37,14 @@ _FIRST_ZXIDS: Final = (0x1, 0x100000001)
 
 _PROGRESS_TXNS: Final = 8192
 _ATTEMPTS: Final = 3
-"""How many intact snapshots are tried for an exact tree. If the server's own digest was wrong, none gives one."""
+"""How many intact snapshots are tried in search of an exact tree.
+
+There is a limit because no snapshot gives an exact tree if the server's own digest was wrong.
+"""
 
 
 class _Base(NamedTuple):
-    """Where a replay can begin: at a snapshot, or without a file at the start of the logs."""
+    """A starting point for a replay: a snapshot, or the start of the logs if `file` is None."""
 
     zxid: int
     file: Path | None
@@ -53,16 +56,21 @@ class ApacheSource(Source):
     Raises OSError and StorageError.
 
     Attributes:
-        homes: where Apache would look for the files, or None if they are no data directory.
+        homes: where Apache would look for the files, or None if they are not in a data directory.
         startup: after `check`, the obstacles to Apache's start on that directory, if all of it can be read.
-        missing_logs: what shows that the newest logs of a data directory are missing, or "".
+        missing_logs: a message if the newest logs of a data directory seem to be missing, or "".
         held_zxid: the newest txn that has left a trace in a fuzzy snapshot that was read.
         is_as_loaded: set it to get the trees that the server would load, even if an older snapshot gives a better one.
     """
 
     def __init__(self, path: Path, files: ApacheFiles, progress: Progress) -> None:
         count = len(files.snapshots) + len(files.logs)
-        kind = "data directory" if path.is_dir() or count > 1 else "log" if files.logs else "snapshot"
+        if path.is_dir() or count > 1:
+            kind = "data directory"
+        elif files.logs:
+            kind = "log"
+        else:
+            kind = "snapshot"
         info = SourceInfo(path, f"Apache {kind}", formats={"apache": snapshot_reader.FORMAT_VERSION})
         self.homes = files.homes
         self.startup: Startup | None = None
@@ -76,6 +84,7 @@ class ApacheSource(Source):
         self._progress = guarded
         self._states: dict[Path, SnapshotState] = {}
         self._files = files
+
         lost_logs = {file: text for file, text in files.unread.items() if file.name.startswith("log")}
         named_zxid = max(filter(None, map(zxid_in_name, files.snapshots)), default=0)
         self._index = index = LogIndex(files.logs, progress, lost_logs, named_zxid)
@@ -84,15 +93,8 @@ class ApacheSource(Source):
         info.report.include(index.report)
         self._loaded: dict[_Base, PastTree] = {}
         self._latest: dict[int, ConvertedImage] = {}
-        bases = [self._base_of(file, is_alone=count == 1) for file in files.snapshots]
-        names = (zxid_in_name(file) for file in files.unread if file.name.startswith("snapshot"))
-        index.snapshot_zxids = [*(base.zxid for base in bases), *filter(None, names)]
-        first_zxid = index.blocks[0].first_zxid if index.blocks else 0
-        if first_zxid in _FIRST_ZXIDS and all(base.zxid >= first_zxid for base in bases):
-            bases.append(_Base(0, None))
-        info.has_whole_tree = bool(bases)
-        starts = [_Base(block.first_zxid - 1, None) for block in index.blocks[:1]]
-        self._bases = sorted(bases or starts, key=attrgetter("zxid"))
+
+        self._bases = self._find_bases(info, is_single_file=count == 1)
         if not self._bases:
             reasons = [
                 "there is no snapshot here, and no txn",
@@ -101,12 +103,17 @@ class ApacheSource(Source):
                 *(text for file, text in files.unread.items() if file not in lost_logs),
             ]
             raise StorageError(". ".join(reasons), where=path)
-        info.start = SegmentEnd(min(base.zxid for base in bases + starts), 0)
+
+        start_zxid = self._bases[0].zxid
+        if index.blocks:
+            start_zxid = min(start_zxid, index.blocks[0].first_zxid - 1)
+        info.start = SegmentEnd(start_zxid, 0)
         info.end = SegmentEnd(max(self._bases[-1].zxid, index.last_zxid()), 0)
         self._txn_log = TranslatedLog(index, info.start.zxid, self._first_owners) if index.blocks else None
         super().__init__(info, [], self._txn_log, lambda: None)
         self._describe_files(files)
         self._describe_history()
+
         is_directory = kind == "data directory" or files.homes is not None
         self.missing_logs = files.missing_logs(index.last_zxid(), self._bases[-1].zxid) if is_directory else ""
         if self.missing_logs and files.log_directory is not None:
@@ -136,7 +143,7 @@ class ApacheSource(Source):
         containing: bytes | None = None,
         origins: OriginNotes | None = None,
     ) -> Iterator[tuple[int, Txn]]:
-        """See `Source.txns`. Making segments only to skip them would cost more than it saves."""
+        """See `Source.txns`. This skips nothing for `containing`: building segments to search would cost more."""
         end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
         txns = iter(()) if self._txn_log is None else self._txn_log.txns(after_zxid, end, self.damage)
         return txns if containing is None else self._counted(txns)
@@ -156,14 +163,19 @@ class ApacheSource(Source):
 
     def check(self, maxbuffer_bytes: int = JUTE_MAXBUFFER) -> CheckResult:
         """Check all checksums, txns and digests, and look for obstacles to Apache's start with this jute.maxbuffer."""
-        info, index = self.info, self._index
+        info = self.info
+        index = self._index
         znodes = 0
         txns = sum(1 for _ in self._counted(self.txns()))
         ends = [*(base.zxid for base in self._bases[1:]), info.end.zxid]
-        for base, end in zip(self._bases if info.has_whole_tree else (), ends, strict=False):
+        bases = self._bases if info.has_whole_tree else []
+        for base, end in zip(bases, ends, strict=False):
             # A gap right before a snapshot is no damage: a leader sends a snapshot to a member that is far behind.
-            if base is not self._bases[-1] and (gaps := index.gaps(base.zxid, end)) and gaps[-1][1] > end:
-                end = gaps[-1][0]
+            gaps = index.gaps(base.zxid, end) if base is not self._bases[-1] else []
+            if gaps:
+                before_gap, after_gap = gaps[-1]
+                if after_gap > end:
+                    end = before_gap
             past = self._replayed(base, end, is_checking=True)
             znodes += len(past.tree.nodes)
             self._report_doubts(past)
@@ -172,6 +184,7 @@ class ApacheSource(Source):
                 if self.missing_logs and not self._files.is_unused_export(past.digest):
                     self.report.add(Kind.MISSING, self.missing_logs)
             del past
+
         if self.homes is not None and not self._files.unopened:
             self._predict_startup(self.homes, maxbuffer_bytes)
         written = None if self.report.findings or info.last_time_ms is None else LastWrite(info.last_time_ms)
@@ -192,11 +205,26 @@ class ApacheSource(Source):
             self.report.add(problem.kind, problem.text)
 
     def accept_damage_before(self, zxid: int) -> None:
-        """Let the damage in the logs be no failure, if all of it lies before the txn after `zxid`."""
+        """Do not count the damage in the logs as a failure if all of it lies before the txn after `zxid`."""
         if self._index.first_flaw(zxid) is None:
             self._index.report.accepted.add(Kind.MISSING)
 
     # --- opening ------------------------------------------------------------------------------------
+
+    def _find_bases(self, info: SourceInfo, *, is_single_file: bool) -> list[_Base]:
+        """Return where replays can begin, oldest first. Set `info.has_whole_tree` and the index's snapshot zxids."""
+        index = self._index
+        bases = [self._base_of(file, is_alone=is_single_file) for file in self._files.snapshots]
+        unread_zxids = (zxid_in_name(file) for file in self._files.unread if file.name.startswith("snapshot"))
+        index.snapshot_zxids = [*(base.zxid for base in bases), *filter(None, unread_zxids)]
+
+        first_zxid = index.blocks[0].first_zxid if index.blocks else 0
+        if first_zxid in _FIRST_ZXIDS and all(base.zxid >= first_zxid for base in bases):
+            bases.append(_Base(0, None))
+        info.has_whole_tree = bool(bases)
+        if not bases and index.blocks:
+            bases.append(_Base(first_zxid - 1, None))
+        return sorted(bases, key=attrgetter("zxid"))
 
     def _base_of(self, file: Path, *, is_alone: bool) -> _Base:
         """Find a snapshot's zxid. Only its name says when it began; its content says when it ended."""
@@ -213,7 +241,8 @@ class ApacheSource(Source):
         return base
 
     def _describe_files(self, files: ApacheFiles) -> None:
-        info, index = self.info, self._index
+        info = self.info
+        index = self._index
         for file, text in files.unread.items():
             if not file.name.startswith("log"):
                 zxid = zxid_in_name(file)
@@ -234,12 +263,20 @@ class ApacheSource(Source):
             except DamageError as error:
                 self.report.add(Kind.REDUNDANT, error.problem)
 
+    def _gapless_end(self, zxid: int) -> int:
+        """Return the last zxid that the logs reach from `zxid` without a gap."""
+        gaps = self._index.gaps(zxid, self.info.end.zxid)
+        if not gaps:
+            return self.info.end.zxid
+        before_gap, _ = gaps[0]
+        return before_gap
+
     def _describe_history(self) -> None:
-        info, index = self.info, self._index
+        info = self.info
+        index = self._index
         for zxid, _ in self._bases:
             if not info.reach or zxid > info.reach[-1].last_zxid:
-                gaps = index.gaps(zxid, info.end.zxid)
-                info.reach.append(ZxidRange(zxid, gaps[0][0] if gaps else info.end.zxid))
+                info.reach.append(ZxidRange(zxid, self._gapless_end(zxid)))
         if index.blocks:
             info.has_segments = True
             info.first_time_ms = header_of(index.blocks[0].bodies()[0]).time_ms
@@ -285,17 +322,20 @@ class ApacheSource(Source):
         bases = [base for base in reversed(self._bases) if base.zxid <= zxid]
         if not bases or any(zxid < after for _, after in self._index.gaps(bases[0].zxid, zxid)):
             raise self._out_of_reach(zxid)
-        best, attempts = None, 0
-        passed: list[str] = []
+
+        best = None
+        attempts = 0
+        digest_failures: list[str] = []
         for base in bases:
-            # An older snapshot needs the same txns as an intact one, and more.
+            # After an intact snapshot, stop at a gap: each older snapshot needs the same txns, and more.
             if attempts == _ATTEMPTS or (attempts and self._index.gaps(base.zxid, zxid)):
                 break
             past = self._replayed(base, zxid)
             if b"" not in past.tree.nodes:
                 continue
             if not past.doubts():
-                self.report.warn(*(f"{text}. This tree is from {past.name}, and passes" for text in passed[:1]))
+                if digest_failures:
+                    self.report.warn(f"{digest_failures[0]}. This tree is from {past.name}, and passes")
                 return past
             if not past.damage:
                 attempts += 1
@@ -304,9 +344,10 @@ class ApacheSource(Source):
                 elif self.is_as_loaded:
                     return past
                 elif not past.lacks:
-                    passed.append(f"the tree that Apache loads from {past.name} fails the digest at {zxid:#x}")
+                    digest_failures.append(f"the tree that Apache loads from {past.name} fails the digest at {zxid:#x}")
             if best is None or (best.lacks and past.worth > best.worth):
                 best = past
+
         if not attempts and self.info.has_whole_tree and self._index.between(0, zxid):
             past = self._without_snapshot(zxid)
             if best is None or past.is_proved or past.worth > best.worth:
@@ -319,7 +360,10 @@ class ApacheSource(Source):
         return best
 
     def _without_snapshot(self, zxid: int) -> PastTree:
-        """Return what the logs alone give, because every snapshot is damaged. Only a digest proves that this is all."""
+        """Return the tree that the logs alone give, because every snapshot is damaged.
+
+        Only a matching digest proves that this tree is complete.
+        """
         first_zxid = self._index.blocks[0].first_zxid
         if first_zxid in _FIRST_ZXIDS:
             past = self._replayed(_Base(0, None), zxid)
@@ -331,13 +375,14 @@ class ApacheSource(Source):
 
     def last_exact_tree(self) -> PastTree | None:
         """Return the newest tree that an intact snapshot and an unbroken run of txns lead to, if there is one."""
-        for base in reversed(self._bases) if self.info.has_whole_tree else ():
+        if not self.info.has_whole_tree:
+            return None
+        for base in reversed(self._bases):
             if base.file in self._states and self._states[base.file].damage:
                 continue
-            gaps = self._index.gaps(base.zxid, self.info.end.zxid)
-            past = self._replayed(base, gaps[0][0] if gaps else self.info.end.zxid)
+            past = self._replayed(base, self._gapless_end(base.zxid))
             if past.holes and not past.damage:
-                before_zxid = min(past.holes)[0]
+                before_zxid, _ = min(past.holes)
                 del past
                 past = self._replayed(base, before_zxid)
             if not past.doubts():
@@ -347,7 +392,7 @@ class ApacheSource(Source):
     def _replayed(self, base: _Base, zxid: int, *, is_checking: bool = False) -> PastTree:
         if base.file is not None:
             past = self._loaded.pop(base, None) or past_trees.from_snapshot(base.file, base.zxid, self._progress)
-            if past.damage or is_checking:  # It takes a pass over all znodes.
+            if past.damage or is_checking:  # Finding the state costs a pass over all znodes.
                 self._states[base.file] = SnapshotState.of(past)
             for lack in past.lacks:
                 self.report.add(Kind.REDUNDANT, lack)
@@ -377,7 +422,7 @@ class ApacheSource(Source):
         return bool(doubts)
 
     def _report_doubts(self, past: PastTree) -> None:
-        """A fuzzy snapshot is an ordinary file, and so is a log without its snapshot."""
+        """Report a tree's doubts as findings. A fuzzy snapshot is normal, and so is a log without its snapshot."""
         if self.info.has_whole_tree and (past.lacks or not past.is_fuzzy):
             for doubt in past.doubts():
                 self.report.add(Kind.DAMAGED if past.lacks else Kind.UNVERIFIED, doubt)

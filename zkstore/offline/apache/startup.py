@@ -1,8 +1,8 @@
 """Looks for obstacles to Apache ZooKeeper's start on a data directory, and works out which txns it would load.
 
-This follows the steps of Apache's loader, which differs from the other readers here. It goes by the names of files, it
-takes any `log.<zxid>.*` for a log, and it stops at some damage that costs no data, while it overlooks other damage that
-does. Apache stops at the first problem. This goes on, so that one run names them all.
+This module follows the steps of Apache's loader, which differs from the other readers in this package. That loader goes
+by the names of files, and takes any `log.<zxid>.*` for a log. It stops at some damage that costs no data, and overlooks
+other damage that does. Apache stops at the first problem, but this module continues, so that one run names them all.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ NOT_CHECKED: Final = (
     "zoo.cfg", "whether myid exists", "system properties", "the heap and stack", "free disk space", "ports",
     "the permissions of the server's user", "the other members",
 )  # fmt: skip
-"""What can also keep Apache from starting."""
+"""Other possible causes of a failed start, which this module does not check."""
 
 _COMPRESSIONS: Final = {".gz": b"\x1f\x8b", ".snappy": snappy.MAGIC}
 _EXTRA_BYTES_MIN: Final = 1024
@@ -88,7 +88,7 @@ class Problem(NamedTuple):
     Attributes:
         message: what Apache prints, or "" if it prints nothing.
         kind: what it means for the data. `Kind.REFUSED` if Apache stops.
-        releases: those that it concerns, in words, or "" for all.
+        releases: the affected releases, in words, or "" for all.
     """
 
     file: Path
@@ -100,13 +100,13 @@ class Problem(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The message of its finding."""
+        """The text with which the problem is reported."""
         subject = f"Apache {self.releases}".rstrip()
         if self.kind is Kind.REFUSED:
             return f'{subject} stops with "{self.message}": {self.cause}'
-        return (
-            f"{subject} " + (f'only logs "{self.message}"' if self.message else "does not notice") + f": {self.cause}"
-        )
+        if self.message:
+            return f'{subject} only logs "{self.message}": {self.cause}'
+        return f"{subject} does not notice: {self.cause}"
 
 
 class Startup(NamedTuple):
@@ -130,7 +130,7 @@ def predict(
     conflicts: Sequence[Conflict] = (),
     maxbuffer_bytes: int = JUTE_MAXBUFFER,
 ) -> Startup:
-    """Follow a start on these folders. Raises OSError.
+    """Predict how Apache starts on these folders. Raises OSError.
 
     `states` has the snapshots that were read already, and `end_zxid` is the last zxid that the files show.
     """
@@ -167,21 +167,22 @@ def maxbuffer_cure(size_bytes: int) -> str:
 
 
 class _Loader:
-    """The state of one start."""
+    """Simulates one start of Apache, and collects the problems."""
 
     def __init__(self, homes: Homes, maxbuffer_bytes: int) -> None:
         self.problems: list[Problem] = []
         self.snapshot: Path | None = None
         self.zxid = 0
         self._homes = homes
-        self._snapshots, self._logs = _named(homes.snapshots, "snapshot"), _named(homes.logs, "log")
+        self._snapshots = _named(homes.snapshots, "snapshot")
+        self._logs = _named(homes.logs, "log")
         self._field_bytes_max = field_bytes_max(maxbuffer_bytes)
         self._snapshot_zxid = 0
         self._last_zxid = 0  # of the txn that was replayed last, which need not be the highest
-        self._is_continuous = True  # False after a problem, behind which a gap is no news
+        self._is_continuous = True  # False after a problem, so that the gap it causes is not reported too
         self._disorder = ""
         self._is_suspect = False
-        self._blocks: list[Block] = []  # those that it reads
+        self._blocks: list[Block] = []  # the blocks that Apache reads
         self._large: list[tuple[int, int]] = []  # for each txn above the limit: its problem's index, and its size
 
     def _add(self, file: Path, message: str, cause: str, cure: str, kind: Kind = Kind.REFUSED) -> None:
@@ -212,7 +213,8 @@ class _Loader:
             has_candidates = True
             damage, data_bytes, self._is_suspect = states.get(file) or _read_state(file)
             if not damage and data_bytes <= self._field_bytes_max:
-                self.snapshot, self._snapshot_zxid, self.zxid = file, zxid, zxid
+                self.snapshot = file
+                self.zxid = self._snapshot_zxid = zxid
                 self.problems += skipped
                 return
             cause = f"{file.name} is damaged, and is skipped"
@@ -242,18 +244,13 @@ class _Loader:
     # --- the logs ---------------------------------------------------------------------------------
 
     def replay_logs(self, end_zxid: int, conflicts: Sequence[Conflict]) -> None:
-        # Apache also reads the last log that begins before the first txn it needs.
-        first_zxid = max((log.zxid for log in self._logs if log.zxid <= self._snapshot_zxid), default=0)
-        for log in self._logs:
-            if log.zxid >= first_zxid:
-                with log.path.open("rb") as content:
-                    if not (self._read_header(log, content) and self._read_entries(log, content)):
-                        self._is_continuous = False
-        if self._large:
-            at, cure = self._large[0][0], maxbuffer_cure(max(size for _, size in self._large))
-            self.problems[at] = self.problems[at]._replace(cure=cure)
+        self._read_logs()
         if self.snapshot is not None and self._is_suspect:
             self._apply_txns(self.snapshot)
+        self._check_outcome(end_zxid, conflicts)
+
+    def _check_outcome(self, end_zxid: int, conflicts: Sequence[Conflict]) -> None:
+        """Add a problem if Apache mixes two histories, applies txns out of order, or misses the newest txns."""
         replayed = [conflict for conflict in conflicts if conflict.zxid > self._snapshot_zxid]
         for conflict in replayed:
             cure = (
@@ -271,8 +268,23 @@ class _Loader:
             cause = f"it starts at {self.zxid:#x}, although the files go up to {end_zxid:#x}"
             self._add(self._homes.logs, "", cause, _REPAIR, Kind.MISSING)
 
+    def _read_logs(self) -> None:
+        # Apache also reads the last log that begins before the first txn it needs.
+        first_zxid = max((log.zxid for log in self._logs if log.zxid <= self._snapshot_zxid), default=0)
+        for log in self._logs:
+            if log.zxid >= first_zxid:
+                with log.path.open("rb") as content:
+                    if not (self._read_header(log, content) and self._read_entries(log, content)):
+                        self._is_continuous = False
+
+        if self._large:  # Only the first oversized txn is reported, but the cure must suffice for the largest.
+            at, _ = self._large[0]
+            cure = maxbuffer_cure(max(size for _, size in self._large))
+            self.problems[at] = self.problems[at]._replace(cure=cure)
+
     def _read_header(self, log: ApacheFile, content: BinaryIO) -> bool:
-        file, header = log.path, content.read(FILE_HEADER_BYTES)
+        file = log.path
+        header = content.read(FILE_HEADER_BYTES)
         magic = int.from_bytes(header[:4], signed=True)
         if len(header) == FILE_HEADER_BYTES and magic == MAGIC:
             return True
@@ -281,21 +293,23 @@ class _Loader:
             cause = (
                 f"{file.name} {'ends within its header' if header else 'is empty'}, as after a crash or on a full disk"
             )
-            releases = "before 3.9.3" if not header and log == self._logs[-1] else ""  # Later ones delete it.
+            releases = "before 3.9.3" if not header and log == self._logs[-1] else ""  # Later releases delete it.
             self.problems.append(Problem(file, "java.io.EOFException", cause, removal, releases=releases))
             return True
-        cause, cure = f"the header of {file.name} is damaged", self._log_cure(log)
+        cause = f"the header of {file.name} is damaged"
+        cure = self._log_cure(log)
         if header.startswith(_COMPRESSIONS[".gz"]):
             cause = f"{file.name} is compressed, and Apache reads only plain logs"
             if not file.with_suffix("").exists():
                 cure = "unpack it with gunzip. Nothing is lost"
         elif not holds_txns(file):
-            cause, cure = f"{file.name} has the name of a log, but neither a header nor a txn", removal
+            cause = f"{file.name} has the name of a log, but neither a header nor a txn"
+            cure = removal
         self._add(file, f"Transaction log: {file} has invalid magic number {magic} != {MAGIC}", cause, cure)
         return False
 
     def _read_entries(self, log: ApacheFile, content: BinaryIO) -> bool:
-        """Replay a log's entries, and return False if Apache stops at one, behind which it cannot be followed."""
+        """Replay a log's entries. Return False if Apache stops with an error at one of them."""
         at = FILE_HEADER_BYTES
         for block, bodies in read_blocks(log.path, content, at):
             self._blocks.append(block)
@@ -307,7 +321,8 @@ class _Loader:
             message = "java.lang.NullPointerException" if stop.length == -1 else f"Unreasonable length = {stop.length}"
             what = "has a damaged length, so a larger jute.maxbuffer does not help"
         elif stop.length and stop.trailer == b"B":
-            message, what = "CRC check failed", "fails its checksum"
+            message = "CRC check failed"
+            what = "fails its checksum"
         else:
             return True  # Apache takes this for the end of the file.
         self._add(log.path, message, f"an entry of {log.path.name} {what}", self._log_cure(log))
@@ -332,21 +347,25 @@ class _Loader:
         if zxid > self._snapshot_zxid or self._last_zxid:
             if zxid != self.zxid + 1:
                 self._note_jump(log.path, zxid, kind)
-            self._last_zxid, self._is_continuous = zxid, True
+            self._last_zxid = zxid
+            self._is_continuous = True
             if zxid > self.zxid:
                 self.zxid = zxid
 
     def _apply_txns(self, snapshot: Path) -> None:
         """Load the snapshot once more, and look for intact txns at which Apache's replay fails."""
-        snapshot_reader.read(snapshot, lambda _: None, tree := WatchedTree())
+        tree = WatchedTree()
+        snapshot_reader.read(snapshot, lambda _: None, tree)
         tree.begin()
         bodies = (body for block in self._blocks for body in block.bodies())
         for body in dropwhile(lambda each: txns.header_of(each).zxid <= self._snapshot_zxid, bodies):
             with suppress(*past_trees.TXN_ERRORS):  # The check of the txns has reported it.
                 txns.apply(tree, txns.header_of(body), body)
+
         if failure := tree.quota_failure:
             cause = f"a client has written {text_of(failure.path)}, and the quota accounting fails on it"
             self._add(snapshot, failure.message, cause, _REPAIR)
+
         lack = f"{snapshot.name} was written while ACLs were added, and lacks some"
         old, new = tree.caches
         for cache, releases in ((old, _OLD_ACLS), (old, _CHECKED_ACLS), (new, _RENEWED_ACLS)):
@@ -374,7 +393,8 @@ class _Loader:
 
     def _log_cure(self, log: ApacheFile) -> str:
         file = log.path
-        proper, fixed = file.with_name(f"log.{log.zxid:x}"), file.with_name(f"{file.name}.fixed")
+        proper = file.with_name(f"log.{log.zxid:x}")
+        fixed = file.with_name(f"{file.name}.fixed")
         if file != proper and proper.exists():
             return f"move {file.name} out of {file.parent.name}: Apache takes it for a log, beside {proper.name}"
         if self.snapshot is not None and any(log.zxid < each.zxid <= self._snapshot_zxid + 1 for each in self._logs):
@@ -394,7 +414,8 @@ def _outward_flaw(file: Path) -> str:
         content.seek(max(size - len(SEAL_END), 0))
         end = content.read()
     magic = _COMPRESSIONS.get(file.suffix.lower())
-    if head.startswith(magic) if magic else end == SEAL_END:
+    looks_valid = head.startswith(magic) if magic else end == SEAL_END
+    if looks_valid:
         return ""
     if magic or head.startswith(tuple(_COMPRESSIONS.values())):
         return "is not compressed as its name says"
@@ -406,7 +427,9 @@ def _outward_flaw(file: Path) -> str:
 
 def epoch_problems(home: Path, zxid: int) -> Iterator[Problem]:
     """Yield what keeps a member that has loaded the txns up to `zxid` from accepting its epoch files."""
-    current_file, accepted_file, epoch = home / "currentEpoch", home / "acceptedEpoch", epoch_of(zxid)
+    current_file = home / "currentEpoch"
+    accepted_file = home / "acceptedEpoch"
+    epoch = epoch_of(zxid)
     current = number_in(current_file)
     if current is None:
         current = epoch
@@ -423,10 +446,12 @@ def epoch_problems(home: Path, zxid: int) -> Iterator[Problem]:
                 _epoch_cure(current_file, epoch),
             )
         current = number_in(draft) or epoch
+
     accepted = number_in(accepted_file)
+    assumed = epoch if accepted is None else accepted
     if accepted is None and accepted_file.exists():
         yield from _unreadable_epoch(accepted_file, current)
-    elif (assumed := epoch if accepted is None else accepted) < current:
+    elif assumed < current:
         yield Problem(
             accepted_file,
             f"The accepted epoch, {assumed:x} is less than the current epoch, {current:x}",

@@ -19,8 +19,10 @@ from zkstore.offline.apache import snappy
 PIECE_BYTES: Final = 1 << 20
 
 _UNPROVED_BYTES_MAX: Final = 64 << 20
-"""Apache reads a field of any length that jute.maxbuffer allows. A longer one than this is more often a damaged length,
-so it is buffered only if the file really has that many bytes."""
+"""A longer field is buffered only if the file really has that many bytes.
+
+Apache reads a field of any length that jute.maxbuffer allows, but such a length is more often the result of damage.
+"""
 
 _LONG: Final = Struct(">q")
 _GZIP_MAGIC: Final = b"\x1f\x8b"
@@ -146,5 +148,6 @@ class StreamWindow:
             size += len(piece)
             if size >= count:
                 break
-        self.data, self.at = b"".join(parts), 0
+        self.data = b"".join(parts)
+        self.at = 0
         return size >= count

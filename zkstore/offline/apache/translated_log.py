@@ -46,7 +46,8 @@ class TranslatedLog:
 
     def __init__(self, index: LogIndex, start_zxid: int, first_owners: Callable[[], dict[bytes, int]]) -> None:
         """`first_owners` returns the sessions of the ephemeral znodes in the oldest tree."""
-        self.start, self.end = SegmentEnd(start_zxid, 0), SegmentEnd(index.blocks[-1].last_zxid, 0)
+        self.start = SegmentEnd(start_zxid, 0)
+        self.end = SegmentEnd(index.blocks[-1].last_zxid, 0)
         self._index = index
         self._first_owners = first_owners
         self._segment = lru_cache(4)(self._encode)
@@ -91,7 +92,8 @@ class TranslatedLog:
 
     def _encode(self, number: int) -> Segment:
         blocks = self._index.blocks
-        first_zxid, last_zxid = blocks[number][:2]
+        first_zxid = blocks[number].first_zxid
+        last_zxid = blocks[number].last_zxid
         txns = [txn for _, txn in self.txns(first_zxid - 1, last_zxid)]
         prev_zxid = blocks[number - 1].last_zxid if number else self.start.zxid
         return segment.encode(txns, prev_zxid=prev_zxid, first_zxid=first_zxid, digest_zxid=0, digest=0, prev_crc=0)
@@ -99,7 +101,8 @@ class TranslatedLog:
     @cached_property
     def _unlisted(self) -> dict[int, tuple[bytes, ...]]:
         """The ephemerals that each closeSession deletes, by zxid. Before 3.6, the txn does not list them."""
-        owners, deleted = self._first_owners(), {}
+        owners = self._first_owners()
+        deleted = {}
         owned: dict[int, set[bytes]] = defaultdict(set)
         for path, owner in owners.items():
             owned[owner].add(path)
@@ -117,7 +120,10 @@ class TranslatedLog:
 
 
 def _common(body: bytes) -> Txn | None:
-    """Translate a delete, a setData or a create with the open ACL, several times as fast. Return None for the rest."""
+    """Translate a delete, a setData or a create with the open ACL, and return None for any other txn.
+
+    This is several times as fast as `translate`.
+    """
     try:
         session_id, cxid, time_ms, kind, length = _BEGIN.unpack_from(body)
         at = _PATH_AT + length
@@ -128,7 +134,10 @@ def _common(body: bytes) -> Txn | None:
             return _new(DeleteTxn, (DELETE, session_id, cxid, time_ms, path))
         (length,) = unpack_int32(body, at)
         at += 4
-        data, at = (None, at) if length < 0 else (body[at : at + length], at + length)
+        data = None
+        if length >= 0:
+            data = body[at : at + length]
+            at += length
         if kind == apache_txns.SET_DATA:
             return _new(SetDataTxn, (SET_DATA, session_id, cxid, time_ms, path, data, unpack_int32(body, at)[0]))
         acl, is_ephemeral, cversion = _CREATE_END.unpack_from(body, at)

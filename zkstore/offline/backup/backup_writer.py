@@ -90,6 +90,7 @@ def write(
     writer = _Writer(file, progress, znodes_expected, partial(before_block, source.info))
     view = source.whole_view(zxid)
     writer.put(backup_format.MAGIC)
+
     images: list[ImageEntry] = []
     log: LogEntry | None = None
     segments = 0
@@ -99,13 +100,19 @@ def write(
         # The log goes first, because a purge would take it away, while an open snapshot stays readable.
         segments, log = writer.log(source, oldest.zxid, view.zxid)
         images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
-    crc = log.end[1] if log is not None and log.end[0] == view.zxid else _crc_at(source, view.zxid)
+    crc = _crc_at(source, view.zxid)
+    if log is not None:
+        log_end_zxid, log_end_crc = log.end
+        if log_end_zxid == view.zxid:
+            crc = log_end_crc
     noted = NotedContent(view)
     images.append(writer.image(noted, crc))
     if log is None and (time_ms := source.time_ms_at(view.zxid)) is not None:
-        log = LogEntry((view.zxid, crc), (view.zxid, crc), None, time_ms, ())  # It has no txn, but the last one's time.
+        # This entry holds no txn. It only records the time of the last txn.
+        log = LogEntry((view.zxid, crc), (view.zxid, crc), None, time_ms, ())
+
     info = source.info
-    info.report.require()  # Without the index, nobody takes what a pipe has got for a backup.
+    info.report.require()  # Fail before the index is written, so that output in a pipe cannot pass for a backup.
     committed_zxid = view.zxid if info.is_committed else min(view.zxid, info.committed_zxid)
     index = Index(
         made_ms=time.time_ns() // 1_000_000,
@@ -122,6 +129,7 @@ def write(
         file.seek(0)
         file.write(backup_format.MAGIC_OF_OVERFLOWED)
         file.flush()
+
     newest = images[-1]
     return BackupSummary(
         newest.zxid,
@@ -176,7 +184,7 @@ class _Writer:
         znodes_expected: int | None,
         before_block: Callable[[int, int], None],
     ) -> None:
-        self._is_stream = not file.readable()  # Then each block is read back before it leaves.
+        self._is_stream = not file.readable()  # A stream cannot be read back, so blocks are checked in memory.
         self.at = 0
         self.has_overflowed = False
         self._file = file
@@ -220,13 +228,14 @@ class _Writer:
     def log(self, source: BackupSource, after_zxid: int, up_to_zxid: int) -> tuple[int, LogEntry]:
         """Write all segments between two zxids. Return their count and the log's index entry."""
         blocks: list[tuple[int, int]] = []
-        start = end = (after_zxid, _crc_at(source, after_zxid))
+        start = (after_zxid, _crc_at(source, after_zxid))
+        end_zxid, end_crc = start
         count = size = written = 0
         waiting: list[bytes] = []
         first_zxid = 0
         first_time_ms = None
         for whole in source.segments(after_zxid, up_to_zxid):
-            if whole.prev_zxid != end[0]:
+            if whole.prev_zxid != end_zxid:
                 break
             segment = whole if whole.last_zxid <= up_to_zxid else _cut(whole, up_to_zxid)
             if not count:
@@ -235,24 +244,28 @@ class _Writer:
                 first_zxid = segment.first_zxid
             waiting.append(segment.data)
             size += len(segment.data)
-            count, end = count + 1, (segment.last_zxid, segment.crc)
+            count += 1
+            end_zxid = segment.last_zxid
+            end_crc = segment.crc
             if size >= BLOCK_BYTES:
                 blocks.append((first_zxid, self._put_block(SEGMENTS, waiting)))
                 written += size
-                size, waiting = 0, []
+                size = 0
+                waiting = []
                 self._progress(
                     f"{progress_text(written >> 10, source.info.log_used_bytes >> 10)} KiB of history written"
                 )
         if waiting:
             blocks.append((first_zxid, self._put_block(SEGMENTS, waiting)))
+
         source.info.report.require()
-        if end[0] != up_to_zxid:
+        if end_zxid != up_to_zxid:
             raise MovedOnError(
-                f"the server has purged the txns after {end[0]:#x} before they were copied",
+                f"the server has purged the txns after {end_zxid:#x} before they were copied",
                 where=source.info.path,
                 advice=PURGE_ADVICE,
             )
-        return count, LogEntry(start, end, first_time_ms, source.time_ms_at(end[0]), tuple(blocks))
+        return count, LogEntry(start, (end_zxid, end_crc), first_time_ms, source.time_ms_at(end_zxid), tuple(blocks))
 
     def end(self, index: Index) -> None:
         """Write the index and the trailer."""
@@ -270,9 +283,11 @@ def _blocks(znodes: Iterator[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes,
     size = 0
     for row in znodes:
         rows.append(row)
-        size += len(row[0]) + len(row[1])
+        path, record = row
+        size += len(path) + len(record)
         if size >= BLOCK_BYTES:
             yield rows
-            rows, size = [], 0
+            rows = []
+            size = 0
     if rows:
         yield rows

@@ -1,7 +1,7 @@
 """The JSON lines format for a tree, which any program can read and write, and its writer.
 
 `zkstore manual formats` has the layout. Zxids and session ids are strings, because many JSON parsers keep only 53 bits.
-A tombstone (`model.sessions`) stays, so that an import finishes that close.
+A tombstone (`model.sessions`) is exported too, so that the new server finishes closing its session.
 
 An exported file is read back to the same digest. An edited file is accepted if the digest is removed from the first
 line. A znode then needs only its path. Its data may also be any JSON value, which is stored exactly as written.
@@ -44,7 +44,8 @@ def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[s
     with atomic_write(out) as packed_file, compressing(packed_file, out) as file:
         for line in lines(content, epochs, progress):
             file.write(line)
-            count += b'"path' in line[:8]
+            if b'"path' in line[:8]:
+                count += 1
     return count
 
 
@@ -74,7 +75,8 @@ def version_of(znodes: Iterable[tuple[bytes, bytes]]) -> int:
 
 def as_json(path: bytes, record: bytes) -> dict[str, Any]:
     """Return the JSON object for a znode's line."""
-    stat, extras = records_.stat_of(record), records_.extras_of(record)
+    stat = records_.stat_of(record)
+    extras = records_.extras_of(record)
     acl = OPEN_ACL if extras is None else extras.acl
     shown: dict[str, Any] = stat._asdict()
     for name in (*ZXIDS, "ephemeral_owner"):
@@ -90,7 +92,8 @@ def as_json(path: bytes, record: bytes) -> dict[str, Any]:
 
 
 def _has_overflowed(znode: tuple[bytes, bytes]) -> bool:
-    return znode[1][-1] == records_.OVERFLOWED_END and records_.counter_has_overflowed(znode[1])
+    _, record = znode
+    return record[-1] == records_.OVERFLOWED_END and records_.counter_has_overflowed(record)
 
 
 def _text(name: str, raw: bytes | None) -> dict[str, str | None]:

@@ -103,8 +103,10 @@ class _LineParser:
     def read(self, content: IO[bytes] | IO[str], line_bytes_max: int) -> ParsedTree:
         """Read all lines. Raises DamageError, which names the line, and FormatTooNewError; also a raw OSError."""
         objects = _objects(content, self._file, line_bytes_max)
-        zxid, digest, epochs = self._header(*next(objects, (1, b"")))
+        header_number, header_line = next(objects, (1, b""))
+        zxid, digest, epochs = self._header(header_number, header_line)
         self._has_digest = digest is not None
+
         load = json.loads if self._has_digest else _parse_object
         for number, line in objects:
             try:
@@ -113,6 +115,7 @@ class _LineParser:
                 raise self._damage(number, error) from error
             if number % _PROGRESS_LINES == 0:
                 self._progress(compressed_files.read_so_far(content) or f"{number:,} lines read")
+
         for path, record in Tree.new().records.items():
             self.records.setdefault(path, record)
         self._count_children()
@@ -171,6 +174,7 @@ class _LineParser:
                 raise ValueError(f"a timeout of {timeout_ms:,} ms is out of range")
             self._sessions[number] = SessionRecord(timeout_ms, password)
             return
+
         _check_keys(line, _ZNODE_KEYS, "a znode")
         path = _path_of(line)
         if not self._has_digest and (flaw := paths.invalid_reason(path)):
@@ -205,8 +209,11 @@ class _LineParser:
         """Recompute the quota usage. An edit may have added or removed znodes, and servers only apply deltas."""
         for path, text in quota_usage(self.records).items():
             record = self.records[path]
-            stat, rest = records_.stat_of(record), record[records_.image_end(record) :]
-            if quotas.parse(records_.data_of(record))[:2] != quotas.parse(text)[:2]:
+            stat = records_.stat_of(record)
+            rest = record[records_.image_end(record) :]
+            stated = quotas.parse(records_.data_of(record))
+            actual = quotas.parse(text)
+            if (stated.znodes, stated.data_bytes) != (actual.znodes, actual.data_bytes):
                 stat = stat._replace(data_length=len(text))
                 self.records[path] = records_.make(text, stat, owner=stat.ephemeral_owner) + rest
 
@@ -263,7 +270,8 @@ def _fix_counters(records: dict[bytes, bytes], counts: Mapping[bytes, int]) -> N
     """
     for path, created in _least_created(records, counts).items():
         record = records[path]
-        stat, count = records_.stat_of(record), counts.get(path, 0)
+        stat = records_.stat_of(record)
+        count = counts.get(path, 0)
         has_overflowed = records_.counter_has_overflowed(record)
         stated = children_created(stat.cversion, stat.num_children, has_overflowed=has_overflowed)
         created = stated if has_overflowed else max(stated, created)
@@ -299,8 +307,8 @@ def _objects(content: IO[Any], where: Path, bytes_max: int) -> Iterator[tuple[in
     """
     parts: list[Any] = []
     begin = last = size = 0
-    end = content.read(0)  # "" or b"", to match the stream
-    for number, line in enumerate(iter(partial(content.readline, bytes_max + 1), end), 1):
+    empty = content.read(0)  # "" or b"", to match the stream
+    for number, line in enumerate(iter(partial(content.readline, bytes_max + 1), empty), 1):
         size += len(line)
         if size > bytes_max:
             raise DamageError(
@@ -317,15 +325,19 @@ def _objects(content: IO[Any], where: Path, bytes_max: int) -> Iterator[tuple[in
         if parts:
             parts.append(line)
             if line[:1] in ("}", b"}"):
-                yield begin, line[:0].join(parts)
-                parts, last, size = [], number, 0
+                yield begin, empty.join(parts)
+                parts = []
+                last = number
+                size = 0
         elif (text := line.strip()) in ("{", b"{"):
-            parts, begin = [line], number
+            parts = [line]
+            begin = number
         elif text:
             yield number, line
-            last, size = number, 0
+            last = number
+            size = 0
     if parts:
-        yield begin, parts[0][:0].join(parts)
+        yield begin, empty.join(parts)
 
 
 def _parse_object(line: str | bytes) -> Any:
@@ -343,9 +355,14 @@ def _parse_object(line: str | bytes) -> Any:
 
 
 class _Pairs(dict[str, Any]):
+    """A JSON object. `repeated` is a key that it has more than once, or ""."""
+
     def __init__(self, pairs: list[tuple[str, Any]]) -> None:
         super().__init__(pairs)
-        self.repeated = Counter(name for name, _ in pairs).most_common(1)[0][0] if len(pairs) != len(self) else ""
+        self.repeated = ""
+        if len(pairs) != len(self):
+            counts = Counter(name for name, _ in pairs)
+            self.repeated, _ = counts.most_common(1)[0]
 
 
 _DECODER: Final = json.JSONDecoder(object_pairs_hook=_Pairs)
@@ -372,6 +389,7 @@ def _path_of(line: Mapping[str, Any]) -> bytes:
 def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
     """Build the record that a line describes, with its stated num_children. Raises one of `_MALFORMED`."""
     data = _bytes(line, "data", written) if "data" in line or "data_base64" in line else b""
+
     shown = line.get("stat", {})
     if not isinstance(shown, dict):
         raise ValueError("the stat is not an object in braces")
@@ -385,6 +403,7 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
     if unknown:
         raise ValueError(f"a Stat has no {shorten(', '.join(sorted(unknown)))}")
     stat = _NO_STAT._replace(**fields, data_length=len(data or b""))
+
     written_acl = line.get("acl", _OPEN_ACL)
     acl = OPEN_ACL if written_acl == _OPEN_ACL else tuple(map(_entry_of, written_acl))
     has_overflowed = line.get("overflowed", False)

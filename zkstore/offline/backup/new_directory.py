@@ -51,7 +51,10 @@ _BATCH_ZNODES: Final = 20_000
 
 
 class NewDirectory(NamedTuple):
-    """A summary of the new data directory. `report` names its placeholders, and the limits that it lacks."""
+    """A summary of the new data directory.
+
+    `report` names the znodes that hold a placeholder, and the limits on clients that were left out.
+    """
 
     zxid: int
     digest: int
@@ -92,7 +95,7 @@ def create_data_directory(
 
     `znodes` are (path, record), preferably in path order. `expected` is their approximate number, for progress reports.
     The data of /zookeeper/config is cleared, because it lists the members of the old ensemble. The first leader of a
-    new ensemble writes its own. Limits on clients are emptied too, so that no file can bring one along.
+    new ensemble writes its own list. Limits on clients are cleared too, so that an imported file cannot impose any.
 
     `gives_up_later` means that the old history may have had later zxids, which clients may have seen. The new servers
     then start in a higher epoch than all of those, so that no zxid is reused and such clients can reconnect.
@@ -108,9 +111,9 @@ def create_data_directory(
     # If `root` is deleted meanwhile, another import can make it again. The two runs must not share their files.
     temporary = root / IMPORT_TEMP_NAME / secrets.token_hex(4)
     try:
-        landed = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
+        summary = _build(temporary, znodes, sessions, zxid, epochs, progress, expected, gives_up_later)
         _move_into_place(temporary, root)
-        return landed
+        return summary
     except OSError as error:
         raise to_storage_error(error, root) from error
     finally:
@@ -133,7 +136,7 @@ def _move_into_place(temporary: Path, root: Path) -> None:
             (temporary / name).rename(root / name)
             sync_directory(root)
     except BaseException as error:
-        if (temporary / "format").exists():  # Until that has moved, no server uses the other parts.
+        if (temporary / "format").exists():  # Until this file has moved, no server uses the other parts.
             for moved in reversed(_MOVE_ORDER):
                 if not (temporary / moved).exists():
                     (root / moved).rename(temporary / moved)
@@ -162,7 +165,7 @@ def _without_settings(znode: tuple[bytes, bytes], report: Report) -> tuple[bytes
     path, record = znode
     if (path != CONFIG and not path.startswith(_LIMIT_PREFIX)) or not records_.data_of(record):
         return znode
-    with suppress(ValueError):  # The znode is no limit.
+    with suppress(ValueError):  # The znode does not hold a limit.
         limit = client_limits.decode(path, record)
         report.warn(f"a new directory has no limits or refusals, so this is left out: {limit}")
     stat = records_.stat_of(record)._replace(data_length=0)
@@ -185,12 +188,15 @@ def _build(
         store.recover()
         incoming = store.begin_incoming()
         digest = sum(session_digest(number, session) for number, session in sessions.items())
-        count, batch = 0, []
-        report, forgotten = Report(temporary.parents[1]), ForgottenZnodes()
+        count = 0
+        batch = []
+        report = Report(temporary.parents[1])
+        forgotten = ForgottenZnodes()
         for original in forgotten.noting(znodes):
             znode = _without_settings(original, report)
             batch.append(znode)
-            digest += crc32(znode[1], crc32(znode[0]))
+            path, record = znode
+            digest += crc32(record, crc32(path))
             if len(batch) == _BATCH_ZNODES:
                 count += len(batch)
                 incoming.put_incoming(batch)
@@ -198,6 +204,7 @@ def _build(
                 progress(f"{progress_text(count, expected)} znodes written")
         count += len(batch)
         incoming.put_incoming(batch)
+
         digest &= DIGEST_MASK
         if not zxid and digest != Tree.new().digest:
             zxid = 1  # At zxid 0, each server assumes that all others have the same empty tree.
@@ -207,6 +214,7 @@ def _build(
         store.log.set_epochs(epochs)
         if gives_up_later:
             store.log.set_discarded_zxids(zxid, epochs.accepted + 1 << 32)
+
         of_all = f" of {count:,} znodes"
         incoming.progress = lambda text: progress(f"reading back: {text.replace(' znodes', of_all)}")
         store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")

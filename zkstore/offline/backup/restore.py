@@ -32,9 +32,9 @@ def restore(
     damaged, and StorageError if it does not cover `zxid`. A failure leaves nothing behind.
     """
     new_directory.require_empty(root)
-    landed = _land(source, source.whole_view(zxid), root, progress)
-    source.report.include(landed.report)
-    return landed
+    directory = _write_directory(source, source.whole_view(zxid), root, progress)
+    source.report.include(directory.report)
+    return directory
 
 
 class RepairResult(NamedTuple):
@@ -54,7 +54,8 @@ def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda 
 
     Afterwards, the source's report has failures unless the new tree is proved to be right and complete.
     """
-    done, report = _save(source, root, progress), source.report
+    done = _save(source, root, progress)
+    report = source.report
     report.include(done.landed.report)
     if done.left_out.first_zxid:
         report.add(
@@ -73,11 +74,11 @@ def _save(source: Source, root: Path, progress: Callable[[str], None]) -> Repair
         if view.zxid < newest_zxid and (rescued := _rescue(source, root, progress)):
             return rescued
         try:
-            landed = _land(source, view, root, progress)
+            directory = _write_directory(source, view, root, progress)
         except DamageError as error:
             progress(f"the tree at {view.zxid:#x} is damaged: {error}")
             continue
-        return RepairResult(landed, salvage.left_out(source, landed.zxid))
+        return RepairResult(directory, salvage.left_out(source, directory.zxid))
     if rescued := _rescue(source, root, progress):
         return rescued
     raise StorageError(
@@ -91,14 +92,15 @@ def _rescue(source: Source, root: Path, progress: Callable[[str], None]) -> Repa
     rescued = rescue.rescue(source)
     if rescued is None:
         return None
-    znodes, epochs = sorted(rescued.records.items()), source.info.epochs or Epochs(0, 0)
-    landed = new_directory.create_data_directory(
+    znodes = sorted(rescued.records.items())
+    epochs = source.info.epochs or Epochs(0, 0)
+    directory = new_directory.create_data_directory(
         root, znodes, rescued.sessions, rescued.zxid, epochs, progress, expected=len(znodes), gives_up_later=True
     )
-    return RepairResult(landed, salvage.left_out(source, landed.zxid), rescued.notes, rescued.is_verified)
+    return RepairResult(directory, salvage.left_out(source, directory.zxid), rescued.notes, rescued.is_verified)
 
 
-def _land(source: Source, view: View, root: Path, progress: Callable[[str], None]) -> NewDirectory:
+def _write_directory(source: Source, view: View, root: Path, progress: Callable[[str], None]) -> NewDirectory:
     epochs = source.info.epochs or Epochs(0, 0)
     return new_directory.create_data_directory(
         root,

@@ -1,7 +1,8 @@
 """Keeps backups within their count and budget, and out of the space that a server on the same disk needs.
 
 Space is checked before each block is written, so another program that fills the disk meanwhile is noticed. Old backups
-go once the new one has passed its check. Before that, they go only if it cannot fit otherwise, as a dry run has shown.
+are deleted once the new one has passed its check. They are deleted earlier only if a dry run has shown that the new
+backup cannot fit otherwise.
 
 Only intact backups of the same history count, or are ever deleted. Their zxids order them, because clocks can jump.
 """
@@ -32,14 +33,14 @@ _SLACK_BYTES: Final = 64 << 10  # Files take whole blocks, and the tree may grow
 
 
 class RetryError(DiskFullError):
-    """The new backup has not fitted yet. Write it again."""
+    """The new backup did not fit. The caller should write it again."""
 
 
 class _Backup(NamedTuple):
     zxid: int
     path: Path
     size_bytes: int
-    freed_bytes: int  # by its deletion
+    freed_bytes: int  # the space that deleting it frees
 
 
 def require_room(directory: Path, info: SourceInfo, block_bytes: int, tree_bytes: int) -> None:
@@ -64,9 +65,9 @@ class Rotation:
     Without `bytes_max`, the backups get a quarter of the disk.
 
     Attributes:
-        path: the new file. Until it is complete, that is the same at each run, so drafts do not pile up.
-        deleted: how many old backups have gone.
-        deleted_for_space: how many of them went although they were within the count and the budget.
+        path: the new file. Until it is complete, it has the same name in every run, so that drafts do not pile up.
+        deleted: how many old backups were deleted.
+        deleted_for_space: how many of them were within the count and the budget, and were deleted for lack of space.
         others: the files that are named like backups, but are damaged, unreadable or of another history.
     """
 
@@ -74,8 +75,10 @@ class Rotation:
         self.path = directory / f"zkstore-{_host_text(socket.gethostname())}"
         self.deleted = self.deleted_for_space = 0
         self.others: list[Path] = []
-        self._directory, self._count_max, self._started_ms = directory, count_max, started_ms
-        self._info = SourceInfo(directory, "")  # that of the source, once a block is written
+        self._directory = directory
+        self._count_max = count_max
+        self._started_ms = started_ms
+        self._info = SourceInfo(directory, "")  # replaced by the source's info when a block is written
         self._written_bytes = self._tree_bytes = 0
         self._is_dry_run = False
         self._old: list[_Backup] = []  # oldest first
@@ -87,7 +90,8 @@ class Rotation:
     def add(self, host: Callable[[], str], progress: Callable[[str], None]) -> Iterator[BinaryIO]:
         """Yield the new file. Once it has passed its check, it gets its name, and the surplus is deleted.
 
-        Raises RetryError if it does not fit, and again after the dry run that follows, if that has made room.
+        Raises RetryError if the backup does not fit. The next call is then a dry run, which measures the backup, makes
+        room for it, and raises RetryError once more.
         """
         self._written_bytes = 0
         if self._is_dry_run:
@@ -119,13 +123,17 @@ class Rotation:
 
     def before_block(self, info: SourceInfo, block_bytes: int, tree_bytes: int) -> None:
         """Serve as the `before_block` of `backup_writer.write`."""
-        self._info, self._tree_bytes = info, tree_bytes
+        self._info = info
+        self._tree_bytes = tree_bytes
         self._written_bytes += block_bytes
         if not self._is_dry_run:
             require_room(self._directory, info, block_bytes, tree_bytes)
 
     def relieve_disk(self, source: Path, log_directory: Path | None) -> None:
-        """Delete old backups if they fill the disk of the source's server. A member must sync for a new backup."""
+        """Delete old backups if they fill the disk of the source's server.
+
+        A new backup of an ensemble member needs a sync first, which a full disk may prevent.
+        """
         with storage_errors(self._directory):
             if (space := DiskSpace.at(self._directory)).is_full:
                 with open_source(source, log_directory=log_directory) as opened:
@@ -134,7 +142,7 @@ class Rotation:
                         self._free(space.full_bytes, self._old[:-1])
 
     def _unused_name(self, host: str, zxid: int) -> Path:
-        """Names sort by time, also where several hosts upload to one place."""
+        """Return an unused path for the new backup. Names sort by time, even if several hosts upload to one place."""
         times = (datetime.fromtimestamp(time_s, UTC) for time_s in count(self._started_ms // 1000))
         names = (f"zkstore-{time:%Y%m%dT%H%M%SZ}-{_host_text(host)}-{zxid:#x}.zkb" for time in times)
         return self._directory / next(name for name in names if not os.path.lexists(self._directory / name))
@@ -165,23 +173,28 @@ class Rotation:
         while self._old and (self.kept > self._count_max or used_bytes > self._bytes_max):
             used_bytes -= self._old[0].size_bytes
             self._delete(self._old[0])
-        space, info = DiskSpace.at(self._directory), self._info
+        space = DiskSpace.at(self._directory)
+        info = self._info
         if _runs_beside(self._directory, info):
             history_bytes = min(info.history_bytes_max or 0, space.total_bytes // 2)
             self._free(space.full_bytes + growth_bytes(info.total_bytes, self._tree_bytes, history_bytes), self._old[:])
 
     def _free(self, goal_bytes: int, backups: list[_Backup]) -> bool:
-        """Delete the first backups until that much is free. If all would not do, delete none, and return False."""
+        """Delete backups in order until `goal_bytes` are free. If that is impossible, delete none and return False."""
         space = DiskSpace.at(self._directory)
-        lacking_bytes, doomed = goal_bytes - space.free_bytes if space.total_bytes else 0, []
+        lacking_bytes = goal_bytes - space.free_bytes if space.total_bytes else 0
+        doomed = []
         for backup in backups:
             if lacking_bytes > 0 and backup.freed_bytes:
                 lacking_bytes -= backup.freed_bytes
                 doomed.append(backup)
-        for backup in doomed if lacking_bytes <= 0 else ():
+        if lacking_bytes > 0:
+            return False
+
+        for backup in doomed:
             self._delete(backup)
             self.deleted_for_space += 1
-        return lacking_bytes <= 0
+        return True
 
     def _delete(self, backup: _Backup) -> None:
         backup.path.unlink(missing_ok=True)
@@ -199,7 +212,8 @@ def _if_continued(path: Path, new: SourceInfo) -> _Backup | None:
             is_same = index.store_id == new.store_id
         if is_same and index.images[-1].zxid <= new.end.zxid:
             status = path.lstat()
-            return _Backup(index.images[-1].zxid, path, status.st_size, status.st_blocks * 512 * (status.st_nlink == 1))
+            freed_bytes = status.st_blocks * 512 if status.st_nlink == 1 else 0  # Another hard link keeps the data.
+            return _Backup(index.images[-1].zxid, path, status.st_size, freed_bytes)
     return None
 
 

@@ -65,15 +65,18 @@ class BackupImage:
         return {number: SessionRecord(*session) for number, session in self._place.sessions.items()}
 
     def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
-        blocks, read_at, rows = self._place.blocks, -1, dict[bytes, bytes]()
+        blocks = self._place.blocks
+        read_at = -1
+        rows = dict[bytes, bytes]()
         for path in paths:
             number = bisect_right(blocks, path, key=_FIRST) - 1
             if number < 0:
                 yield None
                 continue
-            at = blocks[number][1]
+            _, at = blocks[number]
             if at != read_at:
-                rows, read_at = dict(self._block(at)), at
+                rows = dict(self._block(at))
+                read_at = at
             yield rows.get(path)
 
     def slices(
@@ -85,11 +88,16 @@ class BackupImage:
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
         blocks = self._place.blocks
-        for first, at in blocks[max(bisect_right(blocks, start, key=_FIRST) - 1, 0) :]:
+        number = max(bisect_right(blocks, start, key=_FIRST) - 1, 0)
+        for first, at in blocks[number:]:
             if stop is not None and first >= stop:
                 return
             try:
-                rows = [row for row in self._block(at) if row[0] >= start and (stop is None or row[0] < stop)]
+                rows = [
+                    (path, record)
+                    for path, record in self._block(at)
+                    if path >= start and (stop is None or path < stop)
+                ]
             except DamageError as error:
                 if damage is None:
                     raise
@@ -114,7 +122,8 @@ class BackupLog:
         self._place = place
         self._file = _open(path)
         self._block = lru_cache(_BLOCKS_CACHED)(self._read_block)  # A backward reader's ranges share blocks.
-        self.start, self.end = SegmentEnd(*place.start), SegmentEnd(*place.end)
+        self.start = SegmentEnd(*place.start)
+        self.end = SegmentEnd(*place.end)
         self.epochs = Epochs(*index.epochs)
         self.ensemble_id = index.ensemble_id
 
@@ -122,7 +131,8 @@ class BackupLog:
         self, after_zxid: int, up_to_zxid: int, *, damage: list[DamageError] | None = None
     ) -> Iterator[Segment]:
         blocks = self._place.blocks
-        for first, at in blocks[max(bisect_right(blocks, after_zxid, key=_FIRST) - 1, 0) :]:
+        number = max(bisect_right(blocks, after_zxid, key=_FIRST) - 1, 0)
+        for first, at in blocks[number:]:
             if first > up_to_zxid:
                 return
             try:
@@ -141,7 +151,8 @@ class BackupLog:
         number = bisect_right(blocks, zxid, key=_FIRST) - 1
         if number < 0:
             return None
-        block = self._block(blocks[number][1])
+        _, at = blocks[number]
+        block = self._block(at)
         return block[bisect_right(block, zxid, key=attrgetter("first_zxid")) - 1]
 
     def close(self) -> None:
@@ -170,14 +181,15 @@ def _source_info(path: Path, index: Index, version: int, log: BackupLog | None) 
     info.committed_zxid = index.committed_zxid
     info.made_ms = index.made_ms
     info.snapshots = [
-        ImageInfo("snapshot", path, *(one.zxid, one.digest, one.crc, one.znodes, one.data_bytes, one.ephemerals, each))
-        for one, each in zip(index.images, sizes, strict=False)
+        ImageInfo("snapshot", path, one.zxid, one.digest, one.crc, one.znodes, one.data_bytes, one.ephemerals, used)
+        for one, used in zip(index.images, sizes, strict=False)
     ]
     newest = index.images[-1]
     info.start = info.end = SegmentEnd(newest.zxid, newest.crc)
     info.last_time_ms = None if index.log is None else index.log.last_time_ms
     if index.log is not None and log is not None:
-        info.start, info.has_segments = log.start, bool(index.log.blocks)
+        info.start = log.start
+        info.has_segments = bool(index.log.blocks)
         info.log_used_bytes = info.log_file_bytes = sizes[-1] if info.has_segments else 0
         info.first_time_ms = index.log.first_time_ms
         if log.end.zxid > newest.zxid:  # The last segment extends past the backup's zxid.
@@ -189,8 +201,9 @@ def _source_info(path: Path, index: Index, version: int, log: BackupLog | None) 
 
 def _sizes(index: Index, size: int) -> list[int]:
     """Return the bytes that each image uses in the file, and then the log's. The last part includes the index."""
-    begins = [image.blocks[0][1] for image in index.images]
+    first_blocks: list[tuple[bytes | int, int]] = [image.blocks[0] for image in index.images]
     if index.log is not None and index.log.blocks:
-        begins.append(index.log.blocks[0][1])
+        first_blocks.append(index.log.blocks[0])
+    begins = [offset for _, offset in first_blocks]
     ends = dict(pairwise([*sorted(begins), size]))
     return [ends[begin] - begin for begin in begins]

@@ -1,7 +1,8 @@
 """The file format of a backup. `zkstore manual formats` has the layout.
 
-The file is written sequentially, so it may be a pipe. Only version 3 is patched in at the end, if the file is seekable.
-A reader starts at the end, so it detects a truncated file before it uses any data.
+The file is written sequentially, so it may be a pipe. There is one exception: if a znode's counter has overflowed and
+the file is seekable, the writer finally changes the version in the first line to 3. A reader starts at the end, so it
+detects a truncated file before it uses any data.
 """
 
 from __future__ import annotations
@@ -144,7 +145,7 @@ def read_index(file: BinaryIO, where: Path) -> Index:
 
 
 def read_checked_index(file: BinaryIO, where: Path) -> Index:
-    """Like `read_index`, but also test every block's checksum. That finds rot, far faster than a check of the trees."""
+    """Like `read_index`, but also test every block's checksum, which is far faster than checking the trees."""
     index = read_index(file, where)
     for entry in filter(None, (index.log, *index.images)):
         for _, at in entry.blocks:

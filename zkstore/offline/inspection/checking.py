@@ -63,7 +63,7 @@ class CheckResult(NamedTuple):
 
     @property
     def findings(self) -> list[Finding]:
-        """Those of the report."""
+        """The findings in `report`."""
         return self.report.findings
 
 
@@ -130,6 +130,7 @@ class _Check:
         )
         if is_begun and info.checkpoint is None and not (info.unfinished or is_reported):
             self._add_message("there is no checkpoint", info.path)
+
         for image in images:
             self._check_structure(image.path / "data.mdb")
         if info.log_path is not None:
@@ -140,6 +141,7 @@ class _Check:
         for image in sorted(images, key=lambda each: each.zxid):
             self._check_image(image)
         self._check_replay(images)
+
         counts = self._files, self._images, self._znodes, self._segments, self._txns
         written = None
         try:
@@ -193,14 +195,16 @@ class _Check:
 
     def _check_log(self) -> None:
         """Check the CRCs and the chain, and that each txn can be read."""
-        info, size = self._source.info, 0
+        info = self._source.info
+        size = 0
         for segment in self._source.segments(info.start.zxid, _LAST_ZXID):
             self._segments += 1
             try:
                 self._txns += len(segments_.txns(segment))
             except DamageError as error:
                 self._add(error, self._log_path)
-            before, size = size, size + len(segment.data)
+            before = size
+            size = size + len(segment.data)
             if before >> _PROGRESS_INTERVAL_BITS != size >> _PROGRESS_INTERVAL_BITS:
                 self._progress(
                     f"step 1/3: {progress_text(size >> 10, info.log_used_bytes >> 10)} KiB of the log checked"
@@ -212,8 +216,10 @@ class _Check:
 
     def _check_image(self, image: ImageInfo) -> None:
         """Check an image's znodes, and their digest."""
-        damage, checkpoint = self._source.damage, self._source.info.checkpoint
-        known, place = len(damage), image.path
+        damage = self._source.damage
+        checkpoint = self._source.info.checkpoint
+        known = len(damage)
+        place = image.path
         try:
             view = self._source.view(image.zxid)
             if checkpoint is not None and view.base.name == checkpoint.kind:
@@ -251,6 +257,7 @@ class _Check:
                 self._add_message(
                     f"the log ends with another segment than the image of {image.zxid:#x}", self._log_path
                 )
+
         stretches = list(pairwise(sorted(begins | {info.end.zxid})))
         for done, (begin, end) in enumerate(stretches):
             self._progress(f"step 3/3: {progress_text(done, len(stretches))} stretches of the log replayed")
@@ -261,13 +268,14 @@ class _Check:
                 continue
             if arrived.damage is not None:
                 self._add(arrived.damage, self._log_path)
-            elif end in expected and expected[end][0] != arrived.digest:
+            elif end in expected:
                 digest, name = expected[end]
-                self._add_message(
-                    f"the log arrives at {end:#x} with digest {arrived.digest:016x}; {name} has {digest:016x}",
-                    self._log_path,
-                    end,
-                )
+                if digest != arrived.digest:
+                    self._add_message(
+                        f"the log arrives at {end:#x} with digest {arrived.digest:016x}; {name} has {digest:016x}",
+                        self._log_path,
+                        end,
+                    )
 
 
 def _check_znodes(view: View, add: Callable[[str], None], progress: ProgressCounter) -> int:

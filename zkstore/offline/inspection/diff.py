@@ -82,10 +82,9 @@ def _unequal(before: Iterator[Rows], after: Iterator[Rows]) -> Iterator[tuple[by
     left: Rows = next(before, [])
     right: Rows = next(after, [])
     while left or right:
-        if not left or not right:
-            until = (left or right)[-1][0]
-        else:
-            until = min(left[-1][0], right[-1][0])
+        # Both sides are complete only up to the end of the slice that ends first.
+        last_rows = left[-1:] + right[-1:]
+        until = min(path for path, _ in last_rows)
         at, other = _after(left, until), _after(right, until)
         if left[:at] != right[:other]:
             old, new = dict(left[:at]), dict(right[:other])

@@ -53,8 +53,10 @@ def open_image(path: Path) -> SourceParts:
 def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     """Open a data directory. Raises FormatTooNewError, and StorageError if nothing in it can be read."""
     for pause_s in _PAUSES_S:
-        info, _, _, close = parts = _open_directory(path, log_directory)
-        if not info.report.findings or (pause_s and not info.holder):
+        parts = _open_directory(path, log_directory)
+        info, _, _, close = parts
+        is_retry = pause_s > 0
+        if not info.report.findings or (is_retry and not info.holder):
             return parts
         close()  # A file may look damaged while a server writes or replaces it.
         time.sleep(pause_s)
@@ -65,32 +67,25 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     layout = directory.locate(path, log_directory)
     info = SourceInfo(path, "data directory")
     report = info.report
-    try:
-        store_id = directory.store_id(layout)
-        if store_id is None:
-            report.add(Kind.REDUNDANT, "there is no format file", layout.format)
-        else:
-            info.formats["directory"], info.store_id = directory.format_version(layout), store_id.hex()
-    except FormatTooNewError:
-        raise
-    except StorageError as error:
-        report.add(Kind.REDUNDANT, error)
+    _read_format(layout, info)
     _check_entries(layout, report)
     marked = _read_markers(layout, info)
     applied_zxid = backup_markers.read_committed(layout.root)
     images = _images(layout, info)
+
     losses: list[StorageError] = []
     table = _open_log(layout, info, losses)  # Open the log last, so that a running server's log covers all the images.
     if info.unfinished and (table is None or table.start.zxid or images):  # The first checkpoint may be unfinished.
         report.add(Kind.REDUNDANT, info.unfinished)
-    if table is not None and info.store_id and table.store_id is not None and table.store_id.hex() != info.store_id:
-        report.add(Kind.MISSING, "this log belongs to another data directory", layout.log)
     if table is not None:
+        if info.store_id and table.store_id is not None and table.store_id.hex() != info.store_id:
+            report.add(Kind.MISSING, "this log belongs to another data directory", layout.log)
         if not losses and (damage := end_marker.check(marked, table, partial(_crc_at, table))):
             report.add(Kind.MISSING, damage)
         _use_installed_tree(layout, table, images, info)
         _check_checkpoint_zxid(table, images, info)
         _check_checkpoint_fits(table, images, info)
+
     log = table or _journal_alone(layout, info)
     if log is None and not images:
         reasons = [*map(str, losses), *(finding.message for finding in report.findings)]
@@ -98,12 +93,28 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     if log is not None and max((zxid for zxid, _ in images), default=0) < info.start.zxid:
         text = f"no checkpoint or snapshot has the writes up to {info.start.zxid:#x}, where the log begins"
         report.add(Kind.DAMAGED, text, layout.tree)
+
     _measure(layout, log, images, info)
     _judge_end(info, losses, marked)
     # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
         info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
     return info, images, log, (lambda: None) if log is None else log.close
+
+
+def _read_format(layout: DataDirectory, info: SourceInfo) -> None:
+    """Fill in the directory's format version and id, or report that its format file is missing or damaged."""
+    try:
+        store_id = directory.store_id(layout)
+        if store_id is None:
+            info.report.add(Kind.REDUNDANT, "there is no format file", layout.format)
+        else:
+            info.formats["directory"] = directory.format_version(layout)
+            info.store_id = store_id.hex()
+    except FormatTooNewError:
+        raise
+    except StorageError as error:
+        info.report.add(Kind.REDUNDANT, error)
 
 
 def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
@@ -121,7 +132,7 @@ def time_ms_at(log: SegmentLog, zxid: int) -> int | None:
 
 
 def _check_entries(layout: DataDirectory, report: Report) -> None:
-    """Report what has the name of a part but is none, such as a broken link. Its reader would take it for missing."""
+    """Report broken links, and files in place of directories or the reverse. Readers would take them for missing."""
     folders = [layout.log, layout.tree, layout.snapshots]
     files = [layout.format, layout.clean, layout.root / end_marker.NAME, layout.tree / "data.mdb"]
     files += [layout.log / name for name in history_archive.LOG_FILES]
@@ -132,7 +143,7 @@ def _check_entries(layout: DataDirectory, report: Report) -> None:
                 report.warn(f"{file.parent} is not named by a zxid, so no server uses it, and it was not read")
     for path in (*folders, *files):
         try:
-            with suppress(OSError):  # It is missing or unreadable, which its reader judges.
+            with suppress(OSError):  # The reader of this part reports it if it is missing or unreadable.
                 durable_files.reject_dangling_link(path)
                 if stat.S_ISDIR(path.stat().st_mode) != (path in folders):
                     report.add(Kind.REDUNDANT, f"this should be a {'directory' if path in folders else 'file'}", path)
@@ -141,8 +152,9 @@ def _check_entries(layout: DataDirectory, report: Report) -> None:
 
 
 def _judge_end(info: SourceInfo, losses: list[StorageError], marked: end_marker.LogEnd | None) -> None:
-    """Report the doubts about the end of the log. After a clean shutdown, the marker says where that is."""
-    clean, store_id = info.clean, bytes.fromhex(info.store_id) or None
+    """Report the doubts about the end of the log. After a clean shutdown, the marker says where the log ends."""
+    clean = info.clean
+    store_id = bytes.fromhex(info.store_id) or None
     is_behind_marker = marked is not None and marked.is_ahead_of(store_id, info.end.zxid)
     is_proved = clean is not None and clean.zxid == info.end.zxid and not (info.stranded or is_behind_marker)
     info.is_end_unproved = not is_proved and (marked is None or marked.store_id != store_id)
@@ -162,7 +174,10 @@ def _journal_alone(layout: DataDirectory, info: SourceInfo) -> JournalAlone | No
     info.stranded = log.stranded
     if not log.unflushed:
         return None
-    info.start, info.end, info.has_segments, info.journal = log.start, log.end, True, log.unflushed
+    info.start = log.start
+    info.end = log.end
+    info.has_segments = True
+    info.journal = log.unflushed
     return log
 
 
@@ -179,14 +194,19 @@ def _open_log(layout: DataDirectory, info: SourceInfo, losses: list[StorageError
     except StorageError as error:
         losses.append(error)
         return None
+
     info.formats["log"] = log.format_version
     info.formats["segment"] = segments_.FORMAT_VERSION
     info.epochs = log.epochs
     info.ensemble_id = "" if log.ensemble_id is None else log.ensemble_id.hex()
-    info.start, info.end = log.start, log.end
-    info.has_segments, info.journal = log.has_segments, log.unflushed
-    info.log_used_bytes, info.log_file_bytes = log.used_bytes, log.size_bytes
-    info.history_bytes_max, info.forgotten = log.history_bytes_max, log.forgotten
+    info.start = log.start
+    info.end = log.end
+    info.has_segments = log.has_segments
+    info.journal = log.unflushed
+    info.log_used_bytes = log.used_bytes
+    info.log_file_bytes = log.size_bytes
+    info.history_bytes_max = log.history_bytes_max
+    info.forgotten = log.forgotten
     info.stranded = log.stranded
     losses += log.losses
     for damage in log.damage:
@@ -233,14 +253,19 @@ def _is_missing(path: Path) -> bool:
 
 
 def _read_image_info(path: Path, kind: str, report: Report, if_older: Kind) -> ImageInfo:
-    """With a damaged meta page, the file may show an older tree. That is reported as `if_older`."""
+    """Summarise an image.
+
+    With a damaged meta page, the file may show an older tree. That is reported as a finding of the kind `if_older`.
+    """
     image = _opened(path, kind)
     for problem in image.problems:
         report.add(if_older, problem)
     try:
-        mark, counts = image.mark, image.counts
+        mark = image.mark
+        counts = image.counts
         size_bytes = durable_files.disk_usage_bytes(path)
-        znodes, format_version = image.znodes, image.format_version
+        znodes = image.znodes
+        format_version = image.format_version
     finally:
         image.close()
     return ImageInfo(
@@ -282,13 +307,19 @@ def _opener(path: Path, kind: str) -> Opener:
 
 def _crc_at(log: StoredLog, zxid: int) -> int | None:
     """Return the CRC of the chain at this zxid, or None if no readable segment ends there or continues it."""
-    for segment in log.segments(max(zxid - 1, 0), log.end.zxid, damage=[]):
-        return {segment.prev_zxid: segment.prev_crc, segment.last_zxid: segment.crc}.get(zxid)
-    return None
+    segment = next(log.segments(max(zxid - 1, 0), log.end.zxid, damage=[]), None)
+    if segment is None:
+        return None
+    if zxid == segment.last_zxid:
+        return segment.crc
+    return segment.prev_crc if zxid == segment.prev_zxid else None
 
 
 def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
-    """A mark has no checksum, and with a wrong zxid an old tree may pass for the newest. Its CRC shows its place."""
+    """Correct the checkpoint's zxid if the log has the checkpoint's CRC at another zxid.
+
+    No checksum protects an `ImageMark`, and with a damaged zxid an old tree could pass for the newest.
+    """
     stated = info.checkpoint
     if (
         stated is None
@@ -297,6 +328,7 @@ def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], inf
         or _crc_at(log, stated.zxid) == stated.crc
     ):
         return
+
     segments = log.segments(0, log.end.zxid, damage=[])
     ends = chain.from_iterable(((each.prev_zxid, each.prev_crc), (each.last_zxid, each.crc)) for each in segments)
     zxid = next((zxid for zxid, crc in ends if crc == stated.crc), stated.zxid)
@@ -310,22 +342,28 @@ def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], inf
         return image
 
     info.report.add(Kind.REDUNDANT, f"it says that it is of {stated.zxid:#x}, but the log shows {zxid:#x}", stated.path)
-    info.checkpoint, images[0] = stated._replace(zxid=zxid), (zxid, corrected)
+    info.checkpoint = stated._replace(zxid=zxid)
+    images[0] = (zxid, corrected)
 
 
 def _use_installed_tree(
     layout: DataDirectory, log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo
 ) -> None:
-    """Take the incoming tree for the checkpoint, as a start does, if the log has already been restarted for it."""
+    """Use the incoming tree as the checkpoint if the log has already been restarted for it. Recovery does the same."""
     with suppress(StorageError):  # Most of the time there is none, or an unfinished one.
         arrived = _read_image_info(layout.incoming, "checkpoint", Report(), Kind.REDUNDANT)
         if recovery.is_installed(_mark_of(arrived), log.start, log.end):
-            images[: int(info.checkpoint is not None)] = [(arrived.zxid, _opener(layout.incoming, "checkpoint"))]
+            if info.checkpoint is not None:
+                del images[0]
+            images.insert(0, (arrived.zxid, _opener(layout.incoming, "checkpoint")))
             info.checkpoint = arrived
 
 
 def _check_checkpoint_fits(log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
-    """Report a checkpoint that the log does not continue. Like a start, do without it if the log has another base."""
+    """Report a checkpoint that the log does not continue.
+
+    Like recovery, ignore that checkpoint if the log can be replayed from a snapshot or from the empty tree.
+    """
     checkpoint = info.checkpoint
     if checkpoint is None or log.start == (checkpoint.zxid, checkpoint.crc) or checkpoint.zxid > log.end.zxid:
         return
@@ -349,7 +387,7 @@ def _mark_of(info: ImageInfo) -> ImageMark:
 
 def _measure(layout: DataDirectory, log: SegmentLog | None, images: list[tuple[int, Opener]], info: SourceInfo) -> None:
     """Fill in how far back the history reaches, and its size."""
-    newest = max(images, key=lambda image: image[0], default=(0, None))[0]
+    newest = max((zxid for zxid, _ in images), default=0)
     if log is None:
         if info.end.zxid < newest:
             info.start = info.end = SegmentEnd(newest, 0)
@@ -363,6 +401,7 @@ def _measure(layout: DataDirectory, log: SegmentLog | None, images: list[tuple[i
         info.first_time_ms = _first_time_ms(log)
         info.last_time_ms = time_ms_at(log, log.end.zxid)
         info.committed_zxid = max(newest, _committed_zxid(log), 0 if info.clean is None else info.clean.zxid)
+
     at = sorted({zxid for zxid, _ in images})
     info.reach = [ZxidRange(zxid, zxid) for zxid in at if zxid < info.start.zxid]
     begin = min((zxid for zxid in at if zxid >= info.start.zxid), default=None)
@@ -393,7 +432,10 @@ def _first_time_ms(log: SegmentLog) -> int | None:
 
 
 def _read_markers(layout: DataDirectory, info: SourceInfo) -> end_marker.LogEnd | None:
-    """Read the markers before the log, so that they are not ahead of a running server's. Return the end marker."""
+    """Fill in the shutdown marker, the lock's holder and the archives, and return the end marker.
+
+    Call this before you open the log, so that a running server's markers are not ahead of the log that you read.
+    """
     try:
         info.clean = read_shutdown_marker(layout.clean)
     except DamageError as error:

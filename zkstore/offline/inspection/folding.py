@@ -24,14 +24,15 @@ class FoldedTotals:
         self._prefix = below.rstrip(b"/")
         self._patterns = Patterns()
         self._fold = lru_cache(1 << 14)(self._patterns.fold)
-        self._totals: dict[bytes, list[int]] = defaultdict(lambda: [0, 0])
+        self._counts: dict[bytes, int] = defaultdict(int)
+        self._sizes: dict[bytes, int] = defaultdict(int)
 
     def add(self, path: bytes, count: int, size_bytes: int) -> None:
         """Add to the pattern of a path in the subtree."""
         rest = b"" if path == ROOT else shortened(path[len(self._prefix) :])
-        sums = self._totals[self._fold(rest.translate(_SAME_DIGITS))]
-        sums[0] += count
-        sums[1] += size_bytes
+        pattern = self._fold(rest.translate(_SAME_DIGITS))
+        self._counts[pattern] += count
+        self._sizes[pattern] += size_bytes
 
     def add_znodes(self, slices: Iterable[Rows], *, sign: int = 1, depth: int | None = None) -> None:
         """Add or subtract a subtree. Znodes more than `depth` levels down count for their ancestor there."""
@@ -39,13 +40,15 @@ class FoldedTotals:
         for rows in slices:
             for path, record in rows:
                 at = path if parts is None else b"/".join(path.split(b"/")[:parts])
-                self.add(at, sign, sign * (len(path) + max(unpack_int32(record)[0], 0)))
+                (data_bytes,) = unpack_int32(record)  # -1 for null
+                self.add(at, sign, sign * (len(path) + max(data_bytes, 0)))
 
     def totals(self) -> list[Usage]:
         """Return the totals, in the order of their patterns."""
-        merged: dict[bytes, list[int]] = defaultdict(lambda: [0, 0])
-        for pattern, (count, size_bytes) in self._totals.items():
-            sums = merged[self._prefix + self._patterns.refold(pattern) or ROOT]
-            sums[0] += count
-            sums[1] += size_bytes
-        return [Usage(pattern, *sums) for pattern, sums in sorted(merged.items())]
+        counts: dict[bytes, int] = defaultdict(int)
+        sizes: dict[bytes, int] = defaultdict(int)
+        for pattern, count in self._counts.items():
+            merged = (self._prefix + self._patterns.refold(pattern)) or ROOT
+            counts[merged] += count
+            sizes[merged] += self._sizes[pattern]
+        return [Usage(pattern, counts[pattern], sizes[pattern]) for pattern in sorted(counts)]

@@ -1,4 +1,4 @@
-"""When a tree was last written. That, and not the time of a file, says how old the data in a backup is."""
+"""Finds the time of a tree's last write. It shows the age of a backup's data, which the file's time does not."""
 
 from __future__ import annotations
 

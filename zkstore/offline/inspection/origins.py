@@ -49,7 +49,9 @@ class OriginNotes:
                 continue
             origin = without_passwords(stored)
             known = self._known.setdefault(session_id, [])
-            latest = known[-1][1] if known else None
+            latest = None
+            if known:
+                _, latest = known[-1]
             if zxid == AS_BEFORE:
                 zxid = self._whole_from_zxid if latest is None else segment.first_zxid
             if latest != origin:

@@ -64,7 +64,10 @@ class Overlay:
         digests: dict[int, int] | None = None,
     ) -> None:
         mark = image.mark
-        self.zxid, self.digest, self.crc, self.txns = mark.zxid, mark.digest, mark.crc, 0
+        self.zxid = mark.zxid
+        self.digest = mark.digest
+        self.crc = mark.crc
+        self.txns = 0
         self.digests = {} if digests is None else digests
         self.digests[mark.zxid] = mark.digest
         self.is_done = True
@@ -84,7 +87,8 @@ class Overlay:
         return TreeCounts(*(number + change for number, change in zip(known, self.change, strict=True)))
 
     def _apply(self, image: TreeImage, log: SegmentLog, zxid: int, step_bytes: int | None) -> None:
-        touched, size = _Touched(), 0
+        touched = _Touched()
+        size = 0
         try:
             for segment in log.segments(image.mark.zxid, zxid):
                 for txn in segments_.txns(segment):
@@ -92,13 +96,16 @@ class Overlay:
                 GUARD.get()()
                 size += len(segment.data)
                 if step_bytes is not None and size >= step_bytes and segment.last_zxid < zxid:
-                    zxid, self.is_done = segment.last_zxid, False
+                    zxid = segment.last_zxid
+                    self.is_done = False
                     break
         except DamageError:
             pass  # The replay below hits the same error, and records it.
+
         before = touched.read(image)
         tree = partial_tree(before, self.sessions)
-        tree.digest, tree.zxid = image.mark.digest, image.mark.zxid
+        tree.digest = image.mark.digest
+        tree.zxid = image.mark.zxid
         counts = _counts(tree)
         replay = Replay(tree, SegmentEnd(image.mark.zxid, image.mark.crc), name=image.name, digests=self.digests)
         try:
@@ -106,17 +113,21 @@ class Overlay:
                 replay.apply(segment, zxid)
                 GUARD.get()()
         except DamageError as error:
-            self.damage, self.is_done = error, True
+            self.damage = error
+            self.is_done = True
             _roll_back_partial_segment(tree)
-        (self.zxid, self.crc), self.txns = replay.position, replay.txns
-        self.digest, self.sessions = tree.digest, tree.sessions
+
+        self.zxid, self.crc = replay.position
+        self.txns = replay.txns
+        self.digest = tree.digest
+        self.sessions = tree.sessions
         self.change = TreeCounts(*(after - number for after, number in zip(_counts(tree), counts, strict=True)))
         self.records.update((path, record) for path, record in tree.records.items() if before.get(path) != record)
         self.records.update((path, None) for path in before if path not in tree.records)
 
 
 class _Touched:
-    """The paths that some txns touch, which is all that a tree needs to have for them to be applied."""
+    """The paths that some txns touch. A tree needs only these znodes to apply the txns."""
 
     def __init__(self) -> None:
         self._paths = {ROOT}

@@ -39,7 +39,10 @@ class ForgottenZnodes:
             yield path, record
 
     def add_to(self, report: Report, *, is_failure: bool) -> None:
-        """Add a finding for each znode. If all hold only "(", which may well be real, the command does not fail."""
+        """Add a finding for each znode.
+
+        `is_failure` makes the findings fail the command, unless every znode holds just "(", which may be real data.
+        """
         own = Report(report.where)
         holds = "holds" if self._is_certain else "may hold"
         for path in sorted(self._paths):

@@ -1,7 +1,7 @@
-"""What a source of data could not read or prove. Every kind of source says it in this form.
+"""Collects what could not be read or proved in a source of data. All kinds of sources use this report.
 
-A reader succeeds only if the report has no findings, except for the kinds that its user has accepted. What an ordinary
-crash or a running server leaves in the files is no finding, but at most a warning.
+A reader succeeds only if the report has no findings, except for the kinds that its user has accepted. The traces of an
+ordinary crash or of a running server are not findings, but at most warnings.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class Report:
 
     Attributes:
         where: the source.
-        damage: the readers of pages and segments put here what they skip.
+        damage: an error for each page or segment that a reader has skipped.
         accepted: the kinds of findings that do not make a reader fail. They are still shown.
         advice: what to do if there are failures.
         parts: the reports that this one includes.
@@ -82,11 +82,11 @@ class Report:
         self._findings.append(self._finding(kind, problem, where))
 
     def warn(self, *messages: str) -> None:
-        """Add what a user should know, although the files are as their server has left them."""
+        """Add warnings: things that a user should know, although the files are not damaged."""
         self._warnings.update(dict.fromkeys(messages))
 
     def include(self, other: Report) -> None:
-        """Count the findings and warnings of another report as this one's, also its future ones."""
+        """Include the findings and warnings of another report, also those that are added to it later."""
         self.parts.append(other)
 
     @property
@@ -132,7 +132,7 @@ class Report:
 
     def _finding(self, kind: Kind, problem: StorageError | str, where: Path | None) -> Finding:
         error = StorageError(problem) if isinstance(problem, str) else problem
-        text = error.problem if error.advice == ADVICE else str(error)  # That advice is for a start.
+        text = error.problem if error.advice == ADVICE else str(error)  # `ADVICE` suits only a server's start.
         message = text if error.where is not None or where is None else f"{where}: {text}"
         zxid = error.zxid if isinstance(error, DamageError) else None
         return Finding(str(error.where or where or self.where), zxid, message, kind)

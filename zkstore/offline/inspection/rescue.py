@@ -1,8 +1,10 @@
-"""Saves every readable znode of a tree image that fails its digest, when `salvage` finds no intact tree as new.
+"""Saves every readable znode of a tree image that fails its digest.
 
-The result is a valid tree, but perhaps not one that ever existed. So every known difference is listed.
+A repair uses this when `salvage` finds no intact tree that is as new as that image. The result is a valid tree, but
+perhaps not one that ever existed. So every known difference is listed.
 
-The digest alone never changes a value: among the bits of a large tree, some healthy one often makes it right too.
+A value is never corrected on the evidence of the digest alone. In a large tree, flipping some undamaged bit would often
+make the digest match too.
 """
 
 from __future__ import annotations
@@ -38,6 +40,14 @@ Records = dict[bytes, bytes]
 _Range = tuple[bytes, bytes]
 
 
+class _ImageContent(NamedTuple):
+    """An image's readable znodes and sessions, and the ranges of paths in which some znodes are unreadable."""
+
+    records: Records
+    sessions: dict[int, SessionRecord]
+    gaps: list[_Range]
+
+
 class ZnodeNote(NamedTuple):
     """Says how a znode of the saved tree differs, or may differ, from what it was."""
 
@@ -61,25 +71,29 @@ def images(source: Source) -> list[ImageInfo]:
 
 
 def rescue(source: Source) -> Rescued | None:
-    """Return what can be read of the newest image and the log after it, or None if that is no znode."""
+    """Return what can be read of the newest image and the log after it, or None if no znode can be read."""
     if not images(source):
         return None
     newest, *older = images(source)
     records, sessions, gaps = _read(source, newest)
     notes: list[ZnodeNote] = []
-    for image in older if gaps else ():
-        for path, record in _read(source, image)[0].items():
-            if path not in records and any(low <= path < high for low, high in gaps):
-                records[path] = record
-                notes.append(ZnodeNote(path, f"taken from the snapshot of {image.zxid:#x}; it may be out of date"))
+    if gaps:
+        for image in older:
+            for path, record in _read(source, image).records.items():
+                if path not in records and any(low <= path < high for low, high in gaps):
+                    records[path] = record
+                    notes.append(ZnodeNote(path, f"taken from the snapshot of {image.zxid:#x}; it may be out of date"))
     if not records:
         return None
+
     digest = sum(map(records_.digest_of, records, records.values()))
-    shortfall = newest.digest - digest - sum(map(session_digest, sessions, sessions.values())) & DIGEST_MASK
+    digest += sum(map(session_digest, sessions, sessions.values()))
+    shortfall = (newest.digest - digest) & DIGEST_MASK
     corrected = _correct(source, records, shortfall) if shortfall else []
     if shortfall and not corrected and not gaps:
         text = "saved as it is; one flipped bit in it would explain the digest, but nothing confirms that"
         notes += [ZnodeNote(path, text) for path in _suspects(records, shortfall)]
+
     _make_valid(records, sessions, notes)
     tree = partial_tree(records, sessions)
     tree.zxid = newest.zxid
@@ -91,12 +105,14 @@ def rescue(source: Source) -> Rescued | None:
     return Rescued(records, tree.sessions, tree.zxid, sorted({*corrected, *notes}), is_verified and not notes)
 
 
-def _read(source: Source, image: ImageInfo) -> tuple[Records, dict[int, SessionRecord], list[_Range]]:
-    """Return an image's readable znodes and sessions, and the ranges of paths in which some are unreadable."""
+def _read(source: Source, image: ImageInfo) -> _ImageContent:
     if not image.path.is_dir():  # A backup has a checksum for each block, and its reader skips the damaged ones.
         view = next(source.views(image.zxid), None)
         everywhere = [(ROOT, _AFTER_ALL_PATHS)]
-        return ({}, {}, everywhere) if view is None else (dict(view.znodes()), view.sessions, everywhere)
+        if view is None:
+            return _ImageContent({}, {}, everywhere)
+        return _ImageContent(dict(view.znodes()), view.sessions, everywhere)
+
     sessions: dict[int, SessionRecord] = {}
     with closing(StoredImage(image.path, image.kind)) as stored:
         try:
@@ -106,19 +122,24 @@ def _read(source: Source, image: ImageInfo) -> tuple[Records, dict[int, SessionR
     with PageFile(image.path / "data.mdb") as file:
         by_name = tables(file, file.newest())
         records, gaps = _read_table(file, by_name[b"znodes"].root.page, source.damage)
-        for value in _read_table(file, by_name[b"long"].root.page, source.damage)[0].values():
+        long_rows, _ = _read_table(file, by_name[b"long"].root.page, source.damage)
+        for value in long_rows.values():
             try:
                 records.update([tree_image.long_item(value)])
             except StructError:
                 source.damage.append(DamageError("a znode with a long path cannot be read", where=image.path))
-    return records, sessions, gaps
+    return _ImageContent(records, sessions, gaps)
 
 
 def _read_table(file: PageFile, root: int, damage: list[DamageError]) -> tuple[Records, list[_Range]]:
-    """Read row by row, and in whatever order the keys are, so that a damaged row costs no other."""
+    """Return a table's readable rows, and the ranges of keys with damage.
+
+    This reads one row at a time, and accepts keys in any order, so that a damaged row does not hide the others.
+    """
     rows: Records = {}
     gaps: list[_Range] = []
-    seen, waiting = {NO_PAGE}, [(root, ROOT, _AFTER_ALL_PATHS)]
+    seen = {NO_PAGE}
+    waiting = [(root, ROOT, _AFTER_ALL_PATHS)]
     while waiting:
         number, low, high = waiting.pop()
         if number in seen:
@@ -158,13 +179,15 @@ def _other_copies(source: Source, records: Records) -> Iterator[tuple[bytes, byt
     """Yield (path in `records`, path, record, origin) where another file contradicts the same version of a znode."""
     newest, *older = images(source)
     for image in older:
-        copies, origin = _read(source, image)[0], f"the snapshot of {image.zxid:#x}"
+        copies = _read(source, image).records
+        origin = f"the snapshot of {image.zxid:#x}"
         unmatched = {record: path for path, record in records.items() if path not in copies}
         for path, copy in copies.items():
             if path not in records and copy in unmatched:
                 yield unmatched[copy], path, copy, origin
             elif records.get(path, copy) != copy and _may_be_same_version(records[path], copy):
                 yield path, path, copy, origin
+
     for zxid, txn in source.txns(0, newest.zxid):
         for part in parts_of(txn) or (txn,):
             path, data = getattr(part, "path", b""), getattr(part, "data", None)
@@ -175,11 +198,16 @@ def _other_copies(source: Source, records: Records) -> Iterator[tuple[bytes, byt
 
 
 def _may_be_same_version(record: bytes, copy: bytes) -> bool:
-    """A write changes several fields of the Stat, or else the ACL with its version."""
+    """Return whether two records may be the same version of a znode, and differ only because of damage.
+
+    A real write changes at least two things: several fields of the Stat, or the ACL and its version.
+    """
     if record_problem(record) or record_problem(copy):
         return not record_problem(copy)
     fields = sum(one != other for one, other in zip(records_.stat_of(record), records_.stat_of(copy), strict=True))
-    return fields + (records_.acl_of(record) != records_.acl_of(copy)) <= 1
+    if records_.acl_of(record) != records_.acl_of(copy):
+        fields += 1
+    return fields <= 1
 
 
 def _suspects(records: Records, shortfall: int) -> Iterator[bytes]:
@@ -209,23 +237,28 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
         elif (owner := records_.stat_of(record).ephemeral_owner) and owner not in sessions:
             notes.append(ZnodeNote(path, "lost: it is ephemeral, and its session is gone"))
             del records[path]
+
     for path, record in Tree.new().records.items():
         if path not in records:
             records[path] = record
             notes.append(ZnodeNote(path, "lost, and made again as on a new server, also its ACL"))
+
     children: Counter[bytes] = Counter()
     paths = list(records.keys() - {ROOT})
     for path in paths:
-        children[parent := parent_of(path)] += 1
+        parent = parent_of(path)
+        children[parent] += 1
         if parent not in records:
             records[parent] = records_.make(b"", Stat._make([0] * len(Stat._fields)), records_.acl_of(records[path]))
             notes.append(
                 ZnodeNote(parent, "lost, and made again for its children, without data and with a child's ACL")
             )
             paths.append(parent)
+
     for path, record in records.items():
         stat = records_.stat_of(record)
-        lost, data_length = stat.num_children - children[path], len(records_.data_of(record) or b"")
+        lost = stat.num_children - children[path]
+        data_length = len(records_.data_of(record) or b"")
         if lost > 0:
             notes.append(ZnodeNote(path, f"has lost {lost:,} of its {stat.num_children:,} children"))
         elif lost:
@@ -237,7 +270,7 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
                 ZnodeNote(path, f"has {data_length:,} bytes of data, but its Stat counted {stat.data_length:,}")
             )
         if lost or data_length != stat.data_length:
-            # Count them as deleted or created, so that the sequence counter does not go back.
+            # Count the difference as deleted or created children, so that the sequence counter does not go back.
             cversion = (stat.cversion + abs(lost) + (1 << 31)) % (1 << 32) - (1 << 31)
             stat = stat._replace(cversion=cversion, num_children=children[path], data_length=data_length)
             records[path] = records_.with_stat(record, stat)
@@ -248,7 +281,8 @@ def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: 
 
     Return whether the tree has matched the newest stored digest. A later write may have replaced a damaged value.
     """
-    replay, clean = Replay(tree, SegmentEnd(tree.zxid, images(source)[0].crc)), source.info.clean
+    replay = Replay(tree, SegmentEnd(tree.zxid, images(source)[0].crc))
+    clean = source.info.clean
     for segment in source.segments(tree.zxid):
         if not replay.is_next(segment):
             break

@@ -78,7 +78,8 @@ class _RolledImage:
 
     def __init__(self, image: TreeImage, changed: Connection) -> None:
         self._image = image
-        self.mark, self.name = image.mark, image.name
+        self.mark = image.mark
+        self.name = image.name
         self._sessions = image.sessions()
         self._changed = changed
         self._changed.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
@@ -87,7 +88,8 @@ class _RolledImage:
 
     def take(self, step: Overlay) -> None:
         """Add the changes of a finished step."""
-        self.mark, self._sessions = ImageMark(step.zxid, step.digest, step.crc), step.sessions
+        self.mark = ImageMark(step.zxid, step.digest, step.crc)
+        self._sessions = step.sessions
         self._changed.executemany("REPLACE INTO changed VALUES (?, ?)", step.records.items())
         self._changed.commit()
 

@@ -47,9 +47,9 @@ def find(
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield (path, record) for each znode whose path matches."""
     for rows in view.slices(below, after):
-        for row in rows:
-            if matches(row[0]):
-                yield row
+        for path, record in rows:
+            if matches(path):
+                yield path, record
         progress(len(rows))
 
 

@@ -42,7 +42,8 @@ _CLOCK_SKEW_MS = 60_000
 
 def _read_ahead(log: SegmentLog, after_zxid: int, up_to_zxid: int) -> list[Segment]:
     """Return the segments in a range, or none if they are far larger than expected."""
-    segments, size = [], 0
+    segments = []
+    size = 0
     for segment in log.segments(after_zxid, up_to_zxid, damage=[]):
         segments.append(segment)
         size += len(segment.data)
@@ -191,14 +192,16 @@ class Source:
         if self._log is None:
             return
         end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
-        before, known = max(after_zxid, self.info.start.zxid), len(self.damage)
+        before = max(after_zxid, self.info.start.zxid)
+        known = len(self.damage)
         for segment in self._log.segments(before, end, damage=self.damage):
             if segment.prev_zxid > before and len(self.damage) == known:
                 if self.info.kind == "backup":
                     self.damage.append(segment_chain.missing(before, segment, self.info.path))
                 elif self.info.kind == "data directory":
                     self.report.warn("the running server has purged some old txns before they were read")
-            before, known = segment.last_zxid, len(self.damage)
+            before = segment.last_zxid
+            known = len(self.damage)
             yield segment
 
     def segments_back(self, from_zxid: int | None = None) -> Iterator[Segment]:
@@ -304,18 +307,23 @@ class Source:
 
     def zxid_of(self, text: str) -> int | None:
         """Like `time_parsing.zxid_of`, but raise StorageError for a number without 0x that may mean something else."""
-        zxid, as_hex = time_parsing.zxid_of(text), time_parsing.as_hex(text)
+        zxid = time_parsing.zxid_of(text)
+        as_hex = time_parsing.as_hex(text)
         is_hex = as_hex is not None and self._has_zxid(as_hex)
-        if zxid is None and is_hex:  # `2d` is a duration too.
-            ago = f', or "{text} ago" for a time' if text.strip()[:-1].isdecimal() and text.strip()[-1] in "dD" else ""
+        if zxid is None and is_hex:
+            stripped = text.strip()
+            is_duration = stripped[:-1].isdecimal() and stripped[-1] in "dD"  # as in `2d`
+            ago = f', or "{text} ago" for a time' if is_duration else ""
             raise StorageError(f"{text!r} looks like a zxid in hex. Write {as_hex:#x} for that{ago}")
         # Scripts use 1 for the beginning, and the zxid after the end for what is yet to come.
         if zxid is None or zxid in (0, 1, self.info.end.zxid + 1):
             return zxid
         if not time_parsing.is_decimal(text) or self._has_zxid(zxid):
             return zxid
+
         readings = [f"{as_hex:#x} if it is hex"] if is_hex else []
-        readings += [f"{time} if it is a time"] if (time := time_parsing.as_time(text)) else []
+        if time := time_parsing.as_time(text):
+            readings.append(f"{time} if it is a time")
         raise StorageError(
             f"{text.strip()} is no zxid here, as a decimal number ({zxid:#x}): {self._reach_text()}",
             advice=f"Write {', or '.join(readings)}" if readings else time_parsing.SYNTAX_HELP,
@@ -324,9 +332,11 @@ class Source:
     def _has_zxid(self, zxid: int) -> bool:
         """Return whether this is the zxid of a txn or of an image. Between two epochs, most numbers are neither."""
         info = self.info
-        marks = {info.start.zxid, info.end.zxid, *(at for at, *_ in (*self._images, *info.snapshot_files))}
-        if zxid in marks or not info.start.zxid < zxid < info.end.zxid or self._log is None:
-            return zxid in marks
+        image_zxids = {at for at, _ in self._images} | {at for at, _, _ in info.snapshot_files}
+        if zxid in image_zxids or zxid in (info.start.zxid, info.end.zxid):
+            return True
+        if self._log is None or not info.start.zxid < zxid < info.end.zxid:
+            return False
         try:
             segment = self._log.segment_at(zxid)
         except DamageError:  # The read that follows reports it.
@@ -358,7 +368,8 @@ class Source:
 
     def zxid_at(self, time_ms: int) -> int | None:
         """Return the last zxid at or before a time, by the leaders' clocks, or None if that is before the history."""
-        log, first = self._log, self.info.first_time_ms
+        log = self._log
+        first = self.info.first_time_ms
         if log is None or first is None:
             raise StorageError(f"there is no log here, so times cannot be resolved. Name a zxid{self.archive_hint}")
         last = self.info.last_time_ms
@@ -367,7 +378,9 @@ class Source:
             return self.info.end.zxid
         if time_ms < first:
             return None
-        low, high = self.info.start.zxid + 1, self.info.end.zxid
+
+        low = self.info.start.zxid + 1
+        high = self.info.end.zxid
         while low < high:  # Find the last segment that starts at or before that time.
             middle = (low + high + 1) // 2
             segment = log.segment_at(middle)
@@ -375,6 +388,7 @@ class Source:
                 low = middle
             else:
                 high = segment.first_zxid - 1
+
         holder = log.segment_at(low)
         if holder is None:
             return None

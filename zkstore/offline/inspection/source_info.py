@@ -66,8 +66,10 @@ class SourceInfo:
         forgotten: the records of what `forget` has erased, oldest first.
         pasts: the archived data directories with the history from before a gap, oldest first.
         report: what could not be read or proved. It grows during reads.
-        stranded: the journal's intact segments behind a gap, which no tree can use.
+        stranded: the journal's intact segments after a gap, which no tree can use.
         snapshot_files: the zxid, name and size in bytes of each of Apache's snapshots, which are read only on demand.
+        is_end_unproved: whether no marker confirms the end of the log, so that an outdated log would go unnoticed.
+        is_member: whether the data is from a member of an Apache ensemble, which has no `ensemble_id`.
         has_whole_tree: False for logs without a snapshot, whose trees have only the znodes that their txns name.
     """
 
@@ -102,8 +104,8 @@ class SourceInfo:
     stranded: list[Segment] = field(default_factory=list)
     snapshot_files: list[tuple[int, str, int]] = field(default_factory=list)
     has_whole_tree: bool = True
-    is_end_unproved: bool = False  # No marker would show it if the log were an older one.
-    is_member: bool = False  # of an Apache ensemble, which has no id
+    is_end_unproved: bool = False
+    is_member: bool = False
 
     def __post_init__(self) -> None:
         self.report = Report(self.path)
@@ -115,7 +117,7 @@ class SourceInfo:
 
     @property
     def is_committed(self) -> bool:
-        """Whether the whole log is known to be committed. That of a standalone server always is."""
+        """Whether the whole log is known to be committed. A standalone server's log always is."""
         return not (self.ensemble_id or self.is_member) or self.end.zxid <= self.committed_zxid
 
     @property

@@ -83,7 +83,9 @@ class StoredImage:
                 record = next(short)
             else:
                 value = self._long.get(key)
-                record = None if value is None else self._long_item(value)[1]
+                record = None
+                if value is not None:
+                    _, record = self._long_item(value)
             if record is not None and (problem := record_problem(record)):
                 raise self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")
             yield record
@@ -116,8 +118,12 @@ class StoredImage:
         """Return the rows whose records are well-formed. Report the others in `damage`, or raise DamageError."""
         try:
             # Filter cheaply first. The second pass allows for null data, whose length is -1.
-            odd = [row for row in rows if len(row[1]) - IMAGE_OVERHEAD != unpack_int32(row[1])[0]]
-            odd = [row for row in odd if len(row[1]) - max(unpack_int32(row[1])[0], 0) != IMAGE_OVERHEAD]
+            odd = [(path, record) for path, record in rows if len(record) - IMAGE_OVERHEAD != unpack_int32(record)[0]]
+            odd = [
+                (path, record)
+                for path, record in odd
+                if len(record) - max(unpack_int32(record)[0], 0) != IMAGE_OVERHEAD
+            ]
         except StructError:
             odd = rows
         for path, record in odd:
@@ -127,7 +133,7 @@ class StoredImage:
                 if damage is None:
                     raise error
                 damage.append(error)
-                rows = [row for row in rows if row[0] != path]
+                rows = [(other, its_record) for other, its_record in rows if other != path]
         return rows
 
     # --- paths that are too long for LMDB's keys; these are rare ------------------------------------
@@ -135,7 +141,8 @@ class StoredImage:
     @cached_property
     def _long_paths(self) -> list[bytes]:
         damage: list[DamageError] = []  # Damage is found again, and reported, when the records are read.
-        return sorted(self._long_item(value)[0] for rows in self._long.slices(damage=damage) for _, value in rows)
+        items = (self._long_item(value) for rows in self._long.slices(damage=damage) for _, value in rows)
+        return sorted(path for path, _ in items)
 
     def _long_rows(self, paths: list[bytes], damage: list[DamageError] | None) -> Rows:
         try:
@@ -194,7 +201,7 @@ class EmptyImage:
         leaves: int = SLICE_LEAVES,
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
-        rows = [row for row in self._rows if row[0] >= start and (stop is None or row[0] < stop)]
+        rows = [(path, record) for path, record in self._rows if path >= start and (stop is None or path < stop)]
         if rows:
             yield rows
 

@@ -36,9 +36,9 @@ class StoredLog:
         start, end: the ends of the chain. If the newest segments are damaged, `end` is that of the last intact one.
         unflushed: the newest segments, which are only in the journal. `end` includes them.
         forgotten: the records of what `forget` has erased, oldest first.
-        stranded: the journal's intact segments behind a gap.
-        losses: why acknowledged writes after `end` may be missing. Beside a running server, open the log again before
-            you believe that, because the journal may have been read in the middle of a write.
+        stranded: the journal's intact segments after a gap.
+        losses: why acknowledged writes after `end` may be missing. If a server is running, open the log again to
+            confirm a loss, because the journal may have been read in the middle of a write.
         damage: what else is wrong with the log.
 
     Raises DamageError, FormatTooNewError and StorageError.
@@ -63,6 +63,7 @@ class StoredLog:
         except DamageError as error:
             self.losses.append(error)
         self._txnid = self._file.newest().txnid
+
         metadata: dict[bytes, Any] = {}
         stored = dict(self._retrying(lambda by_name: [row for rows in by_name[b"meta"].slices() for row in rows]))
         for name, value in stored.items():
@@ -88,6 +89,7 @@ class StoredLog:
         self.takeover_state: list[Any] | None = metadata.get(b"succession")
         budget = metadata.get(b"history_bytes_max")
         self.history_bytes_max: int | None = budget if type(budget) is int and budget >= 0 else None
+
         self.used_bytes = self._retrying(self._bytes_of)
         self.has_segments = self._retrying(lambda by_name: by_name[b"segments"].root.entries) > 0
         self.losses += map(DamageError, self._file.problems)
@@ -96,12 +98,16 @@ class StoredLog:
                 check_metadata(stored, self.path)
         except DamageError as error:
             self.damage.append(error)
+
         self.end = self.start
         self.end = self._find_end()
         journal = journal_reader.decode(journal_files, self.end)
-        self.unflushed, self.stranded = journal.segments, journal.stranded
-        self.damage += [] if journal.loss else journal.damage
-        self.losses += filter(None, [journal.loss])
+        self.unflushed = journal.segments
+        self.stranded = journal.stranded
+        if journal.loss:
+            self.losses.append(journal.loss)
+        else:
+            self.damage += journal.damage
         if self.unflushed:
             self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
         self.has_segments |= bool(self.unflushed)
@@ -139,7 +145,8 @@ class StoredLog:
                 self._skip(error, damage, has_moved_on=self._is_dropped(before))
             if first_zxid > up_to_zxid:  # The range ends between two epochs.
                 return
-            previous, before = SegmentEnd(segment.last_zxid, segment.crc), segment.last_zxid
+            previous = SegmentEnd(segment.last_zxid, segment.crc)
+            before = segment.last_zxid
             is_after_damage = False
             if segment.last_zxid > after_zxid:
                 yield segment
@@ -152,7 +159,10 @@ class StoredLog:
             if segment.first_zxid <= zxid:
                 return segment
         row = self._retrying(lambda by_name: _row_holding(by_name[b"segments"], max(zxid, 0)))
-        return None if row is None else self._decoded(self._zxid(row[0]), row[1])
+        if row is None:
+            return None
+        key, stored = row
+        return self._decoded(self._zxid(key), stored)
 
     # --- internals --------------------------------------------------------------------------------
 
@@ -167,7 +177,10 @@ class StoredLog:
     def _rows_and_unflushed(
         self, after_zxid: int, damage: list[DamageError] | None
     ) -> Iterator[tuple[int, bytes | Segment]]:
-        """Like `_rows`, up to where the journal takes over. The table may have got those segments too."""
+        """Yield the table's rows up to the journal's first segment, and then the journal's segments.
+
+        A running server may have flushed those segments to the table meanwhile, but each is yielded only once.
+        """
         if not self.unflushed or after_zxid < self.unflushed[0].prev_zxid:
             for first_zxid, stored in self._rows(after_zxid, damage):
                 if self.unflushed and first_zxid >= self.unflushed[0].first_zxid:
@@ -189,7 +202,8 @@ class StoredLog:
             damage.append(error)
             row = None
         if row is not None:
-            start = row[0][: row_chunks.KEY_BYTES]
+            key, _ = row
+            start = key[: row_chunks.KEY_BYTES]
         attempts = 0
         while True:
             try:
@@ -277,7 +291,8 @@ class JournalAlone:
 
     def __init__(self, path: Path, start: SegmentEnd) -> None:
         journal = journal_reader.decode(journal_reader.read(path), start)
-        self.unflushed, self.stranded = journal.segments, journal.stranded
+        self.unflushed = journal.segments
+        self.stranded = journal.stranded
         self.start = start
         self.end = max([start, *(SegmentEnd(segment.last_zxid, segment.crc) for segment in self.unflushed)])
 
@@ -298,6 +313,7 @@ def _row_holding(table: Table, zxid: int) -> tuple[bytes, bytes] | None:
     piece = table.floor(row_chunks.key_of(zxid))
     if piece is None:
         return None
-    begin = piece[0][: row_chunks.KEY_BYTES]
+    key, _ = piece
+    begin = key[: row_chunks.KEY_BYTES]
     slices = table.slices(begin, row_chunks.after(begin))
     return next(row_chunks.joined(chain.from_iterable(slices)), None)

@@ -161,22 +161,29 @@ def _ago_ms(text: str) -> float | None:
 
 def _parse_clock(text: str, now_ms: int) -> datetime | None:
     match = _CLOCK.fullmatch(text)
-    if match is None or not (match[1] or match[2]):
+    if match is None:
         return None
-    zone = _zone(match[3])
+    day_name, clock, zone_name = match.groups()
+    if not (day_name or clock):
+        return None
+
+    zone = _zone(zone_name)
     day = datetime.fromtimestamp(now_ms / 1000, zone).date()
-    if match[1] == "yesterday":
+    if day_name == "yesterday":
         day -= timedelta(days=1)
-    return _at(day, match[2] or "00:00", zone)
+    return _at(day, clock or "00:00", zone)
 
 
 def _parse_java_date(text: str) -> datetime | None:
     """Parse the format that `get -s` and the command `date` print: Sun Dec 20 04:54:25 UTC 2026."""
     match = _JAVA.fullmatch(text)
-    if match is None or match[1] not in _MONTHS:
+    if match is None:
         return None
-    day = date(int(match[5]), _MONTHS.index(match[1]) + 1, int(match[2]))
-    return _in_named_zone(day, match[3], match[4])
+    month, day_of_month, clock, zone_name, year = match.groups()
+    if month not in _MONTHS:
+        return None
+    day = date(int(year), _MONTHS.index(month) + 1, int(day_of_month))
+    return _in_named_zone(day, clock, zone_name)
 
 
 def _parse_toolkit(text: str) -> datetime | None:
@@ -184,16 +191,21 @@ def _parse_toolkit(text: str) -> datetime | None:
     match = _TOOLKIT.fullmatch(text)
     if match is None:
         return None
-    first, mark, second, year, hour, rest, half, zone = match.groups("")
+    first, separator, second, year, hour, rest, am_or_pm, zone = match.groups("")
     month, day = int(first), int(second)
-    if mark == "." or month > 12:
+    if separator == "." or month > 12:
         month, day = day, month
-    elif day <= 12 and day != month and not half.isupper():  # Only the US format has AM and PM in capitals.
+    elif day <= 12 and day != month and not am_or_pm.isupper():  # Only the US format has AM and PM in capitals.
         raise StorageError(f"{quoted(text)} may have the day or the month first. Write it as YYYY-MM-DD HH:MM:SS")
-    if half and not 1 <= int(hour) <= 12:
-        raise ValueError("no such hour")
-    clock = f"{int(hour) % 12 + 12 * (half.lower() == 'pm') if half else hour}{rest}"
-    on = date(int(year) + 2000 * (len(year) == 2), month, day)
+
+    if am_or_pm:
+        if not 1 <= int(hour) <= 12:
+            raise ValueError("no such hour")
+        first_hour = 12 if am_or_pm.lower() == "pm" else 0
+        hour = str(first_hour + int(hour) % 12)
+    clock = hour + rest
+    century = 2000 if len(year) == 2 else 0
+    on = date(century + int(year), month, day)
     return _in_named_zone(on, clock, zone) if zone else _at(on, clock, None)
 
 
@@ -214,9 +226,9 @@ def _in_named_zone(day: date, clock: str, name: str) -> datetime:
 
 
 def _at(day: date, clock: str, zone: tzinfo | None) -> datetime:
-    return datetime.fromisoformat(f"{day.isoformat()}T{clock.zfill(len(clock) + (clock.find(':') == 1))}").replace(
-        tzinfo=zone
-    )
+    if clock.find(":") == 1:  # ISO 8601 needs two digits for the hour.
+        clock = "0" + clock
+    return datetime.fromisoformat(f"{day.isoformat()}T{clock}").replace(tzinfo=zone)
 
 
 def _zone(text: str | None) -> tzinfo | None:

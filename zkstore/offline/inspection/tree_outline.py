@@ -1,4 +1,4 @@
-"""Finds, in one pass, what fills a tree, and the znodes that a server with default settings would warn of."""
+"""Finds, in one pass, the paths that take the most space, and the znodes that are near the default size limit."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ class Outline(NamedTuple):
 
 def outline(view: View, progress: ProgressCounter = lambda _: None) -> Outline:
     """Read the whole tree. Raises StorageError."""
-    folded, values, lists = FoldedTotals(), Counter[bytes](), Counter[bytes]()
+    folded = FoldedTotals()
+    values = Counter[bytes]()
+    lists = Counter[bytes]()
     for rows in view.slices():
         folded.add_znodes([rows])
         for path, record in rows:
@@ -42,6 +44,7 @@ def outline(view: View, progress: ProgressCounter = lambda _: None) -> Outline:
             if len(record) >= _LARGE_BYTES:
                 values[path] = unpack_int32(record)[0]
         progress(len(rows))
+
     warnings = []
     for what, sizes in ((size_warnings.VALUE, values), (size_warnings.LIST, lists)):
         count = sum(size_bytes >= _LARGE_BYTES for size_bytes in sizes.values())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from enum import StrEnum
 from operator import itemgetter
 from struct import Struct
@@ -49,29 +50,46 @@ class Rank(StrEnum):
     CHANGES = "changes"
 
 
+@dataclass(slots=True)
+class _Sums:
+    znodes: int = 0
+    size_bytes: int = 0
+
+
+@dataclass(slots=True)
+class _Run:
+    """The descendants of `path` that have been read so far. Their paths all start with `prefix`."""
+
+    path: bytes
+    prefix: bytes
+    size_bytes: int = 0
+
+
 def usage(view: View, below: bytes, depth: int, progress: ProgressCounter) -> list[Usage]:
     """Return the total size of each subtree from `below` down to `depth` levels under it, in path order."""
-    totals: dict[bytes, list[int]] = {below: [0, 0]}
+    totals = {below: _Sums()}
     parts = _depth_of(below) + depth + 1
-    prefix, sums = _NO_PATH, totals[below]
+    prefix = _NO_PATH
+    sums = totals[below]
     for rows in view.slices(below):
         for path, record in rows:
             if not path.startswith(prefix):
                 words = path.split(b"/", parts)
                 at = b"/".join(words[:parts]) or ROOT
-                sums = totals.setdefault(at, [0, 0])
+                sums = totals.setdefault(at, _Sums())
                 # Znodes below the deepest level count for their ancestor there. They are contiguous in path order.
                 prefix = at.rstrip(b"/") + b"/" if len(words) >= parts and path != ROOT else _NO_PATH
             (length,) = unpack_int32(record)
-            sums[0] += 1
-            sums[1] += len(path) + (length if length > 0 else 0)
+            sums.znodes += 1
+            sums.size_bytes += len(path) + (length if length > 0 else 0)
         progress(len(rows))
+
     for path in sorted(totals, key=_depth_of, reverse=True):  # Add each total to its parent's, deepest first.
         if path != below:
-            above = totals.setdefault(parent_of(path), [0, 0])
-            above[0] += totals[path][0]
-            above[1] += totals[path][1]
-    return [Usage(path, *totals[path]) for path in sorted(totals)]
+            above = totals.setdefault(parent_of(path), _Sums())
+            above.znodes += totals[path].znodes
+            above.size_bytes += totals[path].size_bytes
+    return [Usage(path, totals[path].znodes, totals[path].size_bytes) for path in sorted(totals)]
 
 
 def top(view: View, below: bytes, rank: Rank, count: int, progress: ProgressCounter) -> list[tuple[bytes, int]]:
@@ -80,10 +98,11 @@ def top(view: View, below: bytes, rank: Rank, count: int, progress: ProgressCoun
     best: Ranked = []
     floor = -1  # A number must exceed this to enter the list.
     for some in ranked:
-        larger = [one for one in some if one[0] > floor]
+        larger = [(number, path) for number, path in some if number > floor]
         if larger:
             best = sorted(best + larger, key=_NUMBER, reverse=True)[:count]
-            floor = best[-1][0] if len(best) == count else -1
+            if len(best) == count:
+                floor, _ = best[-1]
     return [(path, number) for number, path in best]
 
 
@@ -119,28 +138,29 @@ def _subtree_sizes(view: View, below: bytes, progress: ProgressCounter) -> Itera
     between. So a parent's own size is held back until the run of its descendants has ended.
     """
     waiting: dict[bytes, int] = {}
-    runs: list[tuple[bytes, bytes, int]] = []  # (path, prefix, bytes so far) for each ancestor of the current path
+    runs: list[_Run] = []  # one for each ancestor of the current path
     for rows in view.slices(below):
         known_now: Ranked = []
         for path, record in rows:
-            while runs and not path.startswith(runs[-1][1]):
+            while runs and not path.startswith(runs[-1].prefix):
                 known_now.append(_end_run(runs, waiting))
             parent = parent_of(path)
-            if path != below and (not runs or runs[-1][0] != parent):
-                known = runs[-1][0] if runs else None
+            if path != below and (not runs or runs[-1].path != parent):
+                known = runs[-1].path if runs else None
                 opened = [parent]
                 for ancestor in ancestors(parent):
                     if opened[-1] == below or ancestor == known:
                         break
                     opened.append(ancestor)
-                runs += [(each, each + b"/" if each != ROOT else ROOT, 0) for each in reversed(opened)]
+                runs += [_Run(each, each + b"/" if each != ROOT else ROOT) for each in reversed(opened)]
+
             (length,) = unpack_int32(record)
             at = 4 + length if length > 0 else 4
             size = len(path) + at - 4
             if path == below or _CHILDREN.unpack_from(record, at)[0] > 0:
                 waiting[path] = size
             else:
-                runs[-1] = (*runs[-1][:2], runs[-1][2] + size)
+                runs[-1].size_bytes += size
                 known_now.append((size, path))
         yield known_now
         progress(len(rows))
@@ -148,12 +168,12 @@ def _subtree_sizes(view: View, below: bytes, progress: ProgressCounter) -> Itera
     yield [(size, path) for path, size in waiting.items()]
 
 
-def _end_run(runs: list[tuple[bytes, bytes, int]], waiting: dict[bytes, int]) -> tuple[int, bytes]:
-    path, _, size = runs.pop()
-    size += waiting.pop(path, 0)
+def _end_run(runs: list[_Run], waiting: dict[bytes, int]) -> tuple[int, bytes]:
+    run = runs.pop()
+    size = run.size_bytes + waiting.pop(run.path, 0)
     if runs:
-        runs[-1] = (*runs[-1][:2], runs[-1][2] + size)
-    return size, path
+        runs[-1].size_bytes += size
+    return size, run.path
 
 
 def _depth_of(path: bytes) -> int:

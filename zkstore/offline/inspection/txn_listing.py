@@ -44,11 +44,14 @@ def list_txns(
     `origins` must be as of `after_zxid`, and is updated along the way.
     """
     containing = None
-    below = None if path is None else path + b"/" if path != ROOT else ROOT
+    below = None
+    if path is not None:
+        below = ROOT if path == ROOT else path + b"/"
     if below is not None and not (CONFIG + b"/").startswith(below):  # A reconfig txn does not contain its znode's path.
         containing = path
     elif session_id is not None:
         containing = msgpack.packb(session_id)
+
     count = 0
     for zxid, txn in source.txns(after_zxid, up_to_zxid, containing=containing, origins=origins):
         count += 1
@@ -62,7 +65,7 @@ def list_txns(
 
 
 def ending_of(txn: txns.CloseSessionTxn) -> str:
-    """Return "closed" if the client asked for it, or else "expired". Only a client's request has a number."""
+    """Return "closed" if the client asked for it, or else "expired". Only a client's request has a cxid."""
     return "closed" if txn.cxid else "expired"
 
 

@@ -44,7 +44,7 @@ class View:
         overlay: the changes since `base`.
         damage: the errors found so far. The list grows while znodes are read.
         is_checked: whether all znodes have been read and compared with the digest.
-        after_range: called after each range of znodes. It may raise, before the reader takes the range for complete.
+        after_range: called after each range of znodes. It may raise to show that the range is incomplete.
 
     Raises StorageError if no image is usable.
     """
@@ -59,7 +59,9 @@ class View:
         self._log = log
         self._context = copy_context()  # Later reads are under the same memory guard as the first.
         self.base, self.overlay = self._first_base(zxid)
-        self.zxid, self.digest, self.sessions = self.overlay.zxid, self.overlay.digest, self.overlay.sessions
+        self.zxid = self.overlay.zxid
+        self.digest = self.overlay.digest
+        self.sessions = self.overlay.sessions
         if self.overlay.damage is not None:
             self.damage.append(self.overlay.damage)
 
@@ -88,7 +90,7 @@ class View:
         return TreeCounts(znodes, data_bytes, ephemerals)
 
     def check(self) -> None:
-        """Prove what was read of a part of the tree. In an LMDB file, only the tree's digest protects a value."""
+        """Compare the whole tree with its digest, once. In an LMDB file, nothing else protects a value."""
         if not self.is_checked and isinstance(self.base, StoredImage):
             deque(self.slices(), maxlen=0)
 
@@ -111,9 +113,8 @@ class View:
         changed = self.overlay.records
         try:
             same = [path for path in paths if path not in changed]
-            from_base = dict(
-                zip(same, guarded(self.base.get_many(same), self._context.copy().run(GUARD.get)), strict=True)
-            )
+            guard = self._context.copy().run(GUARD.get)
+            from_base = dict(zip(same, guarded(self.base.get_many(same), guard), strict=True))
         except (MovedOnError, DamageError):
             return {path: self.get(path) for path in paths}
         return from_base | {path: changed[path] for path in paths if path in changed}
@@ -153,7 +154,8 @@ class View:
                         start = path_below + b"\0"
                     else:
                         start = path_below[:slash] + b"0"  # the first key after this child's subtree
-                if rows[-1][0].find(b"/", len(prefix)) >= 0:
+                last_path, _ = rows[-1]
+                if last_path.find(b"/", len(prefix)) >= 0:
                     break  # Seek past the subtree instead of scanning it.
             else:
                 return
@@ -167,7 +169,8 @@ class View:
     def _range(self, start: bytes, stop: bytes | None, *, leaves: int = SLICE_LEAVES) -> Iterator[Rows]:
         """Yield the znodes with `start` <= path < `stop`. A scan of the whole tree also verifies the digest."""
         is_whole = start == ROOT and stop is None
-        digest, damage_before = 0, len(self.damage)
+        digest = 0
+        damage_before = len(self.damage)
         damage: list[DamageError] | None = None
         is_done = False
         while not is_done:
@@ -177,7 +180,8 @@ class View:
                     if is_whole:
                         digest += sum(crc32(record, crc32(path)) for path, record in rows)
                     yield rows
-                    start = rows[-1][0] + b"\0"
+                    last_path, _ = rows[-1]
+                    start = last_path + b"\0"
                     if self.base is not base:
                         break  # Another reader of this view has fallen back to another image, and closed this one.
                 else:
@@ -199,11 +203,13 @@ class View:
         self, start: bytes, stop: bytes | None, leaves: int, damage: list[DamageError] | None
     ) -> Iterator[Rows]:
         overlay = self.overlay
-        paths, records = overlay.paths, overlay.records
+        paths = overlay.paths
+        records = overlay.records
         at = bisect_left(paths, start)
         end = len(paths) if stop is None else bisect_left(paths, stop)
         for rows in self.base.slices(start, stop, leaves=leaves, damage=damage):
-            until = bisect_right(paths, rows[-1][0], at, end)
+            last_path, _ = rows[-1]
+            until = bisect_right(paths, last_path, at, end)
             if until > at:
                 merged: dict[bytes, bytes | None] = dict(rows)
                 merged.update((path, records[path]) for path in paths[at:until])
@@ -211,7 +217,8 @@ class View:
                 at = until
             if rows:
                 yield rows
-        if at < end and (rest := [(path, record) for path in paths[at:end] if (record := records[path]) is not None]):
+        rest = [(path, record) for path in paths[at:end] if (record := records[path]) is not None]
+        if rest:
             yield rest
 
     def _overwritten_error(self, error: MovedOnError) -> MovedOnError:

@@ -1,6 +1,6 @@
 """Counts the writes in a range of the log: by client, session, path, kind or time.
 
-A write is a txn, or one operation of a multi. Opening or closing a session is one, and so is a failed request.
+A write is a txn, or one operation of a multi. Opening or closing a session counts too, as does a failed request.
 """
 
 from __future__ import annotations
@@ -26,24 +26,30 @@ def count_writes(
     txns: Iterable[tuple[int, Txn]], by: str, origins: OriginNotes, below: bytes | None = None
 ) -> dict[Key, list[int]]:
     """Return [writes, bytes of data] for each key of one of the `GROUPS`, in the subtree `below` or anywhere."""
-    totals: dict[Key, list[int]] = defaultdict(lambda: [0, 0])
-    folded, key_of = FoldedTotals(below or ROOT), _key_function(by, origins)
+    counts: dict[Key, int] = defaultdict(int)
+    sizes: dict[Key, int] = defaultdict(int)
+    folded = FoldedTotals(below or ROOT)
+    key_of = _key_function(by, origins)
     for zxid, txn in txns:
-        for part in txn.changes if type(txn) is MultiTxn else (txn,):
+        parts = txn.changes if type(txn) is MultiTxn else (txn,)
+        for part in parts:
             size_bytes = len(getattr(part, "data", None) or b"")
             if key_of is None:
                 for path in _paths_below(part, below):
                     if by == "path":
                         folded.add(path, 1, size_bytes)
                     else:
-                        sums = totals[text_of(path)]
-                        sums[:] = sums[0] + 1, sums[1] + size_bytes
+                        key: Key = text_of(path)
+                        counts[key] += 1
+                        sizes[key] += size_bytes
             elif below is None or any(_paths_below(part, below)):
-                sums = totals[key_of(zxid, part)]
-                sums[0] += 1
-                sums[1] += size_bytes
+                key = key_of(zxid, part)
+                counts[key] += 1
+                sizes[key] += size_bytes
+
+    totals = {key: [count, sizes[key]] for key, count in counts.items()}
     totals.update((text_of(pattern), [count, size_bytes]) for pattern, count, size_bytes in folded.totals())
-    return dict(totals)
+    return totals
 
 
 def _paths_below(txn: Txn, below: bytes | None) -> Iterable[bytes]:

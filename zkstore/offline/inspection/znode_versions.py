@@ -16,7 +16,7 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
-from zkstore.model.paths import CONFIG, ROOT, parent_of
+from zkstore.model.paths import CONFIG, ROOT, name_of, parent_of
 from zkstore.model.sessions import closing_session_id
 from zkstore.model.txns import (
     CLOSE_SESSION,
@@ -164,9 +164,17 @@ def versions(
         stat = records_.stat_of(record)
         time_ms = stat.mtime_ms if stat.mzxid else None
         yield ZnodeVersion(
-            stat.mzxid, time_ms, 0, ChangeKind.FOUND, stat.czxid, stat.version, znode.data, None, znode.acl, OPEN_ACL,
-            znode.owner,
-        )  # fmt: skip
+            zxid=stat.mzxid,
+            time_ms=time_ms,
+            session_id=0,
+            what=ChangeKind.FOUND,
+            czxid=stat.czxid,
+            version=stat.version,
+            data=znode.data,
+            acl=znode.acl,
+            owner=znode.owner,
+        )
+
     needle = _needle(path, has_children=has_children)
     for zxid, txn in source.txns(begin, end, containing=needle, origins=origins):
         for operation in _operations(txn, path):
@@ -205,7 +213,8 @@ def session_lifetimes(
         for session_id in by_session
         for array, kind in ((_ARRAY_OF_6, CREATE_SESSION), (_ARRAY_OF_5, CLOSE_SESSION))
     ]
-    for segment in source.segments() if needles else ():
+    segments = source.segments() if needles else ()
+    for segment in segments:
         if origins is not None:
             source.follow(origins, segment)
         if not any(needle in segment.data for needle in needles):
@@ -214,6 +223,7 @@ def session_lifetimes(
             _track_lifetimes(by_session, enumerate(segments_.txns(segment), segment.first_zxid))
         except DamageError as error:
             source.damage.append(error)
+
     sessions = source.view().sessions
     for session_id, life in by_session.items():
         session = sessions.get(session_id)
@@ -248,7 +258,8 @@ def _needle(path: bytes, *, has_children: bool) -> bytes | None:
 
 
 def _state_of(record: bytes) -> _ZnodeState:
-    extras, stat = records_.extras_of(record), records_.stat_of(record)
+    extras = records_.extras_of(record)
+    stat = records_.stat_of(record)
     acl = OPEN_ACL if extras is None else extras.acl
     return _ZnodeState(stat.czxid, stat.version, records_.data_of(record), acl, stat.ephemeral_owner)
 
@@ -301,6 +312,7 @@ def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> It
     if znode is None:
         return
     parts = parts_of(txn)
+    is_multi = len(parts) > 1
     for number, part in enumerate(parts, 1):
         if isinstance(part, CreateTxn | DeleteTxn):
             paths: tuple[bytes, ...] = (part.path,)
@@ -312,11 +324,23 @@ def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> It
         for child in paths:
             if child != ROOT and parent_of(child) == path:
                 yield ZnodeVersion(
-                    zxid, txn.time_ms, txn.session_id, what, znode.czxid, znode.version, znode.data, znode.data,
-                    znode.acl, znode.acl, znode.owner, number if len(parts) > 1 else 0,
-                    len(parts) if len(parts) > 1 else 0, isinstance(part, CloseSessionTxn),
-                    child[len(path) if path == ROOT else len(path) + 1 :], _ending(part),
-                )  # fmt: skip
+                    zxid=zxid,
+                    time_ms=txn.time_ms,
+                    session_id=txn.session_id,
+                    what=what,
+                    czxid=znode.czxid,
+                    version=znode.version,
+                    data=znode.data,
+                    was=znode.data,
+                    acl=znode.acl,
+                    acl_was=znode.acl,
+                    owner=znode.owner,
+                    part=number if is_multi else 0,
+                    parts=len(parts) if is_multi else 0,
+                    ends_session=isinstance(part, CloseSessionTxn),
+                    child=name_of(child),
+                    ending=_ending(part),
+                )
 
 
 # --- blame --------------------------------------------------------------------------------------------
