@@ -74,7 +74,7 @@ _UNRECORDED: Final = (
     "zkstore backup: the backup is complete, but the server could not be told, and may warn that its newest is old"
 )
 _ATTEMPTS: Final = 3
-"""How often a backup begins, if the server purges what it is about to copy."""
+"""How many times a backup is tried if the server purges the data that is about to be copied."""
 _RETRIES_FOR_ROOM: Final = 2
 
 
@@ -98,37 +98,49 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
         raise DirectoryUnusableError(
             "the file already exists", where=options.file, advice="Name another file, or add --force to replace it"
         )
+
     rotation = None
     if options.keep:
         rotation = Rotation(options.file, options.keep, options.keep_bytes, wall_ms())
         if not _is_online(options):
             rotation.relieve_disk(options.source, options.log_directory)
-    write = _write_remote if _is_online(options) else _write
-    for attempts_left in reversed(range(_ATTEMPTS + (_RETRIES_FOR_ROOM if rotation else 0))):
-        try:
-            written = write(options, report, rotation, progress_to_stderr("zkstore backup"))
-            break
-        except (MovedOnError, RetryError):
-            if is_piped or not attempts_left:
-                raise
-            report.parts.clear()
+    written = _write_with_retries(options, report, rotation, is_piped=is_piped)
+
     value = {**_summary(str(rotation.path if rotation else options.file), written), "stale": stale_text(report)}
     if rotation is not None:
         value |= {"kept": rotation.kept, "deleted": rotation.deleted}
         if rotation.deleted_for_space:
             report.warn(f"for lack of disk space, only {rotation.kept} of {options.keep} backups are kept")
         if others := rotation.others:
+            more = f" and {len(others) - 1} more" if len(others) > 1 else ""
             report.warn(
-                f"{others[0]}{f' and {len(others) - 1} more' if others[1:] else ''}: damaged, unreadable or of another"
+                f"{others[0]}{more}: damaged, unreadable or of another"
                 " history, so neither counted nor deleted. Use `zkstore verify`, and remove what you do not need"
             )
     if report.findings:
         report.warn("this backup does not count as the last backup")
     written.forgotten.add_to(report, is_failure=False)  # The copy is exact. A restore of it fails instead.
+
     done = "the backup was made"
     if is_piped:
         return Result(claim=f"{_as_text(value)}; check what has arrived with `zkstore verify`", done=done)
     return Result(_as_text(value), value if options.json else None, done=done)
+
+
+def _write_with_retries(
+    options: argparse.Namespace, report: Report, rotation: Rotation | None, *, is_piped: bool
+) -> BackupSummary:
+    """Write the backup. A pipe gets only one attempt, because its output cannot be taken back."""
+    write = _write_remote if _is_online(options) else _write
+    attempts_left = _ATTEMPTS + (_RETRIES_FOR_ROOM if rotation else 0)
+    while True:
+        attempts_left -= 1
+        try:
+            return write(options, report, rotation, progress_to_stderr("zkstore backup"))
+        except (MovedOnError, RetryError):
+            if is_piped or not attempts_left:
+                raise
+            report.parts.clear()
 
 
 @contextmanager
@@ -153,7 +165,8 @@ def _write(
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
     with open_for_copy("backup", options, report, must_be_current=bool(rotation)) as (source, zxid):
         write = partial(backup_writer.write, source, zxid=zxid, with_history=options.history, progress=progress)
-        with _output(options.file, progress) if rotation is None else rotation.add(gethostname, progress) as file:
+        output = _output(options.file, progress) if rotation is None else rotation.add(gethostname, progress)
+        with output as file:
             if rotation is not None:
                 write = partial(write, before_block=rotation.before_block)
             elif str(options.file) != "-":
@@ -178,6 +191,7 @@ def _write_remote(
     servers = str(options.source or options.server)
     if chroot := connect_string.parse(servers).chroot:
         raise ConfigError(f"a backup has the whole tree; name the servers without {chroot}")
+
     client = client_of(servers, options, timeout_ms=30_000, connect_timeout_ms=10_000, read_only=options.allow_stale)
     on_block = (lambda *_: None) if rotation is None else rotation.before_block
     tls = tls_flags.tls_context(options)
@@ -191,6 +205,7 @@ def _write_remote(
         raise
     except ZkStoreError as error:
         raise StorageError(f"{servers}: {credentials.explain(error)}") from error
+
     report.include(of_server)
     if not has_passwords and written.sessions:
         terminal.print_error(

@@ -13,7 +13,7 @@ from zkstore.cli.common.parsing import Parser
 
 
 def print_script(arguments: list[str]) -> int:
-    """Print the code that makes a shell ask. It is the same for both shells."""
+    """Print the script that sets up completion. It is the same for bash and zsh."""
     if arguments not in ([], ["bash"], ["zsh"]):
         terminal.print_error('zkstore: --completion is for bash and zsh; use it as eval "$(zkstore --completion)"')
         return 2
@@ -22,8 +22,13 @@ def print_script(arguments: list[str]) -> int:
 
 
 def complete(commands: Iterable[str], run: Callable[[str, list[str]], int]) -> int:
-    """Answer the shell. A command is only ever run for its help, and its parser answers before it prints that."""
-    words = split_line(os.environ["COMP_LINE"], int(os.environ["COMP_POINT"]))[3][1:]
+    """Write the completions for the shell's current line.
+
+    To get a command's options, this runs the command with --help. Its parser writes the completions and ends the
+    process before it prints that help.
+    """
+    _, _, _, finished_words, _ = split_line(os.environ["COMP_LINE"], int(os.environ["COMP_POINT"]))
+    words = finished_words[1:]  # without the program's name
     if not words:
         _answer(Parser("", ""), 0, commands)
     elif words[0] == "inspect" and len(words) == 2:
@@ -33,7 +38,8 @@ def complete(commands: Iterable[str], run: Callable[[str, list[str]], int]) -> i
     elif words == ["help"]:
         _answer(Parser("", ""), 1, commands)
     elif words[0] in commands:
-        name, *rest = words[: 3 if words[0] == "inspect" else 1]
+        name = words[0]
+        rest = words[1:3] if name == "inspect" else []  # The SOURCE and the subcommand select the parser.
         Parser.before_parsing.append(lambda parser: _answer(parser, 1 + len(rest)))
         run(name, [*rest, "--help-all" if name in ("serve", "observe") else "--help"])
     return 1  # The shell then offers the names of files.

@@ -89,10 +89,14 @@ def main(arguments: list[str]) -> int:
 
 
 async def _test(options: argparse.Namespace) -> int:
-    ledger, folder, is_interrupted = Ledger(), None, False
-    if is_in_memory := options.server is None and disk.is_in_memory(options.directory):
+    ledger = Ledger()
+    folder = None
+    is_interrupted = False
+    is_in_memory = options.server is None and disk.is_in_memory(options.directory)
+    if is_in_memory:
         _tell(f"warning: {options.directory} is on tmpfs, in memory; name a directory on the disk to test")
     ends = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is not signal.SIG_IGN]
+
     with trio.open_signal_receiver(signal.SIGINT, *ends) as signals:
         try:
             if options.directory is not None:
@@ -105,6 +109,7 @@ async def _test(options: argparse.Namespace) -> int:
         finally:
             if folder is not None and not ledger.findings.problems:
                 folder = await _remove(folder, is_unfit=bool(ledger.findings.disk_problem))
+
     terminal.clear_status()
     findings = ledger.findings
     if findings.disk_problem and not findings.acknowledged:
@@ -119,11 +124,19 @@ async def _test(options: argparse.Namespace) -> int:
     if folder is not None and findings.problems:
         with suppress(OSError):  # A full disk may be why the test has failed.
             (folder / "ledger.json").write_text(json.dumps(ledger.durable, indent=2) + "\n")
-    return 1 if findings.problems else 3 if findings.disk_problem else 128 + signal.SIGINT if is_interrupted else 0
+    return _exit_code(findings, is_interrupted=is_interrupted)
+
+
+def _exit_code(findings: Findings, *, is_interrupted: bool) -> int:
+    if findings.problems:
+        return 1
+    if findings.disk_problem:
+        return 3
+    return 128 + signal.SIGINT if is_interrupted else 0
 
 
 async def _remove(folder: Path, *, is_unfit: bool) -> Path | None:
-    """Remove the folder. Return it if an unfit disk keeps it."""
+    """Remove the folder and return None. If the disk `is_unfit`, that may fail or hang; then return the folder."""
     if not is_unfit:
         shutil.rmtree(folder)
         return None
@@ -179,7 +192,7 @@ def _report(ledger: Ledger, folder: Path | None, *, is_local: bool) -> dict[str,
         "sync_ms": findings.syncs.in_ms(),
         "problems": findings.problems,
         "disk_problem": findings.disk_problem or None,
-        "kept_folder": folder and str(folder),
+        "kept_folder": None if folder is None else str(folder),
         "kept_znode": ledger.path if ledger.has_path else None,
         "caveat": _KILL_CAVEAT if is_local else _remote_caveat(findings),
     }
@@ -196,7 +209,7 @@ def _as_text(report: dict[str, Any]) -> str:
     kills, outages = crashes.pop(local.KILL, 0), crashes.pop("outage", 0)
     unchecked = f", {report['unchecked']:,} not checked" if report["unchecked"] else ""
     rows = {
-        "crashes": kills and f"{kills:,} by kill -9, {sum(crashes.values()):,} at failpoints",
+        "crashes": f"{kills:,} by kill -9, {sum(crashes.values()):,} at failpoints" if kills else "",
         "outages": outages,
         "writes": f"{report['acknowledged']:,} acknowledged, {report['lost']:,} lost{unchecked}",
         **{

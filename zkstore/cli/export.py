@@ -65,7 +65,8 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
         if options.format == "sqlite":
             value = _write_sqlite(options, source, zxid, progress)
         else:
-            content, is_for_a_server = NotedContent(source.whole_view(zxid)), options.format == "apache"
+            content = NotedContent(source.whole_view(zxid))
+            is_for_a_server = options.format == "apache"
             write = _write_apache if is_for_a_server else _write_lines
             value = write(options, source, content, progress)
             content.forgotten.add_to(source.report, is_failure=is_for_a_server)

@@ -115,7 +115,8 @@ def local_user() -> str:
 
 def _lines(options: argparse.Namespace, result: ForgetResult) -> list[str]:
     below = " and all below it" if options.recursive else ""
-    what, lines = f"{options.path}{below}", []
+    what = f"{options.path}{below}"
+    lines = []
     where = f", on server {', '.join(map(str, sorted(result.reports)))}" if options.data_dir is None else ""
     versions = max((report.versions for report in result.reports.values()), default=0)
     if versions:
@@ -128,6 +129,7 @@ def _lines(options: argparse.Namespace, result: ForgetResult) -> list[str]:
         lines.append(f"nothing to forget: history has no earlier versions of {what}{where}{hint}")
     else:
         lines.append(f"nothing to forget: {what} was never there, as far as history reaches; is the path right?")
+
     if result.missing:
         missing = ", ".join(map(str, sorted(result.missing)))
         lines.append(

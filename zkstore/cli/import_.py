@@ -81,11 +81,13 @@ def _import_apache(kind: ImportKind, options: argparse.Namespace, report: Report
         run = partial(importing.import_snapshot)
     else:
         run = partial(importing.import_directory, log_directory=options.log_directory, up_to_zxid=options.up_to)
-    landed, recovery = run(options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress)
+    created, recovery = run(
+        options.source, options.directory, ignores_digests=options.ignore_digests, progress=progress
+    )
     report.include(recovery.report)
-    report.include(landed.report)
+    report.include(created.report)
     origin = {"from": [file.name for file in recovery.used], "txns": recovery.past.txns}
-    return {**tree_fields(landed), **origin, "notes": recovery.notes, "left_out": recovery.left_out}
+    return {**tree_fields(created), **origin, "notes": recovery.notes, "left_out": recovery.left_out}
 
 
 def _import_lines(options: argparse.Namespace, report: Report, progress: Progress) -> dict[str, Any]:
@@ -99,7 +101,7 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
     lines = jsonlines_reader.read(options.source, progress, options.line_bytes_max)
     report.include(Report(options.source))  # That reader skips nothing: it raises at the first flaw.
     with gc_paused():
-        landed = new_directory.create_data_directory(
+        created = new_directory.create_data_directory(
             options.directory,
             sorted(lines.records.items()),
             lines.sessions,
@@ -109,9 +111,9 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
             expected=len(lines.records),
             gives_up_later=True,  # The exporting server may have committed more txns since.
         )
-    report_hidden_digests(lines.records.items(), landed.report)
-    report.include(landed.report)
-    return {**tree_fields(landed), "from": [options.source.name], "notes": [], "left_out": []}
+    report_hidden_digests(lines.records.items(), created.report)
+    report.include(created.report)
+    return {**tree_fields(created), "from": [options.source.name], "notes": [], "left_out": []}
 
 
 def _as_text(value: dict[str, Any], start: list[str]) -> str:

@@ -48,26 +48,13 @@ def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
     is_new = bool(options.hosts) or options.kubernetes is not None
-    later = [f"--{name}" for name in _LATER if getattr(options, name)]
-    if is_new and later:
-        parser.error(f"{later[0]} is for an ensemble that exists; do not name its hosts again")
-    if options.recover and (is_new or later):
-        parser.error("--recover finds the hosts in the servers' files; make other changes in a separate run")
-    if not is_new and (options.plain_port or options.program):
-        parser.error("--plain-port and --program are only for a new ensemble; later, edit the servers' files")
-    if not (is_new or later or options.recover or options.client or options.alias or options.wheels):
-        parser.error("name the hosts of a new ensemble, such as zk1 zk2 zk3; or use --add, --client or --renew")
-    if options.client_dir and not options.client:
-        parser.error("--client-dir belongs to --client")
-    if (options.program or options.wheels) and options.kubernetes:
-        parser.error("--program and --wheels are for systemd; on Kubernetes, the image has the program")
-    if options.program and options.wheels:
-        parser.error("--program is for hosts that have zkstore already, so they need no --wheels")
-    if "secret" in options.rotate and (options.add or options.remove or options.replace):
-        parser.error("change the servers first, and deploy that; then use --rotate secret")
+    _check_mode(parser, options, is_new=is_new)
+    _check_combinations(parser, options)
+
     try:
-        aliases, new = _hosts(options.alias), _new_inventory(options) if is_new else None
-        program = options.wheels and wheels.read(options.wheels)
+        aliases = _hosts(options.alias)
+        new = _new_inventory(options) if is_new else None
+        program = wheels.read(options.wheels) if options.wheels else None
         with opened(options.dir, new, options.valid_for, recovers=options.recover) as folder:
             folder.inventory.aliases = list(dict.fromkeys([*folder.inventory.aliases, *aliases]))
             _set_program(folder, options, program, is_new)
@@ -78,6 +65,30 @@ def main(arguments: list[str]) -> int:
         return 2 if isinstance(error, ConfigError) else 1
     terminal.print_text("\n\n".join(_next_steps(folder, changed, options, is_new)))
     return 3 if options.revoke and not folder.enforces_revocations else 0
+
+
+def _check_mode(parser: Parser, options: argparse.Namespace, *, is_new: bool) -> None:
+    """Exit with a usage error unless the options ask for one of: a new ensemble, a change, or a recovery."""
+    later = [f"--{name}" for name in _LATER if getattr(options, name)]
+    if is_new and later:
+        parser.error(f"{later[0]} is for an ensemble that exists; do not name its hosts again")
+    if options.recover and (is_new or later):
+        parser.error("--recover finds the hosts in the servers' files; make other changes in a separate run")
+    if not is_new and (options.plain_port or options.program):
+        parser.error("--plain-port and --program are only for a new ensemble; later, edit the servers' files")
+    if not (is_new or later or options.recover or options.client or options.alias or options.wheels):
+        parser.error("name the hosts of a new ensemble, such as zk1 zk2 zk3; or use --add, --client or --renew")
+
+
+def _check_combinations(parser: Parser, options: argparse.Namespace) -> None:
+    if options.client_dir and not options.client:
+        parser.error("--client-dir belongs to --client")
+    if (options.program or options.wheels) and options.kubernetes:
+        parser.error("--program and --wheels are for systemd; on Kubernetes, the image has the program")
+    if options.program and options.wheels:
+        parser.error("--program is for hosts that have zkstore already, so they need no --wheels")
+    if "secret" in options.rotate and (options.add or options.remove or options.replace):
+        parser.error("change the servers first, and deploy that; then use --rotate secret")
 
 
 def _set_program(folder: Folder, options: argparse.Namespace, given: wheels.Wheels | None, is_new: bool) -> None:
@@ -123,7 +134,16 @@ def _new_inventory(options: argparse.Namespace) -> Inventory:
 
 
 def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namespace, is_new: bool) -> Iterator[str]:
-    inventory, new_clients = folder.inventory, options.client
+    yield from _what_was_written(folder, changed, options, is_new)
+    yield from _deployment_steps(folder, changed, options, is_new)
+    yield from _client_steps(folder, changed, options.client, is_new)
+    yield from _closing_notes(folder, options)
+
+
+def _what_was_written(
+    folder: Folder, changed: Sequence[str], options: argparse.Namespace, is_new: bool
+) -> Iterator[str]:
+    inventory = folder.inventory
     yield f"Wrote {', '.join(changed) or 'nothing'} in {folder.path}."
     if folder.revoked:
         yield f"Revoked the certificates of {', '.join(folder.revoked)}. This takes effect once you deploy it."
@@ -133,8 +153,15 @@ def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
         yield f"Update your copy of {folder.path}: an older one lacks this change."
     if is_new and inventory.has_plain_port:
         yield f"Port {PORT} has no TLS. Anybody who reaches it can list /, and use each znode whose ACL is open."
-    if (count := len(inventory.servers)) % 2 == 0 and (is_new or count != len(folder.former.servers)):
+    count = len(inventory.servers)
+    if count % 2 == 0 and (is_new or count != len(folder.former.servers)):
         yield f"{count} servers survive no more failures than {count - 1}; an odd number is usual."
+
+
+def _deployment_steps(
+    folder: Folder, changed: Sequence[str], options: argparse.Namespace, is_new: bool
+) -> Iterator[str]:
+    inventory = folder.inventory
     if KUBERNETES in changed:
         yield _kubernetes_steps(folder, is_new, options)
         if "password" in options.rotate or options.recover:
@@ -146,6 +173,10 @@ def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
             )
     elif any(server_folder(host) in changed for host in inventory.servers):
         yield from _host_steps(folder, changed, options, is_new)
+
+
+def _client_steps(folder: Folder, changed: Sequence[str], new_clients: Sequence[str], is_new: bool) -> Iterator[str]:
+    inventory = folder.inventory
     profile = quote(str(folder.path.absolute() / client_folder(SUPER)))
     if is_new and not inventory.namespace:
         yield _commands("Check the result", f"export ZKSTORE_PROFILE={profile}", "zkstore status --wait 1m")
@@ -158,14 +189,18 @@ def _next_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
         yield _commands(
             f"Give {folder.path / client_folder(name)} to that client. For a znode of its own, run", f"{shell} {create}"
         )
+
     others = [client_folder(name) for name in inventory.clients if name not in (SUPER, *new_clients)]
     if stale := [name for name in others if name in changed]:
         yield f"Give these folders to their clients again: {', '.join(stale)}."
     if not is_new and (stale := [name for name in (PROMETHEUS, BROWSER) if name in changed]):
         yield f"If you use {' or '.join(stale)}, load it again."
+
+
+def _closing_notes(folder: Folder, options: argparse.Namespace) -> Iterator[str]:
     if "password" in options.rotate:
         yield f"Each server takes super's new password at its restart. It is in {folder.path / LOGIN}."
-        if not inventory.namespace:
+        if not folder.inventory.namespace:
             yield f"Until then, log in with --auth-file {quote(str(folder.path / FORMER_LOGIN))}."
     if options.valid_for > _APPLES_LIFETIME_MAX:
         yield f"Apple's systems refuse a server's certificate that is valid for more than {_APPLES_LIFETIME_MAX.days}d."
@@ -177,12 +212,15 @@ def _commands(heading: str, *lines: str) -> str:
 
 
 def _host_steps(folder: Folder, changed: Sequence[str], options: argparse.Namespace, is_new: bool) -> Iterator[str]:
-    inventory, former = folder.inventory, folder.former
+    inventory = folder.inventory
+    former = folder.former
     if WHEELS in changed:
-        back = f" To roll back, use --wheels {quote(str(folder.path / FORMER_WHEELS))}." * (FORMER_WHEELS in changed)
+        back = ""
+        if FORMER_WHEELS in changed:
+            back = f" To roll back, use --wheels {quote(str(folder.path / FORMER_WHEELS))}."
         yield f"The servers' folders carry {wheels.describe(folder.program)}.{back}"
     elif not folder.program and (is_new or options.add or options.replace):
-        otherwise = ", or run `zkstore init --upgrade`" * (inventory.program == PROGRAM and not is_new)
+        otherwise = ", or run `zkstore init --upgrade`" if inventory.program == PROGRAM and not is_new else ""
         yield f"Install zkstore as {inventory.program} on each new host{otherwise}."
     for old, new in ((parse_host(old), parse_host(new)) for old, new in options.replace):
         if old != new:
@@ -201,21 +239,25 @@ def _host_steps(folder: Folder, changed: Sequence[str], options: argparse.Namesp
 
 
 def _kubernetes_steps(folder: Folder, is_new: bool, options: argparse.Namespace) -> str:
-    secret, count = quote(str(folder.path / KUBERNETES_SECRET)), len(folder.inventory.servers)
+    secret = quote(str(folder.path / KUBERNETES_SECRET))
+    count = len(folder.inventory.servers)
     apply = f"kubectl -n {folder.inventory.namespace} apply -f tools/image/kubernetes.yaml"
     if is_new:  # `create` refuses to replace the Secret of an ensemble that runs there.
         heading = f"Name your image in the manifest, with `replicas: {count}` (`zkstore manual container`). Then run"
         return _commands(heading, f"kubectl create -f {secret} &&", apply) + _with_helm("install", count)
     replace = f"kubectl replace -f {secret}"
     rollout = f"kubectl -n {folder.inventory.namespace} rollout"
-    restart = (f"{rollout} restart statefulset zkstore &&", f"{rollout} status statefulset zkstore")
+    restart = f"{rollout} restart statefulset zkstore &&"
+    wait = f"{rollout} status statefulset zkstore"
     if "secret" in options.rotate:  # The pods must accept both secrets until all have the new one.
         both = f"kubectl replace -f {quote(str(folder.path / KUBERNETES_BOTH_SECRETS))}"
-        return _commands("Run", f"{both} &&", restart[0], f"{restart[1]} &&", f"{replace} &&", *restart)
+        return _commands("Run", f"{both} &&", restart, f"{wait} &&", f"{replace} &&", restart, wait)
     if folder.inventory.servers == folder.former.servers:
-        return _commands("Run", f"{replace} &&", *restart) if folder.has_new_settings else _commands("Run", replace)
+        if folder.has_new_settings:
+            return _commands("Run", f"{replace} &&", restart, wait)
+        return _commands("Run", replace)
     heading = f"Set `replicas: {count}` in the manifest. Then run"
-    return _commands(heading, f"{replace} &&", f"{apply} &&", *restart) + _with_helm("upgrade", count)
+    return _commands(heading, f"{replace} &&", f"{apply} &&", restart, wait) + _with_helm("upgrade", count)
 
 
 def _with_helm(command: str, count: int) -> str:

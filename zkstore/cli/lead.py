@@ -32,7 +32,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _move(client: AdminClient, options: argparse.Namespace) -> Outcome:
-    """Have the leader hand over, and wait for the next one. Raises AdminError and ConfigError."""
+    """Have the leader hand over, and wait for the next leader. Raises AdminError and ConfigError."""
     ensemble, server_id = members.find_next_leader(client, options.leader, options.servers)
     began_s = time.monotonic()
     fields = ensemble.run("hand_over", {"server_id": server_id})
@@ -43,7 +43,9 @@ def _move(client: AdminClient, options: argparse.Namespace) -> Outcome:
 
 
 def _as_text(outcome: dict[str, Any]) -> str:
-    server_id, former_id, leader_id = outcome["server_id"], outcome["former_leader_id"], outcome["leader_id"]
+    server_id = outcome["server_id"]
+    former_id = outcome["former_leader_id"]
+    leader_id = outcome["leader_id"]
     if leader_id is None:
         return f"server {former_id} has stepped down, and no server leads yet; see `zkstore status`"
     if leader_id != server_id:

@@ -33,7 +33,8 @@ def main(arguments: list[str]) -> int:
     parser.add_flag("--token", text="print only the token, for the Authorization header")
     options = parser.parse(arguments)
     try:
-        data_dir, is_token = options.data_dir, options.token
+        data_dir = options.data_dir
+        is_token = options.token
         print(_links_from_running_servers(is_token) if data_dir is None else _link_from_directory(data_dir, is_token))
     except ZkStoreError as error:
         terminal.print_error(f"zkstore link: {error}")

@@ -135,7 +135,8 @@ def main(arguments: list[str] | None = None) -> int:
     except KeyboardInterrupt:  # Caught here to cover the imports, which take most of a short command's time.
         return _INTERRUPTED
     except BaseExceptionGroup as errors:  # Trio wraps KeyboardInterrupt in a group when several tasks are running.
-        if errors.split(KeyboardInterrupt)[1] is not None:
+        _, other_errors = errors.split(KeyboardInterrupt)
+        if other_errors is not None:
             raise
         return _INTERRUPTED
     except OSError as error:
@@ -180,9 +181,11 @@ def _run(name: str, arguments: list[str]) -> int:
             advice = "the command comes first, then its options: zkstore COMMAND [ARGUMENTS]"
         print(f"zkstore: unknown command {name!r}; {advice}", file=sys.stderr)
         return 2
+
     install_sigterm_handler()
     gc.disable()  # Imports dominate a short command's run time, and garbage collection would add a tenth to them.
-    command = import_module(COMMANDS[name][0])
+    module_name, _ = COMMANDS[name]
+    command = import_module(module_name)
     gc.freeze()  # The imported objects live until exit. A server runs one collection before it serves.
     gc.set_threshold(_GC_THRESHOLD)
     gc.enable()

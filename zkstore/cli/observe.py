@@ -55,15 +55,19 @@ def main(arguments: list[str]) -> int:
         print(f"{_USAGE.splitlines()[0]}; see --help", file=sys.stderr)
         name = target.partition("=")[0]
         is_known = name in (_NEW, "--host") or name.removeprefix("--").replace("-", "_") in settings.BY_NAME
-        advice = f"name the servers before {name}: zk1:2888,zk2:2888, or a zoo.cfg"
-        print(f"zkstore observe: {advice if is_known else f'there is no option {name}'}", file=sys.stderr)
+        if is_known:
+            advice = f"name the servers before {name}: zk1:2888,zk2:2888, or a zoo.cfg"
+        else:
+            advice = f"there is no option {name}"
+        print(f"zkstore observe: {advice}", file=sys.stderr)
         return 2
     try:
         if _is_file(target):
             derived = observing.flags_from_file(Path(target))
         else:
             more_servers = list(takewhile(lambda each: not each.startswith("-") and not _is_file(each), flags))
-            derived, flags = ["--observe", ",".join([target, *more_servers])], flags[len(more_servers) :]
+            derived = ["--observe", ",".join([target, *more_servers])]
+            flags = flags[len(more_servers) :]
     except ConfigError as error:
         print(f"zkstore observe: {error}", file=sys.stderr)
         return 2

@@ -42,7 +42,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _run(client: AdminClient, options: argparse.Namespace) -> Outcome:
-    """Raises AdminError and ConfigError."""
+    """Rebalance the clients, or only plan that with --dry-run. Raises AdminError and ConfigError."""
     ports = members.ports_of_one(client, options.servers)
     named = ports if options.is_server_named else {}
     rows, findings = rebalance(Ensemble(client, ports), named, _announce, dry_run=options.dry_run)

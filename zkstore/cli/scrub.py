@@ -44,12 +44,14 @@ def _scrub(client: AdminClient, options: argparse.Namespace) -> Outcome:
 
 
 def _await_end(client: AdminClient, port: AdminPort | str, begun: dict[str, Any] | str) -> dict[str, Any]:
+    """Poll a server until its scrub has ended. `begun` is its reply to the request to scrub, or an error message."""
     status = begun
     while isinstance(begun, dict) and isinstance(status, dict):
         if status["ended"] >= begun["number"]:
             found = [part for part, count in status["found"].items() if count > begun["found"][part]]
             return {"found": found, "unrepaired": status["unrepaired"], "failure": status["failure"]}
-        if status["begun"] + status["is_requested"] < begun["number"]:
+        last_number = status["begun"] + 1 if status["is_requested"] else status["begun"]
+        if last_number < begun["number"]:
             status = "it has restarted meanwhile; try again"
         else:
             time.sleep(_POLL_INTERVAL_S)

@@ -98,6 +98,7 @@ def main(arguments: list[str]) -> int:
     except ConfigError as error:
         terminal.print_error(f"zkstore status: {error}")
         return 2
+
     columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
     if options.json:
         terminal.print_text(as_json(*surveys, verdict=verdict), is_json=True)
@@ -107,11 +108,21 @@ def main(arguments: list[str]) -> int:
         to_text = as_text if named else _as_text_of_local
         texts = (to_text(found, with_versions=options.versions, columns=columns) for found in surveys)
         _print_coloured("\n\n".join(texts))
-    is_absent = any(each.data_dir is None and not each.has_answered for each in surveys[0].servers[:1])
-    is_closed = [each.address for each in surveys[0].servers] == [str(DEFAULT_TLS_ADDRESS)]
-    if not named and surveys[0].health is None and is_absent and is_closed:
+    if not named:
+        _explain_missing_server(surveys)
+    return 1 if _objection(surveys, verdict) else 0
+
+
+def _explain_missing_server(surveys: Sequence[Survey]) -> None:
+    """Print advice if no server was found on this machine, and none has answered at the default address."""
+    servers = surveys[0].servers
+    is_absent = bool(servers) and servers[0].data_dir is None and not servers[0].has_answered
+    if surveys[0].health is not None or not is_absent:
+        return
+
+    if [each.address for each in servers] == [str(DEFAULT_TLS_ADDRESS)]:
         terminal.print_error("zkstore status: the server on this machine needs a login; use sudo, or --profile")
-    elif not named and len(surveys) == 1 and surveys[0].health is None and is_absent:
+    elif len(surveys) == 1:
         why = "no server was found on this machine"
         if not local_sockets.is_visible():
             why = f"this system does not show which servers run, and none answers at port {DEFAULT_ADDRESS.port}"
@@ -119,7 +130,6 @@ def main(arguments: list[str]) -> int:
             f"zkstore status: {why}. Start one with `zkstore serve` (a member with its zoo.cfg), run this as the"
             " server's user, or name the servers: `zkstore status HOST:PORT,...`"
         )
-    return 1 if _objection(surveys, verdict) else 0
 
 
 def _check_members(named: Sequence[Address], options: argparse.Namespace) -> int:
@@ -129,7 +139,8 @@ def _check_members(named: Sequence[Address], options: argparse.Namespace) -> int
 
     if options.ok_to_stop is not None:
         raise ConfigError("--members and --ok-to-stop each decide the exit code; give one of them")
-    access, wanted = _access(options), read_members(options.members)
+    access = _access(options)
+    wanted = read_members(options.members)
     deadline_s = time.monotonic() + options.wait_s
     while True:
         found = answer(survey_all(named, access), wanted)
@@ -159,10 +170,12 @@ def _objection(surveys: Sequence[Survey], verdict: Verdict | None) -> str:
 
 def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[Survey], Verdict | None]:
     """Survey the servers until nothing is wrong, or the time of --wait is over. Raises ConfigError."""
-    access, wanted = _access(options), options.ok_to_stop
+    access = _access(options)
+    wanted = options.ok_to_stop
     deadline_s = time.monotonic() + options.wait_s
     while True:
-        surveys, verdict = survey_all(named, access), None
+        surveys = survey_all(named, access)
+        verdict = None
         left_s = deadline_s - time.monotonic()
         if wanted is not None and len(surveys) == 1:
             verdict = ok_to_stop.verdict(surveys[0], wanted)
@@ -170,7 +183,8 @@ def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[S
             verdict = Verdict(False, "servers of several ensembles run on this machine; name one of them as HOST:PORT")
             if left_s <= 0:
                 raise ConfigError(verdict.reason)
-        if not (objection := _objection(surveys, verdict)) or left_s <= 0:
+        objection = _objection(surveys, verdict)
+        if not objection or left_s <= 0:
             return surveys, verdict
         if terminal.can_redraw(sys.stderr):
             terminal.show_status(f"waiting: {terminal.on_a_line(objection, sys.stderr)}", sys.stderr)
@@ -194,14 +208,10 @@ def _as_text_of_local(surveyed: Survey, *, with_versions: bool, columns: int | N
 
 def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | None = None) -> str:
     """Format a survey as a table, followed by findings, warnings, versions and the state of the C extension."""
-    health, leaders = surveyed.health, sum(each.mode == "leader" for each in surveyed.servers)
-    is_led = health is not None and leaders == 1 and not surveyed.contradictions
-    why = "" if health is None else health.why_elections_disconnect
+    health = surveyed.health
     lines = [
         *_findings(surveyed),
-        *([_healthy_summary(surveyed)] if is_led or not surveyed.findings else []),
-        *([health.summary] if health is not None and health.summary else []),
-        *([f"an election closes all clients' connections: {why}"] if why else []),
+        *_summaries(surveyed),
         *_unlisted(surveyed),
         *_whitelist_advice(surveyed.servers),
         *(f"warning: {note}" for note in (() if health is None else health.notes)),
@@ -213,8 +223,20 @@ def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | Non
     return "\n".join([*_table(surveyed.servers, columns), "", *_wrapped(lines, columns)])
 
 
+def _summaries(surveyed: Survey) -> Iterator[str]:
+    health = surveyed.health
+    leaders = sum(each.mode == "leader" for each in surveyed.servers)
+    is_led = health is not None and leaders == 1 and not surveyed.contradictions
+    if is_led or not surveyed.findings:
+        yield _healthy_summary(surveyed)
+    if health is not None and health.summary:
+        yield health.summary
+    if health is not None and health.why_elections_disconnect:
+        yield f"an election closes all clients' connections: {health.why_elections_disconnect}"
+
+
 def _findings(surveyed: Survey) -> Iterator[str]:
-    """Yield the findings. A cure follows the last of the neighbouring faults that share it."""
+    """Yield the findings and their cures. If adjacent findings have the same cure, it follows only the last."""
     for cure, findings in groupby(surveyed.findings, lambda each: each.cure):
         yield from map(str, findings)
         if cure:
@@ -235,7 +257,9 @@ def _unlisted(surveyed: Survey) -> Iterator[str]:
 
 def _events(surveyed: Survey) -> Iterator[str]:
     """Yield the last recoveries, elections and catch-ups."""
-    if recent := events.merged(surveyed.reports.values())[-_EVENTS_BESIDE_FAULTS if surveyed.findings else -_EVENTS :]:
+    count = _EVENTS_BESIDE_FAULTS if surveyed.findings else _EVENTS
+    recent = events.merged(surveyed.reports.values())[-count:]
+    if recent:
         yield "recent events:"
     for each in recent:
         when = time_text(each["time_ms"]).partition(".")[0]
@@ -243,7 +267,8 @@ def _events(surveyed: Survey) -> Iterator[str]:
 
 
 def _print_coloured(text: str) -> None:
-    if not (screen := Screen()).is_terminal:
+    screen = Screen()
+    if not screen.is_terminal:
         terminal.print_text(text)
         return
     screen.line(_COLOURED.sub(lambda match: screen.colour(match[0], str(match.lastgroup)), text))
@@ -260,10 +285,15 @@ def _wrapped(lines: Iterable[str], columns: int | None) -> Iterator[str]:
 
 def _table(servers: Sequence[MemberStatus], columns: int | None) -> Iterator[str]:
     """Yield the table's lines, without the columns that do not fit. A server's trouble spans all columns."""
-    headings = [*_HEADINGS, *["ID"] * any(each.server_id is not None and not each.trouble for each in servers)]
-    headings += ["PID"] * any(each.pid and not each.trouble for each in servers)
+    headings = list(_HEADINGS)
+    if any(each.server_id is not None and not each.trouble for each in servers):
+        headings.append("ID")
+    if any(each.pid and not each.trouble for each in servers):
+        headings.append("PID")
+
     names = (*_HEADINGS, "ID", "PID")
     rows = [dict(zip(names, map(terminal.on_a_line, row), strict=False)) for row in (names, *map(_row, servers))]
+    # The row of a server in trouble has only two cells. Its message must not widen the second column.
     widths = {name: max(len(row[name]) for row in rows if len(row) > 2 or name == "SERVER") for name in headings}
     for name in _DROPPED_FIRST:
         if columns is not None and sum(widths.values()) + 2 * (len(widths) - 1) > columns:
@@ -313,7 +343,8 @@ def _text(number: int | None) -> str:
 
 
 def _healthy_summary(surveyed: Survey) -> str:
-    servers, leader_id = surveyed.servers, surveyed.health and surveyed.health.leader_id
+    servers = surveyed.servers
+    leader_id = None if surveyed.health is None else surveyed.health.leader_id
     leader = next((server for server in servers if server.mode == "leader"), None)
     if leader is None and servers[0].mode != "standalone":
         who = "a server that is not shown" if leader_id is None else member_text(surveyed, leader_id)
@@ -339,8 +370,9 @@ def _whitelist_advice(servers: Sequence[MemberStatus]) -> Iterator[str]:
 
 
 def _warnings(surveyed: Survey) -> Iterator[str]:
-    """Yield each warning once. It names its servers, unless all have it."""
-    servers, faults = surveyed.servers, () if surveyed.health is None else surveyed.health.faults
+    """Yield each warning once, with the servers that have it, unless all servers do."""
+    servers = surveyed.servers
+    faults = () if surveyed.health is None else surveyed.health.faults
     has_fork = any(fault.kind is FaultKind.FORK for fault in faults)
     reports: dict[tuple[str, str], tuple[str, list[str]]] = {}
     for server in servers:
@@ -349,8 +381,12 @@ def _warnings(surveyed: Survey) -> Iterator[str]:
             if is_fault or (has_fork and warning["kind"] == WarningKind.FORK):
                 continue
             key = warning["kind"], warning.get("path") or warning["message"]  # A znode's size differs as servers lag.
-            reports.setdefault(key, (warning["message"], []))[1].append(server.address)
-    if surveyed.findings and (surplus := [key for key in reports if key[0] in _OF_ZNODES][_ZNODES_BESIDE_FAULTS:]):
+            _, addresses = reports.setdefault(key, (warning["message"], []))
+            addresses.append(server.address)
+
+    of_znodes = [(kind, subject) for kind, subject in reports if kind in _OF_ZNODES]
+    surplus = of_znodes[_ZNODES_BESIDE_FAULTS:]
+    if surveyed.findings and surplus:
         reports = {key: each for key, each in reports.items() if key not in surplus}
         reports["", ""] = "there are more large znodes; --json lists them", [each.address for each in servers]
     for message, addresses in reports.values():
@@ -367,17 +403,24 @@ def _versions(servers: Sequence[MemberStatus], *, is_asked: bool) -> Iterator[st
         yield "releases: " + ", ".join(f"{each.address} {each.release}" for each in servers if each.release)
     version, can_go_back = _ensemble_version(servers)
     is_changing = releases != {VERSION} or any(each.version_held or each.downgrade_ordered for each in servers)
-    if version is None or not (is_asked or is_changing):
-        return
+    if version is not None and (is_asked or is_changing):
+        yield _version_text(servers, version, can_go_back=bool(can_go_back))
+
+
+def _spoken_text(servers: Sequence[MemberStatus], version: int) -> str:
+    """Describe the versions that all servers speak, or else name the servers whose newest is not `version`."""
     ranges = {
         each.address: Versions(each.version_least, each.version_most)
         for each in servers
         if each.version_least is not None and each.version_most is not None
     }
-    if len(ranges) == len(servers) > 1 == len(set(ranges.values())):
-        spoken = f"all speak {next(iter(ranges.values()))}"
-    else:
-        spoken = "; ".join(f"{address} speaks {range_}" for address, range_ in ranges.items() if range_.most != version)
+    if len(servers) > 1 and len(ranges) == len(servers) and len(set(ranges.values())) == 1:
+        return f"all speak {next(iter(ranges.values()))}"
+    return "; ".join(f"{address} speaks {range_}" for address, range_ in ranges.items() if range_.most != version)
+
+
+def _version_text(servers: Sequence[MemberStatus], version: int, *, can_go_back: bool) -> str:
+
     holding = [each.address for each in servers if each.version_held]
     held = f", and {', '.join(holding)} keeps it there (zkstore.upgradeHold)" if holding else ""
     # Without an address, the command would go to localhost:2181, which may belong to another ensemble.
@@ -385,7 +428,9 @@ def _versions(servers: Sequence[MemberStatus], *, is_asked: bool) -> Iterator[st
     if any(each.downgrade_ordered for each in servers):
         held = f", and is kept there until `{command} --cancel`" if can_go_back else ", and is to be lowered"
     safe = "servers can go back" if can_go_back else f"run `{command}` before going back"
-    yield f"the ensemble's version is {version}{held}: {safe} to release 0.1.0{f'; {spoken}' if spoken else ''}"
+    text = f"the ensemble's version is {version}{held}: {safe} to release 0.1.0"
+    spoken = _spoken_text(servers, version)
+    return f"{text}; {spoken}" if spoken else text
 
 
 def _extension(servers: Sequence[MemberStatus]) -> Iterator[str]:
@@ -420,7 +465,7 @@ def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
     findings = [str(finding) for group in groups for finding in group.findings]
     servers = []
     for server in surveyed:
-        fields: dict[str, Any] = asdict(server) | {"trouble": server.trouble and server.trouble.text}
+        fields: dict[str, Any] = asdict(server) | {"trouble": None if server.trouble is None else server.trouble.text}
         del fields["digests"], fields["symptoms"]
         for name in ("zxid", "history_zxid"):
             fields[name] = None if fields[name] is None else zxids.text(fields[name])
@@ -428,7 +473,7 @@ def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
     version, can_go_back = _ensemble_version(surveyed)
     addresses = [[server.address for server in group.servers] for group in groups]
     about_all: dict[str, object] = {"ensemble_version": version, "can_go_back": can_go_back, "groups": addresses}
-    about_all["health"] = [group.health and group.health.fields() for group in groups]
+    about_all["health"] = [None if group.health is None else group.health.fields() for group in groups]
     about_all["events"] = [events.merged(group.reports.values()) for group in groups]
     if verdict is not None:
         about_all |= {"ok_to_stop": verdict.is_ok, "reason": verdict.reason}

@@ -64,7 +64,9 @@ examples:
 def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
-    command = options.command[options.command[:1] == ["--"] :]
+    command = options.command
+    if command[:1] == ["--"]:
+        command = command[1:]
     if not command:
         parser.error("name the program to test, after --")
     if shutil.which(command[0]) is None:
@@ -128,7 +130,7 @@ def _plan_of(options: argparse.Namespace) -> Plan:
 
 @contextmanager
 def _servers_of(options: argparse.Namespace) -> Iterator[Servers]:
-    """Raises ZkStoreError if the servers cannot be used."""
+    """Yield a function that provides the servers for one run. Raises ZkStoreError if they cannot be used."""
     if options.server is None:
         chosen: dict[str, Any] = dict(options.settings)
         count = options.servers or 1
@@ -137,7 +139,8 @@ def _servers_of(options: argparse.Namespace) -> Iterator[Servers]:
             _try_start(servers)
         yield servers
         return
-    chroot, is_used = Chroot(options.server, auth=options.auth), False
+    chroot = Chroot(options.server, auth=options.auth)
+    is_used = False
     try:
         with chroot:
             is_used = True
@@ -152,7 +155,7 @@ def _servers_of(options: argparse.Namespace) -> Iterator[Servers]:
 
 
 def _try_start(servers: Servers) -> None:
-    """A wrong setting is no failure of the program. Raises ZkStoreError."""
+    """Start the servers once, so that a wrong setting is not blamed on the program. Raises ZkStoreError."""
     logging.disable()
     try:
         with tempfile.TemporaryDirectory(prefix="zkstore-sweep-") as folder, servers(Path(folder, "data")):

@@ -60,7 +60,9 @@ def main(arguments: list[str]) -> int:
 
 
 def _verify(options: argparse.Namespace, report: Report) -> Result:
-    progress, advice, apache = progress_to_stderr("zkstore verify", VERIFY_STEPS), "", {}
+    progress = progress_to_stderr("zkstore verify", VERIFY_STEPS)
+    advice = ""
+    apache = {}
     words = source_words(options.directory, options)
     if is_own := any_source.is_own(options.directory, options.log_directory):
         try:
@@ -72,14 +74,16 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     else:
         with any_source.open_any(options.directory, options.log_directory, progress) as (source, _):
             checked = any_source.check(source, progress, options.jute_maxbuffer)
-            advice, apache = startup_text(source, options), startup_fields(source, options)
+            advice = startup_text(source, options)
+            apache = startup_fields(source, options)
+
     report.include(checked.report)
     walked = _walked_text(checked)
     if checked.findings and is_own:
         command = f"zkstore verify {words} --repair-to NEWDIR"
         advice = _advice(options, f"to save the intact data into a new directory: {command}")
     value = {name: getattr(checked, name) for name in ("segments", "txns", "images", "awaiting")} | apache
-    value["last_write_ms"] = checked.last_write and checked.last_write.time_ms
+    value["last_write_ms"] = None if checked.last_write is None else checked.last_write.time_ms
     value["is_end_unproved"] = checked.is_end_unproved
     claim = claim_of(checked, walked)
     if apache:
@@ -88,7 +92,7 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
 
 
 def _advice(options: argparse.Namespace, for_standalone: str) -> str:
-    """Return what to do next. What helps a standalone server would split a member from its ensemble."""
+    """Return what to do next. The advice `for_standalone` would split a member from its ensemble."""
     first = ""
     with suppress(StorageError), open_source(options.directory, log_directory=options.log_directory) as source:
         info = source.info
@@ -127,7 +131,8 @@ def _repair(options: argparse.Namespace, report: Report) -> Result:
 
 
 def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
-    landed, left = done.landed, done.left_out
+    landed = done.landed
+    left = done.left_out
     counts = f"{terminal.counted(landed.znodes, 'znode')}, {terminal.counted(landed.sessions, 'session')}"
     lines = [f"saved into {options.repair_to}: {counts}, as of zxid {landed.zxid:#x}"]
     lines += [f"  {path_text(note.path)}: {note.text}" for note in done.notes]
@@ -153,7 +158,8 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
 
 
 def _repaired_value(done: RepairResult) -> dict[str, Any]:
-    landed, left = done.landed, done.left_out
+    landed = done.landed
+    left = done.left_out
     return {
         "zxid": f"{landed.zxid:#x}",
         "digest": f"{landed.digest:016x}",

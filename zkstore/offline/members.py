@@ -27,6 +27,13 @@ from zkstore.offline.inspection.view import View
 ZNODES_MAX: Final = 1000
 
 
+class Vote(NamedTuple):
+    """A member's current epoch and last zxid. The member with the highest vote wins an election."""
+
+    epoch: int
+    zxid: int
+
+
 class MemberFiles(NamedTuple):
     """One member's open data directory, and the name that the user gave it."""
 
@@ -34,10 +41,11 @@ class MemberFiles(NamedTuple):
     source: Source
 
     @property
-    def vote(self) -> tuple[int, int]:
-        """The current epoch and the last zxid. The member with the highest wins an election."""
+    def vote(self) -> Vote:
+        """The vote with which the member would enter an election."""
         info = self.source.info
-        return max(info.epochs.current if info.epochs else 0, epoch_of(info.end.zxid)), info.end.zxid
+        stored_epoch = info.epochs.current if info.epochs else 0
+        return Vote(max(stored_epoch, epoch_of(info.end.zxid)), info.end.zxid)
 
 
 class Scope(NamedTuple):

@@ -41,7 +41,7 @@ def client(options: argparse.Namespace, tls: ssl.SSLContext | None = None) -> Ad
 
 
 class Outcome(NamedTuple):
-    """What a command has done, for programs and for people."""
+    """The result of a command: `fields` for --json, and `text` otherwise."""
 
     fields: Mapping[str, object]
     text: str

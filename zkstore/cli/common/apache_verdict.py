@@ -1,4 +1,4 @@
-"""What `verify` prints about Apache's files: the obstacles to its start, the cures, and what a repair has saved."""
+"""What `verify` prints about Apache's files: the obstacles to a start, the cures, and what a repair has saved."""
 
 from __future__ import annotations
 
@@ -27,15 +27,19 @@ _MEMBER_ADVICE: Final = (
 
 def source_words(path: Path, options: argparse.Namespace) -> str:
     """Return the arguments that name a source, for a command that the user can paste."""
-    return shlex.join([str(path), *(["--log-directory", str(options.log_directory)] if options.log_directory else [])])
+    words = [str(path)]
+    if options.log_directory:
+        words += ["--log-directory", str(options.log_directory)]
+    return shlex.join(words)
 
 
 def startup_text(source: Source, options: argparse.Namespace) -> str:
-    """Return the verdict, and a cure for each finding by its number. Only Apache's directories have one."""
+    """Say whether Apache starts, with a cure for each numbered finding. Return "" unless it is Apache's directory."""
     if not isinstance(source, ApacheSource) or source.homes is None:
         return ""
     if (startup := source.startup) is None:
         return "Apache's start was not checked, because not every file can be read."
+
     numbers = {finding.message: number for number, finding in enumerate(source.report.findings, 1)}
     cures: dict[str, list[int]] = {}
     for problem in sorted(startup.problems, key=lambda each: numbers[each.text]):
@@ -49,8 +53,12 @@ def startup_text(source: Source, options: argparse.Namespace) -> str:
 
 
 def _cure(problem: Problem, source: Source, options: argparse.Namespace) -> str:
-    """Make the command of a repair complete. Without the dataLogDir, it would leave out the newest writes."""
-    limit = f" --jute-maxbuffer {size}" if (size := getattr(options, "jute_maxbuffer", None)) else ""
+    """Return a problem's cure, with the real arguments in place of SOURCE.
+
+    They include the dataLogDir, because a repair without it would leave out the newest writes.
+    """
+    size = getattr(options, "jute_maxbuffer", None)
+    limit = f" --jute-maxbuffer {size}" if size else ""
     return problem.cure.replace("SOURCE", source_words(source.info.path, options) + limit)
 
 
@@ -96,9 +104,11 @@ def _verdict(startup: Startup) -> str:
 
 def apache_repair_result(source: ApacheSource, options: argparse.Namespace, progress: Progress) -> Result:
     """Repair the source into `options.repair_to`."""
-    out, words = options.repair_to, source_words(options.directory, options)
+    out = options.repair_to
+    words = source_words(options.directory, options)
     maxbuffer_bytes = options.jute_maxbuffer or JUTE_MAXBUFFER
     done = repair(source, out, progress, skips_damage=options.skip_damage, maxbuffer_bytes=maxbuffer_bytes)
+
     counts = f"{counted(done.written.znodes, 'znode')}, {counted(done.written.sessions, 'session')}"
     lines = [f"saved into {out}: {counts}, as of zxid {done.zxid:#x}, from {done.base}"]
     if not done.is_proved:
@@ -107,9 +117,11 @@ def apache_repair_result(source: ApacheSource, options: argparse.Namespace, prog
         lines.append(f"left out: everything after {done.zxid:#x} up to {done.end_zxid:#x}")
     if done.unapplied_txns:
         lines.append(f"intact, but not applied: {counted(done.unapplied_txns, 'txn')}")
-        lines += ["they would have changed:"] if done.paths else []
+        if done.paths:
+            lines.append("they would have changed:")
         lines += [f"  {path_text(path)}" for path in done.paths]
-        lines += [f"  and {done.paths_more:,} more"] if done.paths_more else []
+        if done.paths_more:
+            lines.append(f"  and {done.paths_more:,} more")
         lines.append(f"to see them: zkstore inspect {words} log --from {done.zxid + 1:#x}")
         lines.append("to apply them anyway, which gives a tree that the server never had, add --skip-damage")
     if done.end_zxid > done.zxid:
@@ -123,6 +135,7 @@ def apache_repair_result(source: ApacheSource, options: argparse.Namespace, prog
         )
     else:
         lines.append(f"to use it, {use}")
+
     made = f"{out} was made" if source.report.failures else f"{out} has every write that the files show"
     value = _repair_value(done, source) if options.json else None
     return Result("\n".join(lines), value, "nothing was left out", done=made, lists_findings=True)

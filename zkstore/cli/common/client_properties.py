@@ -129,7 +129,8 @@ class _PropertyTable:
     def location(self, name: str) -> str:
         """Return a setting's location and original key, for an error message."""
         line = self._lines[name]
-        return f"{self._where}{f':{line.line}' if line.line else ''}: {line.key}"
+        place = f"{self._where}:{line.line}" if line.line else self._where
+        return f"{place}: {line.key}"
 
     def value(self, name: str, parse: Callable[[str], Any]) -> Any:
         """Return a setting's parsed value, or None if it is absent."""

@@ -1,4 +1,4 @@
-"""Opens the source of `backup`, `export` and `restore`, on the terms that their options set."""
+"""Opens the source of `backup`, `export` and `restore`, and decides from their options which findings are failures."""
 
 from __future__ import annotations
 
@@ -42,9 +42,11 @@ def open_for_copy(
 ) -> Iterator[CopyPoint]:
     """Open `options.source`, include its report in `report`, and yield it with the zxid to copy.
 
-    That is `options.at`, or else a running member's last committed txn, or else the newest txn. Raises StorageError,
-    also for a member that is stale, unless `options.allow_stale`. With `takes_any`, Apache's files and archives are
-    opened too. With `must_be_current`, a stopped member, a snapshot and a backup are stale too.
+    The zxid is that of `options.at`, or else a running member's last committed txn, or else the newest txn. With
+    `takes_any`, Apache's files and archives are opened too. With `must_be_current`, a stopped member, a snapshot and a
+    backup count as stale.
+
+    Raises StorageError. A stale member is such an error, unless `options.allow_stale` is set.
     """
     with ExitStack() as stack:
 
@@ -62,13 +64,15 @@ def open_for_copy(
         wants_end = options.at is None or (time_parsing.zxid_of(options.at) is None and zxid >= source.info.end.zxid)
         if wants_end and is_running_member(source.info):
             source, zxid = after_sync(source.info.path, reopen, options.at)
+
         report.include(source.report)
         _set_terms(source.info, options, wants_end=wants_end)
         if must_be_current:
             if why := why_not_live(source.info):
                 source.report.add(Kind.STALE, why)
             source.report.accepted.discard(Kind.STALE)
-            source.report.advice = _CURRENT_ADVICE if source.report.has(Kind.STALE) else source.report.advice
+            if source.report.has(Kind.STALE):
+                source.report.advice = _CURRENT_ADVICE
         if source.report.has(Kind.STALE):
             source.report.require()
         warn_of_uncommitted(source.info, zxid)
@@ -81,7 +85,7 @@ def stale_text(report: Report) -> str | None:
 
 
 def _set_terms(info: SourceInfo, options: argparse.Namespace, *, wants_end: bool) -> None:
-    """Say which findings the flags accept, and what to do about the others."""
+    """Set the kinds of findings that the source's report accepts, and its advice for the other kinds."""
     report = info.report
     if options.allow_stale:
         report.accepted |= {Kind.MISSING, Kind.STALE, Kind.UNVERIFIED, Kind.REDUNDANT}

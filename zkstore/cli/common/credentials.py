@@ -156,7 +156,8 @@ def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
             raise argparse.ArgumentTypeError(f"{name}, line {number}: this is not {_FORM}")
         if text.endswith((" ", "\t")):
             terminal.print_error(f"warning: {name}, line {number} ends with whitespace, which is part of the password")
-        identities.append((match[1], match[2].encode()))
+        scheme, credential = match.groups()
+        identities.append((scheme, credential.encode()))
     return identities
 
 

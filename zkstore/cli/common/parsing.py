@@ -50,7 +50,7 @@ class Parser(argparse.ArgumentParser):
     """
 
     before_parsing: ClassVar[list[Callable[[Parser], None]]] = []
-    """Functions that get each complete parser. That is how `cli.completion` reads them."""
+    """Functions that are called with each parser just before it parses. `cli.completion` gets the parsers this way."""
 
     def __init__(self, command: str, description: str, *, epilog: str | None = None, usage: str | None = None) -> None:
         super().__init__(
@@ -188,7 +188,7 @@ def non_negative(word: str) -> int:
 
 
 def byte_count(word: str) -> int:
-    """Parse a size as a setting would have it. Raises ArgumentTypeError."""
+    """Parse a size in the notation of the server's settings. Raises ArgumentTypeError."""
     from zkstore.settings import plain  # Few commands need it.
 
     try:

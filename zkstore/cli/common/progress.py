@@ -51,7 +51,8 @@ class ProgressMeter:
         self._pause_s = patience_s
         self._begun_s = self._step_begun_s = self._reported_s = clock()
         self._next_s = self._begun_s + patience_s
-        self._step, self._done = "", 0
+        self._step = ""
+        self._done = 0
 
     def __call__(self, text: str) -> None:
         """Show the report, unless it comes too soon after the last one."""
@@ -74,14 +75,19 @@ class ProgressMeter:
         if match is None:
             return ""
         done, total = (int(number.replace(",", "")) for number in match.group(1, 2))
-        if match[3] != self._step or done < self._done:
+        step = match[3]  # the text after the counts
+        if step != self._step or done < self._done:
             self._step_begun_s = self._reported_s
-        self._step, self._done = match[3], done
-        share, begun_s = min(done / max(total, 1), 1.0), self._step_begun_s
+        self._step = step
+        self._done = done
+
+        share = min(done / max(total, 1), 1.0)
+        begun_s = self._step_begun_s
         before = 0.0
         for words, weight in self._steps.items():
             if words in text:
-                share, begun_s = (before + share * weight) / sum(self._steps.values()), self._begun_s
+                share = (before + share * weight) / sum(self._steps.values())
+                begun_s = self._begun_s
                 break
             before += weight
         if not _SHARE_FOR_ESTIMATE <= share < 1:

@@ -1,4 +1,4 @@
-"""The option --deleted of `restore` and `undo`, and the advice that leads to it."""
+"""The option --deleted of `restore` and `undo`, and the warnings that suggest it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ def add_deleted(parser: argparse.ArgumentParser) -> None:
 
 def _zxid_range(text: str) -> ZxidRange:
     first, dots, last = text.partition("..")
-    first_zxid, last_zxid = time_parsing.zxid_of(first), time_parsing.zxid_of(last if dots else first)
+    first_zxid = time_parsing.zxid_of(first)
+    last_zxid = time_parsing.zxid_of(last if dots else first)
     if first_zxid is None or last_zxid is None or not 0 < first_zxid <= last_zxid:
         raise argparse.ArgumentTypeError(f"{text!r} is not a range of zxids, such as 0x2a..0x5f")
     return ZxidRange(first_zxid, last_zxid)

@@ -92,7 +92,8 @@ class Screen:
 
     def progress(self, what: str, total: int | None = None) -> Callable[[int], None]:
         """Return a progress callback, which takes the number of items read since its last call."""
-        meter, done = self.meter(), 0
+        meter = self.meter()
+        done = 0
 
         def count(more: int) -> None:
             nonlocal done

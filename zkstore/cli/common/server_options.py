@@ -51,13 +51,14 @@ def add_arguments(
     if is_positional:
         parser.add_argument("servers", nargs="*", default=[], metavar="HOST:PORT,...", help="the same as --server")
     group = parser.add_argument_group("servers and login")
+    chroot_text = ", and perhaps a /chroot" if has_chroot else ""
+    default_text = f", or {default}" if default else ""
     group.add_argument(
         "-server",
         "--server",
         *aliases,
         metavar="HOST:PORT,...",
-        help=f"client addresses{', and perhaps a /chroot' if has_chroot else ''}"
-        f" (default: {VARIABLE}, or the profile's{default and f', or {default}'})",
+        help=f"client addresses{chroot_text} (default: {VARIABLE}, or the profile's{default_text})",
     )
     group.add_argument(
         "--profile",
@@ -90,59 +91,79 @@ def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> Non
     variables: Mapping[str, str] = {} if options.profile else os.environ
     name = options.profile or variables.get(profiles.VARIABLE)
     profile = profiles.load(name) if name else Profile(Path())
+
     if options.server is None:
-        options.server = variables.get(VARIABLE, "").strip() or profile.server
-        if options.server and not has_chroot and not options.server.startswith(("http://", "https://")):
-            parsed = connect_string.parse(options.server)
-            options.server = str(parsed._replace(chroot="")) if parsed.chroot else options.server
+        options.server = _configured_server(variables, profile, has_chroot=has_chroot)
+
     is_guessed = False
     if options.server is None and default == LOCALHOST:
         options.server = profile.local_server
         has_tls = tls_flags.may_request_tls(options) or variables.get("ZKSTORE_CA") or variables.get("ZKSTORE_CERT")
         if not name and not has_tls and _has_only_tls_here():
-            options.server, is_guessed = _LOCAL_TLS[0], True
-    if options.server and profile.server:
+            options.server = _LOCAL_TLS[0]
+            is_guessed = True
+    if options.server and profile.server:  # A bare host name gets the port that the profile has for it.
         by_host = {each.host: str(each) for each in connect_string.parse(profile.server).addresses}
         options.server = ",".join(by_host.get(each, each) for each in options.server.split(","))
     if "admin_port" in options:
         options.admin_port = options.admin_port or profile.admin_port
+
     _fill_in_tls(options, variables, profile)
-    if not options.auth and (options.profile or not len(options.auth)):
-        options.auth = credentials.Identities(profile.auth, is_from_flag=False)
-        if profile.auth:
-            credentials.warn_if_readable_by_others(profile.path.stat(), str(profile.path))
-            if profile.tls and "http://" in (options.server or "").lower():
-                raise ConfigError(f"http:// would send the password of {profile.path} in the clear; write https://")
+    _fill_in_login(options, profile)
+
     is_local = default != THIS_MACHINE and options.server in _LOCAL_TLS
-    if (
-        is_local
-        and not name
-        and not tls_flags.may_request_tls(options)
-        and not log_in_as_owner(options, "localhost", profiles.TLS_PORT, only_tls=True)
-        and is_guessed
-    ):
+    if not is_local or name or tls_flags.may_request_tls(options):
+        return
+    is_owner = log_in_as_owner(options, "localhost", profiles.TLS_PORT, only_tls=True)
+    if is_guessed and not is_owner:
         raise ConfigError(
             f"the server on this machine speaks only TLS, at port {profiles.TLS_PORT}. Run this with sudo, or name"
             " a client's folder with --profile"
         )
 
 
+def _configured_server(variables: Mapping[str, str], profile: Profile, *, has_chroot: bool) -> str | None:
+    """Return the servers that the variable or the profile names. Their chroot is dropped, unless `has_chroot`."""
+    server = variables.get(VARIABLE, "").strip() or profile.server
+    if not server or has_chroot or server.startswith(("http://", "https://")):
+        return server
+    parsed = connect_string.parse(server)
+    return str(parsed._replace(chroot="")) if parsed.chroot else server
+
+
+def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:
+    """Use the profile's credentials, unless a flag or the variable takes precedence. Raises ConfigError."""
+    is_from_flag = bool(options.auth)  # See `credentials.Identities`.
+    if is_from_flag or (len(options.auth) > 0 and not options.profile):
+        return
+    options.auth = credentials.Identities(profile.auth, is_from_flag=False)
+    if profile.auth:
+        credentials.warn_if_readable_by_others(profile.path.stat(), str(profile.path))
+        if profile.tls and "http://" in (options.server or "").lower():
+            raise ConfigError(f"http:// would send the password of {profile.path} in the clear; write https://")
+
+
 def _has_only_tls_here() -> bool:
     """Return whether this machine looks like a host of `zkstore init`."""
-    from zkstore.net.local_sockets import listens_on_loopback  # A command that is given its server starts without it.
+    from zkstore.net.local_sockets import listens_on_loopback  # Imported here so that other commands start faster.
 
     return listens_on_loopback(profiles.TLS_PORT) and not listens_on_loopback(connect_string.PORT)
 
 
 def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_tls: bool = False) -> bool:
-    """Use the local server's own TLS files, and its token unless there is a login. Return False for other users."""
+    """Put a local server's own TLS files into the options, and also its token if they have no login.
+
+    Return False if this user owns no server at that address.
+    """
     from zkstore.control import local_servers
     from zkstore.model.acl import OWNER_SCHEME
 
     for server in local_servers.owned_at(host, port):
-        is_tls = server.addresses.tls_files and (server.addresses.secure or ("", 0))[1] == port
+        _, secure_port = server.addresses.secure or ("", 0)
+        is_tls = server.addresses.tls_files and secure_port == port
         if is_tls or (not only_tls and port in server.addresses.client_ports):
-            vars(options).update(server.addresses.tls_files if is_tls else {})
+            if is_tls:
+                vars(options).update(server.addresses.tls_files)
             if not len(options.auth):
                 options.auth = credentials.Identities([(OWNER_SCHEME, server.token.encode())], is_from_flag=False)
             return True
@@ -167,7 +188,7 @@ def _fill_in_tls(options: argparse.Namespace, variables: Mapping[str, str], prof
     if options.properties is not None:
         return
     options.ca = options.ca or file("ZKSTORE_CA") or profile.ca
-    if options.cert is None:  # A key belongs to the certificate beside it.
+    if options.cert is None:  # The profile's key is used only with the profile's certificate.
         cert = file("ZKSTORE_CERT")
         options.cert = cert or profile.cert
         options.key = options.key or file("ZKSTORE_KEY") or (None if cert else profile.key)

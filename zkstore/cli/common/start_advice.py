@@ -22,7 +22,7 @@ def tree_text(value: dict[str, Any]) -> str:
 def start_advice(done: str, *flags: str) -> str:
     """Return the next steps for a directory that was `done`, such as "restored". `flags` point a server at it.
 
-    They have no command to paste, because a member that starts without its zoo.cfg forks its ensemble's history.
+    The steps have no command to paste, because a member that starts without its zoo.cfg forks its ensemble's history.
     """
     return (
         f"a standalone server: stop the old one, and start with its zoo.cfg or flags, and {join(flags)}\n"

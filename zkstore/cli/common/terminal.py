@@ -22,7 +22,8 @@ _showing_status: Final[set[IO[str]]] = set()
 def print_text(text: str, *, is_json: bool = False) -> None:
     """Print text on stdout. Unless that is a terminal, `surrogateescape` characters become their original bytes."""
     clear_status()
-    is_terminal, out = sys.stdout.isatty(), getattr(sys.stdout, "buffer", None)
+    is_terminal = sys.stdout.isatty()
+    out = getattr(sys.stdout, "buffer", None)
     if is_terminal or out is None:  # There is no buffer if the prompt or an embedding program replaced stdout.
         escape = escaping.escape_json if is_json else escaping.escape_lines
         print(escape(text) if is_terminal else text, flush=True)
@@ -62,15 +63,20 @@ def _deep_json(value: Any, encode: Callable[[Any], str]) -> Iterator[str]:
         yield text
         for each in following:
             if isinstance(each, dict):
-                braces, items = "{}", [(f"{encode(key)}: ", item) for key, item in each.items()]
+                braces = ("{", "}")
+                items = [(f"{encode(key)}: ", item) for key, item in each.items()]
             elif isinstance(each, list | tuple):
-                braces, items = "[]", [("", item) for item in each]
+                braces = ("[", "]")
+                items = [("", item) for item in each]
             else:
                 yield encode(each)
                 continue
-            yield braces[0]
-            stack.append((braces[1], ()))
-            stack += reversed([(f"{', ' if at else ''}{key}", (item,)) for at, (key, item) in enumerate(items)])
+            opening, closing = braces
+            yield opening
+            stack.append((closing, ()))
+            for at, (key, item) in reversed(list(enumerate(items))):
+                separator = ", " if at else ""
+                stack.append((separator + key, (item,)))
 
 
 def print_error(text: str) -> None:
@@ -124,13 +130,16 @@ def on_a_line(text: str, stream: IO[str] | None = None) -> str:
 def print_warnings(command: str, messages: list[str]) -> None:
     """Print the first few of a command's warnings on stderr."""
     shown = messages[:20]
-    for message in shown if shown == messages else [*shown, f"and {len(messages) - len(shown):,} more"]:
+    if len(messages) > len(shown):
+        shown.append(f"and {len(messages) - len(shown):,} more")
+    for message in shown:
         print_error(f"zkstore {command}: warning: {message}")
 
 
 def counted(number: int, what: str, plural: str = "") -> str:
     """Format a count with its noun: "1 znode", "2,000 znodes". Give `plural` unless it just adds an s."""
-    return f"{number:,} {what if number == 1 else plural or what + 's'}"
+    noun = what if number == 1 else (plural or f"{what}s")
+    return f"{number:,} {noun}"
 
 
 # --- standard streams that are closed, or whose encoding lacks characters -----------------------------

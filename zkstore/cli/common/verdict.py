@@ -1,7 +1,7 @@
-"""Ends every command that reads stored data: its exit code and its last line come from the report of its sources.
+"""Derives the exit code and the last line of every command that reads stored data from the report of its sources.
 
-A command returns neither itself. It includes each source's report in the one that it is given, and it fails if it has
-included none.
+`conclude` passes the command an empty report, in which the command includes the report of each source. A command that
+has included none fails, so that it cannot claim success for data that it has not checked.
 """
 
 from __future__ import annotations
@@ -30,13 +30,15 @@ _MEANINGS: Final = {
 
 
 class Result(NamedTuple):
-    """What a command has done. Without `text` and `value`, it has used stdout itself, and the rest goes to stderr.
+    """What a command has done.
+
+    If `text` and `value` are None, the command has printed its own output, and the last line goes to stderr.
 
     Attributes:
         text: printed whatever the report says.
         value: printed as JSON instead of `text` and `claim`, with the field `findings` added.
         claim: the last line, which is printed only if the report has no failures.
-        code: the exit code in that case.
+        code: the exit code if the report has no failures.
         done: how the last line begins if there are findings, such as "the backup was made".
         lists_findings: the findings are the command's output, so they go to stdout.
     """
@@ -89,7 +91,7 @@ def _memory_limit_bytes() -> int | None:
 
 
 def _check_memory(read_limit_bytes: Callable[[], int | None]) -> None:
-    """Raise MemoryError near a container's limit, at which the kernel would end the process without a word."""
+    """Raise MemoryError near a container's limit, at which the kernel would end the process without a message."""
     from zkstore.server.runtime import memory
 
     if (limit_bytes := read_limit_bytes()) is not None and memory.resident_bytes() > limit_bytes:
@@ -105,16 +107,18 @@ def _print_result(command: str, report: Report, result: Result) -> None:
         terminal.print_text("\n".join(["Damage found:", *lines]))
     else:
         _print_report(command, report, said=_reason(report) if findings and not has_text else "")
+
     if result.value is not None:
         value = {"findings": [finding._asdict() for finding in findings[:_LISTED_MAX]], "warnings": report.warnings}
         terminal.print_json(result.value | value, indent=2, is_ascii=True)
     elif result.text:
         terminal.print_text(result.text)
+
     say = terminal.print_text if has_text else terminal.print_error
     if result.claim and result.value is None and not report.failures:
         say(result.claim + (f"; see {terminal.counted(len(report.warnings), 'warning')}" if report.warnings else ""))
     if findings:
-        prefix = "" if has_text else f"zkstore {command}: {'' if report.failures else 'warning: '}"
+        prefix = "" if has_text else _prefix(command, report)
         say(f"{prefix}{result.done}, but {_reason(report)}")
 
 
@@ -123,7 +127,11 @@ def _print_report(command: str, report: Report, said: str) -> None:
     terminal.print_warnings(command, report.warnings)
     findings = [finding for finding in report.findings if finding.message not in said]
     for message in _messages(findings, _SHOWN_MAX):
-        terminal.print_error(f"zkstore {command}: {'' if report.failures else 'warning: '}{message}")
+        terminal.print_error(_prefix(command, report) + message)
+
+
+def _prefix(command: str, report: Report) -> str:
+    return f"zkstore {command}: " if report.failures else f"zkstore {command}: warning: "
 
 
 def _messages(findings: list[Finding], count_max: int) -> list[str]:
@@ -132,7 +140,7 @@ def _messages(findings: list[Finding], count_max: int) -> list[str]:
 
 
 def _reason(report: Report) -> str:
-    """Sum the report up in one line, for those who see only the last one."""
+    """Sum the report up in one line, for users who read only the last line of the output."""
     failures = report.failures
     worst, *others = failures or report.findings
     more = f" (and {len(others):,} more)" if others else ""

@@ -29,9 +29,10 @@ _SHOWN_MAX: Final = 20
 
 
 def compare(places: list[str], options: argparse.Namespace, report: Report) -> Result:
-    """Compare the members whose data directories these are."""
+    """Compare the members whose data directories are named in `places`."""
     path = path_of(options.path)
-    scope, progress = Scope(path, options.all or is_reserved(path)), progress_to_stderr("zkstore diff")
+    scope = Scope(path, options.all or is_reserved(path))
+    progress = progress_to_stderr("zkstore diff")
     with ExitStack() as stack:
         members = [
             MemberFiles(place, stack.enter_context(any_source.open_any(Path(place), logs, progress)).source)
@@ -40,6 +41,7 @@ def compare(places: list[str], options: argparse.Namespace, report: Report) -> R
         comparisons, groups = compare_all(members, scope)
         for member in members:
             report.include(_named_report(member))
+
     for found in comparisons:
         if found.zxid is None and not any(found.second in group[1:] for group in groups):
             report.add(
@@ -47,7 +49,9 @@ def compare(places: list[str], options: argparse.Namespace, report: Report) -> R
                 f"{found.first.name} and {found.second.name} have no zxid at which both trees can be seen."
                 " Without --members, `zkstore diff A B` compares their newest trees",
             )
-    newest = [member.name for member in members if member.vote == groups[0][0].vote]
+
+    highest_vote = max(member.vote for member in members)
+    newest = [member.name for member in members if member.vote == highest_vote]
     is_equal = len(groups) == 1 and not any(found.tail for found in comparisons)
     if options.json:
         return Result(value=_value(members, newest, comparisons, groups), code=int(not is_equal))
@@ -57,18 +61,29 @@ def compare(places: list[str], options: argparse.Namespace, report: Report) -> R
         _print(found, screen, has_details=options.data)
     _print_advice(comparisons, groups, screen)
     screen.finish()
-    omitted = [] if scope.has_reserved or path != ROOT else ["/zookeeper (--all)"]
-    omitted += [] if path == ROOT else [f"sessions, and all outside {path_text(path)}"]
-    omitted += ["the txns after the common zxid"] if len({member.vote[1] for member in members}) > 1 else []
+
+    omitted = _not_compared(members, scope)
     claim = "the members agree" + (f"; not compared: {', '.join(omitted)}" if omitted else "")
     differ = any(found.differs or found.tail for found in comparisons)
     done = "the members differ" if differ else "no difference was seen"
     return Result("", claim=claim if is_equal else done, code=int(not is_equal), done=done)
 
 
+def _not_compared(members: list[MemberFiles], scope: Scope) -> list[str]:
+    omitted = []
+    if scope.path != ROOT:
+        omitted.append(f"sessions, and all outside {path_text(scope.path)}")
+    elif not scope.has_reserved:
+        omitted.append("/zookeeper (--all)")
+    if len({member.vote.zxid for member in members}) > 1:
+        omitted.append("the txns after the common zxid")
+    return omitted
+
+
 def _named_report(member: MemberFiles) -> Report:
     """Return a member's report with its name in each message. A tree that fails a digest can still be compared."""
-    named, own = Report(member.name), member.source.report
+    named = Report(member.name)
+    own = member.source.report
     named.accepted = {Kind.UNVERIFIED, Kind.REDUNDANT}
     for finding in own.findings:
         named.add(finding.kind, f"{member.name}: {finding.message}")
@@ -77,7 +92,8 @@ def _named_report(member: MemberFiles) -> Report:
 
 
 def _row(member: MemberFiles, newest: list[str]) -> tuple[str, ...]:
-    (epoch, zxid), time_ms = member.vote, member.source.info.last_time_ms
+    epoch, zxid = member.vote
+    time_ms = member.source.info.last_time_ms
     when = "" if time_ms is None else time_text(time_ms)
     return member.name, str(epoch), f"{zxid:#x}", when, "newest" if member.name in newest else ""
 
@@ -96,24 +112,30 @@ def _print(found: Comparison, screen: Screen, *, has_details: bool) -> None:
     if more := len(found.znodes[_SHOWN_MAX:]) + found.znodes_more:
         places = " ".join(f"{name}@{found.zxid:#x}" for name in names)
         screen.line(f"  and {counted(more, 'znode')} more; `zkstore diff {places} --stat` lists them")
-    for number, timeouts in list(found.sessions.items())[:_SHOWN_MAX]:
-        how = f"only on {names[timeouts[0] is None]}" if None in timeouts else "its timeout differs"
+    for number, (first_timeout_ms, second_timeout_ms) in list(found.sessions.items())[:_SHOWN_MAX]:
+        if first_timeout_ms is None:
+            how = f"only on {found.second.name}"
+        elif second_timeout_ms is None:
+            how = f"only on {found.first.name}"
+        else:
+            how = "its timeout differs"
         screen.line(f"  session {hex_text(number)}: {how}")
     if len(found.sessions) > _SHOWN_MAX:
         screen.line(f"  and {counted(len(found.sessions) - _SHOWN_MAX, 'session')} more; --json lists them")
     if found.differs:
         screen.line(f"  {_beginning_text(found, names)}")
     if found.tail is not None:
-        screen.line(
-            f"  after that, {_run_text(found.tail, names)}; a resync from {names[0]} drops what only {names[1]} has"
-        )
+        consequence = f"a resync from {found.first.name} drops what only {found.second.name} has"
+        screen.line(f"  after that, {_run_text(found.tail, names)}; {consequence}")
 
 
 def _znode_text(each: ZnodeDifference, names: tuple[str, str]) -> str:
     if each.aspects:
         return f"differs in {', '.join(aspect.value for aspect in each.aspects)}"
     owner = records_.stat_of(each.before or each.after or b"").ephemeral_owner
-    return f"only on {names[each.before is None]}" + (f", ephemeral of session {hex_text(owner)}" if owner else "")
+    first_name, second_name = names
+    holder = second_name if each.before is None else first_name
+    return f"only on {holder}" + (f", ephemeral of session {hex_text(owner)}" if owner else "")
 
 
 def _beginning_text(found: Comparison, names: tuple[str, str]) -> str:
@@ -131,13 +153,16 @@ def _run_text(run: LogDifference, names: tuple[str, str]) -> str:
     had = [(name, _txn_text(txn)) for name, txn in zip(names, run.txns, strict=True) if txn is not None]
     more = f", and {counted(run.count - 1, 'txn')} more" if run.count > 1 else ""
     if len(had) == 1:
-        return f"only {had[0][0]} has the txn {run.zxid:#x} ({had[0][1]}){more}"
+        name, text = had[0]
+        return f"only {name} has the txn {run.zxid:#x} ({text}){more}"
     return ", and ".join(f"{name} has {text}" for name, text in had) + (f"{more} differ" if more else "")
 
 
 def _txn_text(txn: Txn) -> str:
     paths = list(paths_of(txn))
-    words = [TXN_TYPE_NAMES[txn.kind], *map(path_text, paths[:3]), *(["..."] if len(paths) > 3 else [])]
+    words = [TXN_TYPE_NAMES[txn.kind], *map(path_text, paths[:3])]
+    if len(paths) > 3:
+        words.append("...")
     return f"{' '.join(words)} by session {hex_text(txn.session_id)}"
 
 
@@ -173,7 +198,7 @@ def _value(
         return {"zxid": text(run.zxid), "count": run.count, "txns": [txn and _txn_text(txn) for txn in run.txns]}
 
     return {
-        "members": [{"name": each.name, "epoch": each.vote[0], "zxid": text(each.vote[1])} for each in members],
+        "members": [{"name": each.name, "epoch": each.vote.epoch, "zxid": text(each.vote.zxid)} for each in members],
         "newest": newest,
         "groups": [[member.name for member in group] for group in groups],
         "comparisons": [

@@ -64,6 +64,13 @@ _SLICE_ZNODES: Final = 1000
 _BAR_WIDTH: Final = 20
 
 
+class _Place(NamedTuple):
+    """A path or a server's address, and the zxid or time that the user has chosen there, if any."""
+
+    name: str
+    moment: str | None
+
+
 class _Side(NamedTuple):
     """One of the two trees to compare.
 
@@ -88,32 +95,17 @@ def main(arguments: list[str]) -> int:
     options = parser.parse(arguments)
     if options.members or options.more:
         return _compare_members(parser, options)
-    is_span = options.since is not None or options.until is not None
-    if options.is_server_named and (is_span or options.b is not None):
-        parser.error("--server takes the place of B, so name only A beside it")
-    if options.b is None and not is_span and options.server is not None:
-        try:
-            options.b = str(connect_string.parse(options.server))
-        except ConfigError as error:
-            parser.error(str(error))
-    if is_span == (options.b is not None) or (is_span and options.since is None):
-        parser.error("name two trees, A and B, or one directory with --from ZXID|TIME (and --to ZXID|TIME)")
-    if is_span and _is_server(options.a):
-        parser.error("--from and --to need a directory or a backup; a live server is compared only as it is now")
-    first = (options.a, options.since) if is_span else _split(options.a)
-    second = (options.a, options.until) if is_span else _split(options.b)
-    if options.growth and (options.data or options.stat):
-        parser.error("--growth compares only sizes, so leave out --data and --stat")
+    first, second = _places(parser, options)
     screen = CsvScreen() if options.csv else Screen(is_json=options.json)
-    if len(options.log_directory) > (1 if is_span else 2):
-        parser.error("give --log-directory once for A, and once more if B has one too")
 
     def compare(report: Report) -> Result:
         with ExitStack() as stack:
             stack.callback(screen.finish)
             path = path_of(options.path)
-            first_log, second_log = [*options.log_directory, None, None][:2]
-            if first[0] == second[0] or _is_server(options.a):
+            log_directories = iter(options.log_directory)
+            first_log = next(log_directories, None)
+            second_log = next(log_directories, None)
+            if first.name == second.name or _is_server(options.a):
                 second_log = second_log or first_log
             before = _open(first, first_log, path, options, stack, report)
             after = _open(second, second_log, path, options, stack, report)
@@ -124,6 +116,31 @@ def main(arguments: list[str]) -> int:
             return _print(before, after, path, options, screen, report)
 
     return conclude("diff", compare, failure_code=2)
+
+
+def _places(parser: Parser, options: argparse.Namespace) -> tuple[_Place, _Place]:
+    """Return where the two trees are. Exit with a usage error if the options contradict each other."""
+    is_span = options.since is not None or options.until is not None
+    if options.is_server_named and (is_span or options.b is not None):
+        parser.error("--server takes the place of B, so name only A beside it")
+    if options.b is None and not is_span and options.server is not None:
+        try:
+            options.b = str(connect_string.parse(options.server))
+        except ConfigError as error:
+            parser.error(str(error))
+
+    if is_span == (options.b is not None) or (is_span and options.since is None):
+        parser.error("name two trees, A and B, or one directory with --from ZXID|TIME (and --to ZXID|TIME)")
+    if is_span and _is_server(options.a):
+        parser.error("--from and --to need a directory or a backup; a live server is compared only as it is now")
+    if options.growth and (options.data or options.stat):
+        parser.error("--growth compares only sizes, so leave out --data and --stat")
+    if len(options.log_directory) > (1 if is_span else 2):
+        parser.error("give --log-directory once for A, and once more if B has one too")
+
+    if is_span:
+        return _Place(options.a, options.since), _Place(options.a, options.until)
+    return _split(options.a), _split(options.b)
 
 
 def _compare_members(parser: Parser, options: argparse.Namespace) -> int:
@@ -146,7 +163,7 @@ def _is_server(place: str) -> bool:
 
 
 def _open(
-    place: tuple[str, str | None],
+    place: _Place,
     log_directory: Path | None,
     path: bytes,
     options: argparse.Namespace,
@@ -165,7 +182,8 @@ def _open(
         rows, has_digests = trio.run(_read_live, name, path, options)
         report.include(Report(name))  # The server has synced, and a znode that cannot be read is an error.
         slices = (rows[first : first + _SLICE_ZNODES] for first in range(0, len(rows), _SLICE_ZNODES))
-        return _Side(name, slices, False, has_digests, has_path=bool(rows), znodes=len(rows))
+        return _Side(name, slices, has_kinds=False, has_digests=has_digests, has_path=bool(rows), znodes=len(rows))
+
     source, _ = stack.enter_context(any_source.open_any(Path(name), log_directory, progress_to_stderr("zkstore diff")))
     report.include(source.report)
     resolve = source.resolve if moment != options.since else source.resolve_since
@@ -183,12 +201,12 @@ def _open(
     )
 
 
-def _split(place: str) -> tuple[str, str | None]:
+def _split(place: str) -> _Place:
     """Split NAME@ZXID or NAME@TIME. An existing path that contains an @ is not split."""
     name, at, moment = place.rpartition("@")
     if not at or Path(place).exists():
-        return place, None
-    return name, moment
+        return _Place(place, None)
+    return _Place(name, moment)
 
 
 async def _read_live(servers: str, path: bytes, options: argparse.Namespace) -> tuple[list[tuple[bytes, bytes]], bool]:
@@ -208,7 +226,8 @@ def _print(
     progress = progress_to_stderr("zkstore diff")
     is_own = is_reserved(path)
     has_ephemerals = options.ephemerals or options.stat or (before.zxid is not None and before.zxid == after.zxid)
-    has_kinds, has_digests = before.has_kinds and after.has_kinds, before.has_digests and after.has_digests
+    has_kinds = before.has_kinds and after.has_kinds
+    has_digests = before.has_digests and after.has_digests
     skipped: list[bytes] = []
     forgotten = ForgottenZnodes(has_ephemerals=has_ephemerals)
     for each in diff.differences(
@@ -224,10 +243,15 @@ def _print(
             continue
         counts[change_of(each)] += 1
         print_difference(each, screen, has_details=options.data)
+
     summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count)
     forgotten.add_to(report, is_failure=not summary)  # Equal placeholders may stand for different data.
-    names = f"{before.name} and {after.name}{'' if path == ROOT else f' below {path_text(path)}'}"
-    differing = f"{len(skipped):,} of them {'differs' if len(skipped) == 1 else 'differ'}; " if skipped else ""
+    names = f"{before.name} and {after.name}"
+    if path != ROOT:
+        names += f" below {path_text(path)}"
+
+    verb = "differs" if len(skipped) == 1 else "differ"
+    differing = f"{len(skipped):,} of them {verb}; " if skipped else ""
     compared = {
         f"ephemerals ({differing}--ephemerals)": has_ephemerals,
         "Stats (--stat)": options.stat,
@@ -237,18 +261,27 @@ def _print(
         "the digests in ACLs": has_digests,
     }
     omitted = f"; not compared: {', '.join(what for what, is_compared in compared.items() if not is_compared)}"
-    claim = f"{names}: {summary or 'equal'}{omitted if skipped or not summary else ''}"
-    claim = "" if screen.is_json and summary else claim
-    return Result(claim=claim, code=int(bool(summary)), done=f"{names}: {summary or 'no difference was seen'}")
+
+    if not summary:
+        return Result(claim=f"{names}: equal{omitted}", done=f"{names}: no difference was seen")
+    done = f"{names}: {summary}"
+    if screen.is_json:
+        return Result(code=1, done=done)
+    return Result(claim=done + omitted if skipped else done, code=1, done=done)
 
 
 def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> Result:
     """Print by how much each pattern of paths grew or shrank."""
-    folded, progress = FoldedTotals(path), progress_to_stderr("zkstore diff")
+    folded = FoldedTotals(path)
+    progress = progress_to_stderr("zkstore diff")
     has_own = options.all or is_reserved(path)
     for sign, side in ((-1, before), (1, after)):
-        slices = ([row for row in rows if has_own or not is_reserved(row[0])] for rows in _counted(side, progress))
+        slices = (
+            [(each, record) for each, record in rows if has_own or not is_reserved(each)]
+            for rows in _counted(side, progress)
+        )
         folded.add_znodes(slices, sign=sign)
+
     grown = [each for each in folded.totals() if each.znodes or each.size_bytes]
     most = max([1, *(abs(each.size_bytes) for each in grown)])
     lines = [("BYTES", "ZNODES", "", "PATH")]
@@ -256,9 +289,9 @@ def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Na
         if screen.is_json:
             screen.value({"path": path_text(pattern), "znodes": znodes, "bytes": size_bytes})
             continue
-        mark, colour = SIGNS["removed" if size_bytes < 0 else "added"]
+        plus_or_minus, colour = SIGNS["removed" if size_bytes < 0 else "added"]
         blocks = screen.colour(bar(abs(size_bytes) / most, _BAR_WIDTH), colour)
-        lines.append((mark + size_text(abs(size_bytes)), f"{znodes:+,}", blocks, path_text(pattern)))
+        lines.append((plus_or_minus + size_text(abs(size_bytes)), f"{znodes:+,}", blocks, path_text(pattern)))
     if not screen.is_json:
         if not grown:
             return Result("", claim="nothing grew or shrank", done="no growth was seen")

@@ -16,11 +16,13 @@ SIGNS: Final = {"added": ("+", "green"), "removed": ("-", "red"), "changed": ("~
 
 def change_of(each: ZnodeDifference) -> str:
     """Return one of the keys of `SIGNS`."""
-    return "added" if each.before is None else "removed" if each.after is None else "changed"
+    if each.before is None:
+        return "added"
+    return "removed" if each.after is None else "changed"
 
 
 def print_difference(each: ZnodeDifference, screen: Screen, *, has_details: bool) -> None:
-    """Print a line of text or JSON, and below the text perhaps the data and ACLs."""
+    """Print a difference as one line of text or JSON. With `has_details`, the text is followed by `details_of`."""
     if screen.is_json:
         screen.value(value_of(each))
         return

@@ -20,7 +20,7 @@ _MEMORY_BYTES_MAX: Final = 4 << 20
 
 
 class CsvScreen(Screen):
-    """Keeps the rows in a temporary file until `finish`, because the last one may still add a column."""
+    """Keeps the rows in a temporary file until `finish`, because the last row may still add a column."""
 
     def __init__(self) -> None:
         super().__init__(is_json=True)
@@ -40,7 +40,8 @@ class CsvScreen(Screen):
 
     def finish(self) -> None:
         """Print the table."""
-        columns, self._columns = list(self._columns), {}
+        columns = list(self._columns)
+        self._columns = {}
         try:
             if columns:
                 self._print(columns)

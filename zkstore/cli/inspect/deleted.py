@@ -48,6 +48,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     if not listed:
         screen.note(_nothing_text(source))
         return 0
+
     page = deletions.page_of(listed, screen.limit(options.limit, _SHOWN_MAX))
     origins = source.origins({each.last.session_id for each in page}, page[0].last.zxid)
     server = server_of(source)
@@ -117,10 +118,11 @@ def _examples(texts: list[str]) -> str:
 
 def server_of(source: Source) -> str:
     """Return the address of the server that runs on the source, or else a placeholder."""
-    for each in local_servers.running() if source.info.holder else ():
-        address = each.client_address(is_secure=not each.addresses.plain)
-        if address and each.data_dir == source.info.path.resolve():
-            return str(Address(*address))
+    if source.info.holder:
+        for each in local_servers.running():
+            address = each.client_address(is_secure=not each.addresses.plain)
+            if address and each.data_dir == source.info.path.resolve():
+                return str(Address(*address))
     return "HOST:PORT"
 
 

@@ -6,7 +6,8 @@ import argparse
 import difflib
 from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import Any, Final
+from itertools import islice
+from typing import Any, Final, NamedTuple
 
 from zkstore.cli.common import put_back
 from zkstore.cli.common.acl_format import acl_text, acl_value
@@ -37,6 +38,13 @@ _DIFF_LINES_MAX: Final = 12
 _DIFF_BYTES_MAX: Final = 20_000
 
 
+class _Position(NamedTuple):
+    """A place in a znode's history. `number` counts the changes within one txn, from 0."""
+
+    zxid: int
+    number: int
+
+
 def add_arguments(parser: Parser, name: str) -> None:
     parser.add_argument("znode", metavar="ZNODE", help="the znode's path; it may have been deleted")
     if name == "history":
@@ -57,33 +65,38 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Namespace, screen: Screen) -> int:
     after = _cursor(options.after)
-    limit, count, position, last = screen.limit(options.limit), 0, (-1, 0), (0, 0)
+    limit = screen.limit(options.limit)
+    count = 0
+    position = last = _Position(zxid=-1, number=0)
     origins = source.origins(up_to_zxid=znode_versions.history_start(source, up_to_zxid))
     deleted_zxid = 0
     for version in znode_versions.versions(source, path, up_to_zxid, has_children=options.children, origins=origins):
         if version.what is ChangeKind.DELETED and not version.owner:
             deleted_zxid = version.zxid
-        position = (version.zxid, position[1] + 1 if version.zxid == position[0] else 0)
+        position = _Position(version.zxid, position.number + 1 if version.zxid == position.zxid else 0)
         if after is not None and position <= after:
             continue
         if count == limit:
-            print_next_page_hint(options, f"{zxids.text(last[0])}.{last[1]}", screen)
+            print_next_page_hint(options, f"{zxids.text(last.zxid)}.{last.number}", screen)
             return 0
-        count, last = count + 1, position
+        count = count + 1
+        last = position
         origin = origins.at(version.session_id, version.zxid)
         if screen.is_json:
             screen.value({**_value(version), "origin": origin_value(origin)})
         else:
             _print(version, origin, screen)
-    if position[0] < 0:
+    if position.zxid < 0:
         raise _never_existed_error(source, path, up_to_zxid)
+
     if deleted_zxid:
         missing = deletions.missing_at(source, path, deleted_zxid - 1)
         command = partial(restore_command, source, options, server_of(source))
         source.report.warn(*put_back.warnings_of(missing, deleted_zxid - 1, "bring back", command))
-    for note in source.info.forgotten if not screen.is_json else ():
-        if ForgetTarget(note.path.encode(), note.with_subtree).covers(path):
-            screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))
+    if not screen.is_json:
+        for note in source.info.forgotten:
+            if ForgetTarget(note.path.encode(), note.with_subtree).covers(path):
+                screen.line(screen.colour(f"forgotten: {forgotten_text(note)}", "dim"))
     return 0
 
 
@@ -100,9 +113,12 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
             value = {"aspect": aspect, **_value(version), "life": None if life is None else life_value(life)}
             screen.value({**value, "origin": origin_value(origins.at(version.session_id, version.zxid))})
         return 0
+
     rows = [("WHAT", "ZXID", "TIME", "WHO")]
     for aspect, version in sorted(by_aspect.items(), key=lambda item: item[1].zxid):
-        word = f"children ({version.what.value.split()[1]} {path_text(version.child)})" if version.child else aspect
+        word = aspect
+        if version.child:
+            word = f"children ({version.what.value.removeprefix('child ')} {path_text(version.child)})"
         who = _author_text(version, origins.at(version.session_id, version.zxid))
         rows.append((word, zxids.text(version.zxid), _time(version.time_ms), who))
     screen.table(rows)
@@ -112,12 +128,12 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
     return 0
 
 
-def _cursor(text: str | None) -> tuple[int, int] | None:
+def _cursor(text: str | None) -> _Position | None:
     if text is None:
         return None
     zxid, _, number = text.partition(".")
     try:
-        return parse_long(zxid), int(number or "0")
+        return _Position(parse_long(zxid), int(number or "0"))
     except ValueError as error:
         raise StorageError(
             f"{text!r} is not a cursor; use the one from the last line of the previous output"
@@ -131,8 +147,10 @@ def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> Storag
     while parent != b"/" and view.get(parent) is None:
         parent = parent.rsplit(b"/", 1)[0] or b"/"
     begin = zxids.text(znode_versions.history_start(source, up_to_zxid))
-    names = [path_text(name) for name, _ in zip((name for name, _ in view.children(parent)), range(5), strict=False)]
-    below = f", which has {', '.join(names)}{', ...' if len(names) == 5 else ''}" if names else ""
+    names = [path_text(name) for name, _ in islice(view.children(parent), 5)]
+    if len(names) == 5:
+        names.append("...")
+    below = f", which has {', '.join(names)}" if names else ""
     return StorageError(
         f"{path_text(path)} was never there from {begin} to {zxids.text(up_to_zxid)}, as far as history reaches here;"
         f" there is {path_text(parent)}{below}{source.archive_hint}"
@@ -217,7 +235,8 @@ def _servers(source: Source, zxid: int) -> dict[int, int]:
 def _life_text(life: SessionLifetime, servers: Mapping[int, int]) -> str:
     last_byte = life.session_id >> 56 & 0xFF
     server = servers.get(last_byte, last_byte)  # 0 for a standalone server
-    words = [f"session {hex_text(life.session_id)}{f' of server {server}' if server else ''}:"]
+    of_server = f" of server {server}" if server else ""
+    words = [f"session {hex_text(life.session_id)}{of_server}:"]
     words.append(
         f"opened at {zxids.text(life.opened_zxid)}, {_time(life.opened_ms)};"
         if life.opened_zxid

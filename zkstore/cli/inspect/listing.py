@@ -30,14 +30,17 @@ def add_arguments(parser: Parser, name: str) -> None:
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print one line per znode."""
-    return (_tree if name == "tree" else _ls)(source, options, screen)
+    if name == "tree":
+        return _tree(source, options, screen)
+    return _ls(source, options, screen)
 
 
 def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     path = path_of(options.znode)
     view = view_of(source, options)
     record_of(view, path)
-    limit, count = screen.limit(options.limit), 0
+    limit = screen.limit(options.limit)
+    count = 0
     rows: list[tuple[str, ...]] = []
     last = b""
     for child, record in view.children(path, cursor_of(options)):
@@ -45,7 +48,8 @@ def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
             _print(rows, screen, is_long=options.long)
             print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
-        count, last = count + 1, child
+        count = count + 1
+        last = child
         stat = records_.stat_of(record)
         if screen.is_json:
             screen.value({"name": path_text(child), "path": path_text(join(path, child)), **stat._asdict()})
@@ -69,7 +73,8 @@ def _style(children: int, owner: int) -> tuple[str, ...]:
 
 
 def _print(rows: list[tuple[str, ...]], screen: Screen, *, is_long: bool) -> None:
-    for line in table(rows, (1, 2)) if is_long else [row[3] for row in rows]:
+    lines = table(rows, right=(1, 2)) if is_long else [name for *_, name in rows]
+    for line in lines:
         screen.line(line)
 
 
@@ -80,14 +85,16 @@ def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     path = path_of(options.znode)
     view = view_of(source, options)
     after = None if options.after is None else path_of(options.after)
-    limit, count = screen.limit(options.limit), 0
+    limit = screen.limit(options.limit)
+    count = 0
     last = b""
     branches = _branches(view, path, record_of(view, path), options.depth, after)
     for each_path, record, lines in branches:
         if count == limit:
             print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
-        count, last = count + 1, each_path
+        count = count + 1
+        last = each_path
         stat = records_.stat_of(record)
         if screen.is_json:
             screen.value({"path": path_text(each_path), **stat._asdict(), **data_value(records_.data_of(record))})
@@ -103,7 +110,10 @@ def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
 
 
 def _level(descendant: bytes, path: bytes) -> int:
-    return 0 if descendant == path else descendant.count(b"/") - (0 if path == ROOT else path.count(b"/"))
+    if descendant == path:
+        return 0
+    path_level = 0 if path == ROOT else path.count(b"/")
+    return descendant.count(b"/") - path_level
 
 
 def _branches(
@@ -136,7 +146,10 @@ def _branches(
 
 def _name_after(path: bytes, after: bytes | None) -> bytes | None:
     """Return the name of the child of `path` that leads to `after`, so that earlier children can be skipped."""
-    return None if after is None else after[len(join(path, b"")) :].partition(b"/")[0] or None
+    if after is None:
+        return None
+    name, _, _ = after[len(join(path, b"")) :].partition(b"/")
+    return name or None
 
 
 def _with_last(view: View, path: bytes, first: bytes | None) -> Iterator[tuple[bytes, bytes, bool]]:

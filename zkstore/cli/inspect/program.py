@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import Final
 
 from zkstore.cli.common import parsing, terminal
@@ -46,7 +47,7 @@ COMMANDS: Final = {
     "web": ("zkstore.cli.inspect.web", "browse everything on a web page (also --web)"),
 }
 """Each command's module and summary. The module is imported on demand, and defines `add_arguments(parser, name)` and
-`run(name, source, options, screen)`. That returns a `Result`, or only the exit code for an intact source.
+`run(name, source, options, screen)`. `run` returns a `Result`, or the exit code to use if the source is intact.
 """
 
 _VALUE_OPTIONS: Final = frozenset({"--at", "--log-directory", "--limit", "--after", "--port"})
@@ -102,7 +103,9 @@ def main(arguments: Sequence[str]) -> int:
     if command not in COMMANDS:
         terminal.print_error(f"zkstore inspect: unknown command {command!r}; choose from {', '.join(COMMANDS)}")
         return 2
-    module = import_module(COMMANDS[command][0])
+
+    module_name, _ = COMMANDS[command]
+    module = import_module(module_name)
     parser = _parser(command)
     module.add_arguments(parser, command)
     rest = [word for number, word in enumerate(arguments) if number not in (name, place)]
@@ -110,12 +113,18 @@ def main(arguments: Sequence[str]) -> int:
         options = parser.parse(rest)
     except SystemExit as stop:
         return int(stop.code or 0)
+    return _run(module, command, Path(arguments[place]), options)
+
+
+def _run(module: ModuleType, command: str, path: Path, options: argparse.Namespace) -> int:
+    """Open the source at `path`, run the command on it, and return the exit code."""
     screen = CsvScreen() if getattr(options, "csv", False) else Screen(is_json=options.json)
 
     def show(report: Report) -> Result:
-        with any_source.open_any(Path(arguments[place]), options.log_directory, screen.meter()) as (source, reopen):
+        with any_source.open_any(path, options.log_directory, screen.meter()) as (source, reopen):
             report.include(source.report)
-            options.asked_ms, options.reopen = time_parsing.now_ms(), reopen
+            options.asked_ms = time_parsing.now_ms()
+            options.reopen = reopen
             try:
                 result: Result | int = module.run(command, source, options, screen)
             except StorageError:
@@ -184,7 +193,8 @@ def _help() -> str:
 
 
 def _parser(command: str) -> Parser:
-    parser = Parser(f"inspect PATH {command}", f"{COMMANDS[command][1][0].upper()}{COMMANDS[command][1][1:]}.")
+    _, summary = COMMANDS[command]
+    parser = Parser(f"inspect PATH {command}", f"{summary[0].upper()}{summary[1:]}.")
     parser.add_argument("--at", metavar="ZXID|TIME", help="show the tree as of this txn or time (default: the newest)")
     output = parser.add_mutually_exclusive_group()
     output.add_argument("--json", action="store_true", help="print JSON: one object, or one on each line")

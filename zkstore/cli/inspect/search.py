@@ -44,14 +44,21 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         znodes = searching.grep(view, below, cursor_of(options), matches, progress)
     if options.count:
         count = sum(1 for _ in znodes)
-        screen.value({"count": count}) if screen.is_json else screen.line(str(count))
+        if screen.is_json:
+            screen.value({"count": count})
+        else:
+            screen.line(str(count))
         return 0 if count else 1
-    limit, count, last = screen.limit(options.limit), 0, b""
+
+    limit = screen.limit(options.limit)
+    count = 0
+    last = b""
     for path, record in znodes:
         if count == limit:
             print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
-        count, last = count + 1, path
+        count = count + 1
+        last = path
         data = records_.data_of(record)
         if screen.is_json:
             screen.value({"path": path_text(path), **data_value(data)})

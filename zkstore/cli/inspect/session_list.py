@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, table, time_text
+from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, time_text
 from zkstore.cli.inspect.arguments import read_progress, view_of
 from zkstore.cli.inspect.history import life_value
 from zkstore.cli.inspect.program import print_next_page_hint
@@ -40,6 +40,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         wanted = [session_id for session_id in wanted if session_id > _signed(options.after)]
     limit = screen.limit(options.limit)
     origins = source.origins(wanted[:limit], view.zxid)
+
     lines = [("SESSION", "TIMEOUT", "EPHEMERALS", "CLIENT", "PATHS")]
     for session_id in wanted[:limit]:
         session = view.sessions.get(session_id)
@@ -53,13 +54,16 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         text = _paths_text(paths, options)
         if session is None and source.info.has_whole_tree:
             text += "  (ephemeral without a session)"
-        timeout = (
-            ("GONE" if source.info.has_whole_tree else "unknown") if timeout_ms is None else f"{timeout_ms / 1000:g} s"
-        )
+        if timeout_ms is not None:
+            timeout = f"{timeout_ms / 1000:g} s"
+        else:
+            timeout = "GONE" if source.info.has_whole_tree else "unknown"
         lines.append((hex_text(session_id), timeout, str(len(paths)), origin_text(origin), text))
     if not screen.is_json:
-        for line in table(lines, (1, 2)) if len(lines) > 1 else ["there are no sessions"]:
-            screen.line(line)
+        if len(lines) > 1:
+            screen.table(lines, right=(1, 2))
+        else:
+            screen.line("there are no sessions")
     if limit is not None and len(wanted) > limit:
         print_next_page_hint(options, hex_text(wanted[limit - 1]), screen)
     return 0
@@ -69,7 +73,10 @@ def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print the sessions in the order in which they ended."""
     up_to_zxid = source.resolve_or_newest(options.at)
     last_zxid = 0 if options.after is None else require_zxid(options.after)
-    origins, tracker, limit, count = OriginNotes(), SessionTracker(), screen.limit(options.limit), 0
+    origins = OriginNotes()
+    tracker = SessionTracker()
+    limit = screen.limit(options.limit)
+    count = 0
     for zxid, txn in list_txns(source, 0, up_to_zxid, origins=origins, progress=screen.progress("txns")):
         life = tracker.follow(zxid, txn)
         if life is None or zxid <= last_zxid:
@@ -77,8 +84,10 @@ def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
         if count == limit:
             print_next_page_hint(options, hex_text(last_zxid), screen)
             break
-        count, last_zxid = count + 1, zxid
-        origin, paths = origins.at(life.session_id, zxid), list(map(path_text, paths_of(txn)))
+        count = count + 1
+        last_zxid = zxid
+        origin = origins.at(life.session_id, zxid)
+        paths = list(map(path_text, paths_of(txn)))
         if screen.is_json:
             screen.value({**life_value(life), "ephemerals": paths, "origin": origin_value(origin)})
             continue

@@ -15,6 +15,7 @@ from zkstore.offline.inspection.tree_usage import Rank
 
 _BAR_WIDTH: Final = 20
 _TOP: Final = 20
+_TOP_MAX: Final = 1 << 20
 
 
 def add_arguments(parser: Parser, name: str) -> None:
@@ -55,9 +56,12 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     record_of(view, below)
     progress = read_progress(view, screen, below)
     if name == "top":
-        count = _TOP if options.limit is None else options.limit or 1 << 62
-        _print_top(tree_usage.top(view, below, options.by, min(count, 1 << 20), progress), options.by, screen)
+        count = _TOP if options.limit is None else options.limit
+        if count == 0 or count > _TOP_MAX:  # --limit 0 asks for all.
+            count = _TOP_MAX
+        _print_top(tree_usage.top(view, below, options.by, count, progress), options.by, screen)
         return 0
+
     if options.fold:
         folded = FoldedTotals(below)
         for znodes in view.slices(below):
@@ -70,6 +74,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         whole_bytes = next(usage.size_bytes for usage in usages if usage.path == below)
     if not options.by_path:
         usages.sort(key=lambda usage: (-usage.size_bytes, usage.path))
+
     limit = screen.limit(options.limit)
     rows = []
     for usage in usages[:limit]:
@@ -77,12 +82,13 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
             screen.value({"path": path_text(usage.path), "znodes": usage.znodes, "bytes": usage.size_bytes})
             continue
         part = usage.size_bytes / whole_bytes if whole_bytes else 0.0
-        bytes_text, part_text = size_text(usage.size_bytes), f"{part:.1%}"
+        bytes_text = size_text(usage.size_bytes)
+        part_text = f"{part:.1%}"
         blocks = screen.colour(bar(part, _BAR_WIDTH), "green")
         rows.append((bytes_text, f"{usage.znodes:,}", part_text, blocks, path_text(usage.path)))
     if rows:
         heading = ("BYTES", "ZNODES", "PART", " " * _BAR_WIDTH, "PATH")
-        screen.table([heading, *rows], (0, 1, 2))
+        screen.table([heading, *rows], right=(0, 1, 2))
     if limit is not None and len(usages) > limit and not screen.is_json:
         screen.line(screen.colour(f"and {len(usages) - limit:,} more; --limit 0 shows all", "dim"))
     return 0
@@ -98,4 +104,4 @@ def _print_top(ranked: list[tuple[bytes, int]], rank: Rank, screen: Screen) -> N
         text = size_text(number) if rank in (Rank.SIZE, Rank.DATA) else f"{number:,}"
         rows.append((text, screen.colour(bar(number / most if most else 0, _BAR_WIDTH), "green"), path_text(path)))
     if rows:
-        screen.table([(rank.upper(), " " * _BAR_WIDTH, "PATH"), *rows], (0,))
+        screen.table([(rank.upper(), " " * _BAR_WIDTH, "PATH"), *rows], right=(0,))

@@ -30,11 +30,17 @@ def add_arguments(parser: Parser, name: str) -> None:
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print a line for each segment or snapshot, oldest first, and their totals. A terminal gets only the newest."""
+
     rows_of, line = (_segments, _SEGMENT_LINE) if name == "segments" else (_snapshots, _SNAPSHOT_LINE)
     after_zxid = -1 if options.after is None else require_zxid(options.after)
-    limit, count, txns, size_bytes, cursor = screen.limit(options.limit), 0, 0, 0, ""
-    wants_newest = limit is not None and options.limit is options.after is None
+    limit = screen.limit(options.limit)
+    count = 0
+    txns = 0
+    size_bytes = 0
+    cursor = ""
+    wants_newest = limit is not None and options.limit is None and options.after is None
     newest: deque[str] = deque(maxlen=_NEWEST_MAX)
+
     for row in rows_of(source, after_zxid, source.resolve_or_newest(options.at)):
         if not wants_newest and limit is not None and count >= limit and row["zxid"] != cursor:
             print_next_page_hint(options, cursor, screen)
@@ -45,12 +51,18 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
             if not count:
                 screen.line(line.format_map({key: key.replace("_", " ").upper() for key in row}))
             text = escape_line(line.format_map({key: "-" if each is None else each for key, each in row.items()}))
-            (newest.append if wants_newest else screen.line)(text)
-        count, cursor = count + 1, row["zxid"]
-        txns, size_bytes = txns + row.get("txns", 0), size_bytes + row["bytes"]
+            if wants_newest:
+                newest.append(text)
+            else:
+                screen.line(text)
+        count = count + 1
+        cursor = row["zxid"]
+        txns = txns + row.get("txns", 0)
+        size_bytes = size_bytes + row["bytes"]
     if newest:
-        left_out = [f"({count - len(newest):,} older ones; --limit 0 shows all)"] * (count > len(newest))
-        screen.line("\n".join([*left_out, *newest]))
+        if count > len(newest):
+            screen.line(f"({count - len(newest):,} older ones; --limit 0 shows all)")
+        screen.line("\n".join(newest))
     if not count:
         screen.note(f"there are no {name} here; `zkstore manual durability` says when a server writes them")
     elif txns and not screen.is_json:

@@ -26,7 +26,7 @@ _PACE_SPAN_MS: Final = 60_000
 _REPLAY_TXNS_MAX: Final = 20_000
 """The most txns that a summary replays after the checkpoint, unless --full is given. More would take too long."""
 
-_OUTLINE_ZNODES_MAX: Final = 300_000  # A tree of this size is read in a few seconds, or 20 if all names differ.
+_OUTLINE_ZNODES_MAX: Final = 300_000  # A tree of this size is read in a few seconds, or in 20 s if all names differ.
 _OUTLINE_BYTES_MAX: Final = 256 << 20
 
 
@@ -53,7 +53,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 
 def _outline(source: Source, view: View, options: argparse.Namespace, screen: Screen) -> Outline | None:
-    """Return None if that would take long. Apache's tree has been read as a whole anyway."""
+    """Return the tree's outline, or None if reading the tree would take long. Apache's tree is in memory already."""
     size_bytes = source.info.total_bytes if view.counts is None else view.counts.data_bytes
     is_large = (view.znodes_expected or 0) > _OUTLINE_ZNODES_MAX or size_bytes > _OUTLINE_BYTES_MAX
     if is_large and not options.full and not isinstance(source, ApacheSource):
@@ -107,14 +107,17 @@ def _lines(
         rows += _tree_rows(info, view, counts) + _outline_rows(found)
     elif not info.has_whole_tree:
         rows.append(("znodes", "unknown: there is no snapshot"))
-    rows += _history_rows(info)
+    rows += _newest_rows(info) + _history_rows(info) + _file_rows(info)
     rows += [("disk", _disk_text(info)), ("formats", _formats_text(info))]
-    rows += [("store id", info.store_id)] if info.store_id else []
-    rows += [("ensemble id", info.ensemble_id)] if info.ensemble_id else []
-    rows += [("warning", screen.colour(text, "yellow")) for text in found.warnings] if found else []
-    lines = table(rows)
+    if info.store_id:
+        rows.append(("store id", info.store_id))
+    if info.ensemble_id:
+        rows.append(("ensemble id", info.ensemble_id))
+    if found:
+        rows += [("warning", screen.colour(text, "yellow")) for text in found.warnings]
+
     return [
-        screen.colour(line[: len(row[0])], "bold") + line[len(row[0]) :] for line, row in zip(lines, rows, strict=True)
+        screen.colour(label, "bold") + line[len(label) :] for line, (label, _) in zip(table(rows), rows, strict=True)
     ]
 
 
@@ -143,7 +146,7 @@ def _znodes(info: SourceInfo, view: View) -> int | None:
     return None
 
 
-def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
+def _newest_rows(info: SourceInfo) -> list[tuple[str, str]]:
     rows = []
     last = "" if info.last_time_ms is None else f"  {time_text(info.last_time_ms)}"
     rows.append(("newest zxid", f"{zxids.text(info.end.zxid)}{last}"))
@@ -153,6 +156,11 @@ def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
     if not info.is_committed:
         known = zxids.text(info.committed_zxid)
         rows.append(("committed", f"at least up to {known}; the ensemble may still discard later txns"))
+    return rows
+
+
+def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
+    rows = []
     first = "" if info.first_time_ms is None else f"  {time_text(info.first_time_ms)}"
     for reach in info.reach:
         at = zxids.text(reach.first_zxid)
@@ -166,6 +174,11 @@ def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
         rows.append(("history", _history_text(info)))
     elif span_ms is not None:
         rows.append(("history", duration_text(span_ms)))
+    return rows
+
+
+def _file_rows(info: SourceInfo) -> list[tuple[str, str]]:
+    rows = []
     journal_bytes = sum(len(segment.data) for segment in info.journal)
     if info.has_segments:
         rows.append(
@@ -238,7 +251,8 @@ def _disk_text(info: SourceInfo) -> str:
     parts = [f"log {size_text(info.log_file_bytes)}"] if info.log_file_bytes else []
     if info.checkpoint is not None:
         parts.append(f"checkpoint {size_text(info.checkpoint.size_bytes)}")
-    parts += [f"snapshots {size_text(snapshots)}"] if info.snapshots else []
+    if info.snapshots:
+        parts.append(f"snapshots {size_text(snapshots)}")
     return f"{size_text(info.total_bytes)} ({', '.join(parts)})" if parts else size_text(info.total_bytes)
 
 
@@ -288,13 +302,14 @@ def _value(info: SourceInfo, view: View | None, counts: TreeCounts | None, found
             "data_bytes": None if counts is None else counts.data_bytes,
             "ephemerals": None if counts is None else counts.ephemerals,
             "sessions": len(without_tombstones(view.sessions)),
-            "largest": found and found.largest_fields(),
+            "largest": None if found is None else found.largest_fields(),
         }
     return value
 
 
 def _history_value(info: SourceInfo) -> dict[str, Any]:
-    span_ms, pace_ms = _span_ms(info), _span_at_this_pace_ms(info)
+    span_ms = _span_ms(info)
+    pace_ms = _span_at_this_pace_ms(info)
     return {
         "used_bytes": info.history_bytes,
         "budget_bytes": info.history_bytes_max,

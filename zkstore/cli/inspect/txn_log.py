@@ -60,14 +60,19 @@ def selected(
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print one line per txn, oldest first."""
-    limit, count, last = screen.limit(options.limit), 0, 0
-    lines, (txns, origins) = _Lines(screen, source), selected(source, options, screen)
+    limit = screen.limit(options.limit)
+    count = 0
+    last = 0
+    lines = _Lines(screen, source)
+    txns, origins = selected(source, options, screen)
     for zxid, txn in txns:
         if count == limit:
             print_next_page_hint(options, zxids.text(last), screen)
             return 0
-        count, last = count + 1, zxid
-        origin, logged = origins.at(txn.session_id, zxid), source.as_logged(zxid, txn)
+        count = count + 1
+        last = zxid
+        origin = origins.at(txn.session_id, zxid)
+        logged = source.as_logged(zxid, txn)
         if screen.is_json:
             screen.value({**_value(zxid, txn, logged), "origin": origin_value(origin)})
         else:
@@ -111,13 +116,17 @@ class _Lines:
         """Format one txn."""
         second, rest = divmod(txn.time_ms, 1000)
         if second != self._second:
-            self._second, self._time = second, _time_text(second)
+            self._second = second
+            self._time = _time_text(second)
         if txn.session_id != self._session_id or origin is not self._origin:
-            self._session_id, self._session = txn.session_id, f"{hex_text(txn.session_id):>18}"
-            self._origin, self._from = origin, origin_text(origin) if txn.session_id and self._has_origins else ""
+            self._session_id = txn.session_id
+            self._session = f"{hex_text(txn.session_id):>18}"
+            self._origin = origin
+            self._from = origin_text(origin) if txn.session_id and self._has_origins else ""
         name = txn_listing.TXN_TYPE_NAMES[txn.kind]
         if logged is not None:
-            name, details = logged["type"], _details(logged)
+            name = logged["type"]
+            details = _details(logged)
         elif type(txn) is SetDataTxn:  # Fast paths for the two most common txns.
             details = f"{path_text(txn.path)}  {preview(txn.data)}  version {txn.version}"
         elif type(txn) is CreateTxn and txn.acl is None and not txn.owner:

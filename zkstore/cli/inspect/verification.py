@@ -27,7 +27,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     if screen.is_json:
         fields = checked._asdict()
         del fields["awaiting"], fields["report"], fields["last_write"]
-        fields["last_write_ms"] = checked.last_write and checked.last_write.time_ms
+        fields["last_write_ms"] = None if checked.last_write is None else checked.last_write.time_ms
         fields["findings"] = [finding.message for finding in checked.findings]
         screen.value(fields | startup_fields(source, options))
         return Result()

@@ -37,9 +37,9 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
     """Serve the web UI until Ctrl-C."""
     place = "" if options.at is None else f"#/overview?at={source.resolve(options.at):#x}"
     opened = factory.for_files(source.info.path, options.log_directory, options.reopen)
-    if isinstance(source, ApacheSource):  # Its doubts show only when a tree is built.
+    if isinstance(source, ApacheSource):  # Doubts about Apache's files appear only once a tree is built.
         source.view()
-    report = source.report  # It grows when a past tree is doubtful.
+    report = source.report  # It grows later, if the user opens a doubtful past tree.
     opened.app.warnings = lambda: [*(finding.message for finding in report.findings), *report.warnings]
     terminal.print_warnings("inspect", opened.app.warnings())
     try:
@@ -52,11 +52,13 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
     token = owner_token.new()
     link = owner_token.link(*listeners[0].address, token) + place
     with ExitStack() as until_end:
-        shown, hint = link, ""
+        shown = link
+        hint = ""
         if _may_be_a_log():
             file = until_end.enter_context(NamedTemporaryFile("w", prefix="zkstore-link-"))
             print(link, file=file, flush=True)
-            shown, hint = link.partition("?")[0], f" if you open the link in {file.name}"
+            shown = link.partition("?")[0]
+            hint = f" if you open the link in {file.name}"
         screen.line(f"{shown} shows {source.info.path}, only to you{hint}; Ctrl-C stops it")
         sys.stdout.flush()
         if sys.stdout.isatty() and not options.no_browser:

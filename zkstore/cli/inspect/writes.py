@@ -38,22 +38,25 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     if not totals:
         screen.note("no writes" if source.info.first_time_ms is not None else "there is no log here")
         return 0
+
+    counts = {key: count for key, (count, _) in totals.items()}
     limit = screen.limit(options.limit)
     if by in PERIODS_MS:
         keys: list[Key] = sorted(totals, key=int)
         periods = range(int(keys[0]), int(keys[-1]) + 1, PERIODS_MS[by])
-        if len(periods) <= _PERIODS_FILLED_MAX:  # A pause tells as much as a peak.
+        if len(periods) <= _PERIODS_FILLED_MAX:  # Also show the periods without writes.
             keys = list(periods)
     else:
-        keys = sorted(totals, key=lambda key: (-totals[key][0], str(key)))
-        limit = _TOP if options.limit is None and not screen.is_json else limit
-    whole, most = (function([count for count, _ in totals.values()]) for function in (sum, max))
+        keys = sorted(totals, key=lambda key: (-counts[key], str(key)))
+        if options.limit is None and not screen.is_json:
+            limit = _TOP
+
+    whole = sum(counts.values())
+    most = max(counts.values())
     rows = [("WRITES", "DATA", "PART", "", by.upper())]
     for key in keys[:limit]:
         count, size_bytes = totals.get(key, (0, 0))
-        text = (
-            key if isinstance(key, str) else time_text(key).replace(".000", "") if by in PERIODS_MS else hex_text(key)
-        )
+        text = _key_text(key, by)
         if screen.is_json:
             screen.value({by: text, "writes": count, "bytes": size_bytes})
             continue
@@ -61,7 +64,13 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         text = "the server itself" if key == 0 and by not in PERIODS_MS else escape_line(text)
         rows.append((f"{count:,}", size_text(size_bytes), f"{count / whole:.1%}", blocks, text))
     if not screen.is_json:
-        screen.table(rows, (0, 1, 2))
+        screen.table(rows, right=(0, 1, 2))
         if limit is not None and len(keys) > limit:
             screen.line(screen.colour(f"and {len(keys) - limit:,} more; --limit 0 shows all", "dim"))
     return 0
+
+
+def _key_text(key: Key, by: str) -> str:
+    if isinstance(key, str):
+        return key
+    return time_text(key).replace(".000", "") if by in PERIODS_MS else hex_text(key)

@@ -24,10 +24,12 @@ def main(arguments: list[str]) -> int:
     with ThreadPoolExecutor(len(ports)) as threads:
         asked = threads.map(partial(client.ask, command="limits?servers=all"), ports.values())
         replies = dict(zip(ports, asked, strict=True))
+
     answers = {name: reply for name, reply in replies.items() if not isinstance(reply, str)}
     counted = _by_server(answers)
-    if not any("name" in each for each in counted.values()):  # Otherwise, a member has spoken for all.
+    if not any("name" in each for each in counted.values()):  # Otherwise, a member has reported on all.
         counted |= {name: {"error": reply} for name, reply in replies.items() if isinstance(reply, str)}
+
     limits = {_key(each): {**each, "count": 0, "waiting": 0} for reply in answers.values() for each in reply["limits"]}
     for name, report in counted.items():
         if "limits" not in report:
@@ -40,6 +42,7 @@ def main(arguments: list[str]) -> int:
             if total := limits.get(_key(limit)):
                 total["count"] += limit["count"]
                 total["waiting"] += limit["waiting"]
+
     if not answers:
         return 1
     if options.json:
@@ -51,12 +54,23 @@ def main(arguments: list[str]) -> int:
 
 
 def _by_server(answers: Mapping[str, common.Fields]) -> dict[str, common.Fields]:
-    """Return each server's counts once. A standalone server, or one of release 0.4.0, speaks only for itself."""
-    alone = {name: each for name, each in answers.items() if not any("name" in one for one in each.get("servers", ()))}
-    relayed = [each for name, reply in answers.items() if name not in alone for each in reply["servers"]]
-    if len({each["server_id"] for each in relayed if each.get("is_unsupported")}) <= len(alone):
+    """Return each server's counts once.
+
+    A member relays the counts of the other members. A standalone server, or one of release 0.4.0, reports only its own.
+    """
+    alone = {}
+    relayed = []
+    for name, reply in answers.items():
+        if any("name" in each for each in reply.get("servers", ())):
+            relayed += reply["servers"]
+        else:
+            alone[name] = reply
+
+    unsupported_ids = {each["server_id"] for each in relayed if each.get("is_unsupported")}
+    if len(unsupported_ids) <= len(alone):  # Assume that these are the servers that have answered for themselves.
         relayed = [each for each in relayed if not each.get("is_unsupported")]
-    return alone | {f"server {each['server_id']}": each for each in sorted(relayed, key=lambda one: "limits" in one)}
+    relayed.sort(key=lambda each: "limits" in each)  # Of several reports on a server, one with counts wins.
+    return alone | {f"server {each['server_id']}": each for each in relayed}
 
 
 def _key(limit: common.Fields) -> tuple[str, str]:

@@ -34,7 +34,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _is_meant(target: str) -> bool:
-    """Ask at a terminal about a network so wide that its length is likely a typo. Scripts are not asked."""
+    """Ask for confirmation if the network is so wide that its prefix length may be a typo. Scripts are not asked."""
     network = network_of(target.removeprefix("ip:"))
     if network is None or network.prefixlen >= _WIDEST_USUAL_BITS or not (sys.stdin and sys.stdin.isatty()):
         return True

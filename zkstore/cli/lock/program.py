@@ -66,7 +66,8 @@ def main(arguments: list[str]) -> int:
     """Run the command, and return the exit status described in `--help`."""
     parser = _parser()
     end = arguments.index("--") if "--" in arguments else len(arguments)
-    options, command = parser.parse(arguments[:end]), arguments[end + 1 :]
+    options = parser.parse(arguments[:end])
+    command = arguments[end + 1 :]
     if options.misplaced or not command:
         parser.error("give the lock's path, then --, then the command")
     try:
@@ -83,6 +84,7 @@ def main(arguments: list[str]) -> int:
     except ZkStoreError as error:
         _print_error(error)
         return 2
+
     logging.basicConfig(format="zkstore lock: %(message)s")
     warn_if_nothing_listens(options.server)
     # One thread waits for these signals. A signal that the caller ignores, as nohup does, stays ignored in the command.
@@ -113,7 +115,9 @@ def _lock_of(client: Client, options: argparse.Namespace, command: list[str]) ->
     name = decode_argument(options.name or f"{command[0]} on {socket.gethostname()}, pid {os.getpid()}")
     if options.holders > 1:
         return client.semaphore(path, options.holders, name=name, cleanup=options.cleanup)
-    return (client.read_lock if options.shared else client.lock)(path, name=name, cleanup=options.cleanup)
+    if options.shared:
+        return client.read_lock(path, name=name, cleanup=options.cleanup)
+    return client.lock(path, name=name, cleanup=options.cleanup)
 
 
 class _LockedRun:
@@ -130,7 +134,8 @@ class _LockedRun:
         self._interruption = 0
 
     async def run(self, signals: Collection[int]) -> int:
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
         assert task is not None
 
         def listen() -> None:
@@ -156,20 +161,25 @@ class _LockedRun:
     async def _connect_and_run(self) -> int:
         began_s = system.clock_s()
         async with self._client as client:
-            left_ms = self._wait_ms and max(0, round(self._wait_ms - (system.clock_s() - began_s) * 1000))
+            left_ms = self._wait_ms
+            if left_ms:
+                left_ms = max(0, round(left_ms - (system.clock_s() - began_s) * 1000))
             try:
                 held = await self._lock.acquire(timeout_ms=left_ms)
             except LockTimeoutError as error:
-                is_busy = client.state.is_connected
-                if not is_busy or self._busy_status:  # With -E 0 a busy lock is no error; cron would mail any output.
-                    _print_error(f"{self._lock.path} is taken" if is_busy else error)
-                return self._busy_status if is_busy else _FAILED
+                if not client.state.is_connected:
+                    _print_error(error)
+                    return _FAILED
+                if self._busy_status:  # With -E 0 a busy lock is no error; cron would mail any output.
+                    _print_error(f"{self._lock.path} is taken")
+                return self._busy_status
             end = await self._run_command(held)
             is_lost = end is not None and end.was_terminated
             try:
                 await self._lock.release()
             except LockLostError:
                 is_lost = True
+
         if end is None:
             _print_error("the process that supervises the command has died, so the command was killed")
             return _FAILED

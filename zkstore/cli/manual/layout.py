@@ -1,4 +1,4 @@
-"""A page of the manual laid out for a terminal: no word is cut off, and code can be copied as it stands."""
+"""Lays out a page of the manual for a terminal, so that no word is cut off and code can be copied unchanged."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from rich.text import Text
 
 _GAP: Final = 3
 _PROSE_MIN: Final = 28
-"""Sentences in a narrower column are harder to read than a list."""
+"""The narrowest column for sentences. A table with narrower columns is harder to read than a list."""
 
 _FILLING: Final = re.compile(r" +((?:\x1b\[[\d;]*m)*)$", re.MULTILINE)
 _PAGE_LINK: Final = re.compile(r"(?<!\w)\[([^][]++)\]\((?:([\w-]++)\.md)?(?:#[\w-]++)?\)")
 
 
 def laid_out(markdown: str, width: int) -> str:
-    """The text with a terminal's styles, in lines of at most `width` columns."""
+    """Return the text with a terminal's styles, in lines of at most `width` columns."""
     markdown = _PAGE_LINK.sub(_link_text, markdown)
     console = Console(width=width, force_terminal=True)
     with console.capture() as captured:
@@ -32,7 +32,7 @@ def laid_out(markdown: str, width: int) -> str:
 
 
 def _link_text(link: re.Match[str]) -> str:
-    """A terminal cannot follow a relative link, so it gets the command that shows the page."""
+    """Replace a relative link, which a terminal cannot follow, with the command that shows the page."""
     text, topic = link.groups()
     if topic is None or text == f"`{topic}`":  # a section of this page, or a row of the index
         return text
@@ -41,7 +41,10 @@ def _link_text(link: re.Match[str]) -> str:
 
 
 class _WholeTable(TableElement):
-    """A table where its longest words fit side by side; else a list, with each row's cells below its first."""
+    """A table that never breaks a word.
+
+    If the columns do not fit side by side, it is shown as a list, with each row's other cells below the first cell.
+    """
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         assert self.header is not None and self.header.row is not None, "Markdown has no table without a header"
@@ -65,7 +68,7 @@ class _WholeTable(TableElement):
 
 
 def _widths(columns: Sequence[Sequence[Text]], room: int) -> list[int] | None:
-    """How wide each column is; None where a word would be broken, or prose squeezed."""
+    """Return the width of each column, or None if a word would be broken or a column of sentences be too narrow."""
     wanted = [max(1, *(cell.cell_len for cell in column)) for column in columns]
     longest = [max((len(word) for cell in column for word in cell.plain.split()), default=1) for column in columns]
     widths = [max(word, min(whole, _PROSE_MIN)) for word, whole in zip(longest, wanted, strict=True)]
@@ -78,7 +81,7 @@ def _widths(columns: Sequence[Sequence[Text]], room: int) -> list[int] | None:
 
 
 class _PlainCode(CodeBlock):
-    """Without a margin, which would become part of a copied program."""
+    """A code block without a margin, because the margin would become part of a copied program."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         yield Syntax(str(self.text).rstrip(), self.lexer_name, theme=self.theme, word_wrap=True)

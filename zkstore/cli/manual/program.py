@@ -31,11 +31,12 @@ examples:
 
 
 def main(arguments: list[str]) -> int:
-    """Returns the exit code: 2 if nothing was found."""
+    """Run the command. The exit code is 2 if nothing was found."""
     parser = Parser("manual", "Show a page of the manual, search the manual, or list its pages.", epilog=_EPILOG)
     parser.add_argument("words", nargs="*", metavar="WORDS", help=f"search words, or: {', '.join(manual.TOPICS)}")
     is_search = len(arguments) > 0 and {"-h", "--help"}.isdisjoint(arguments)  # A word may be another command's flag.
     words = [word for word in arguments if word != "--"] if is_search else parser.parse(arguments).words
+
     query = " ".join(words).strip()
     if not query:
         text = contents()
@@ -45,7 +46,7 @@ def main(arguments: list[str]) -> int:
         text = _results(hits)
     else:
         if "--" not in arguments:
-            parser.parse(arguments)  # A flag that the manual lacks is a wrong option.
+            parser.parse(arguments)  # If the words contain an unknown flag, report a usage error.
         print(f"zkstore manual: {_unknown(query)}", file=sys.stderr)
         return 2
     _show(text)

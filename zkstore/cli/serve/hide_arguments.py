@@ -21,7 +21,8 @@ def hide(secrets: Iterable[str]) -> None:
     """
     with suppress(OSError, ValueError, IndexError):
         fields = (_PROCESS / "stat").read_text(encoding="utf-8", errors="replace").rpartition(") ")[2].split()
-        start, end = map(int, fields[_ARGUMENTS_FIELD - _STATE_FIELD :][:2])
+        start = int(fields[_ARGUMENTS_FIELD - _STATE_FIELD])
+        end = int(fields[_ARGUMENTS_FIELD - _STATE_FIELD + 1])
         with (_PROCESS / "mem").open("r+b", buffering=0) as memory:
             memory.seek(start)
             shown = memory.read(end - start)

@@ -57,6 +57,7 @@ def main(
     hide_arguments.hide(value for name, value in flags.items() if settings.BY_NAME[name].secret)
     output.move_to_background(_log_unprinted)
     logs.configure(sys.stderr, "info", os.environ)
+
     if only_checks and count is not None:
         print(f"zkstore {command}: --check is for one server's settings; leave out --ensemble", file=sys.stderr)
         return 2
@@ -64,6 +65,7 @@ def main(
         return _check(command, config_path, flags)
     if count is not None:
         return _run_local_ensemble(count, config_path, flags)
+
     try:
         config, warnings = loading.load(config_path, flags, os.environ, lone_start.is_survivor)
         failpoints.arm_from(os.environ)
@@ -103,8 +105,8 @@ def _check(command: str, config_path: Path | None, flags: dict[str, str]) -> int
 def _run_after_new_import(config: Config) -> int:
     """Import zkstore again, with or without the C extension as `config` says, and run the server.
 
-    The first import chose by the variable alone, before the flags and the file were read. An exec would have to read
-    the file again, which may be a pipe, and would change the process's name.
+    The first import went by the environment variable alone, because the flags and the configuration file were not read
+    yet. An exec would have to read that file again, which may be a pipe, and would change the process's name.
     """
     import pickle
 
@@ -137,7 +139,8 @@ def run(config: Config) -> int:
             " sooner"
         )
     except* RuntimeError as errors:
-        if errors.split(_is_refused_thread)[1] is not None:
+        _, other_errors = errors.split(_is_refused_thread)
+        if other_errors is not None:
             raise
         code = 1
         logger.critical(
@@ -169,7 +172,8 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
         try:
             if config_path is not None:
                 raise ConfigError(f"{config_path}: with --ensemble each server has a file of its own, below --data-dir")
-            for name in sorted(flags.keys() & PER_SERVER_SETTINGS):
+            if unsuitable := flags.keys() & PER_SERVER_SETTINGS:
+                name = min(unsuitable)
                 raise ConfigError(f"--{name.replace('_', '-')} is for one server, not for an ensemble")
             directory = value_parsers.directory(
                 flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", default_directory()))
@@ -189,8 +193,8 @@ def _announce(line: str) -> None:
 
 
 def _log_unprinted(error: OSError, text: str) -> None:
-    """Log the ready line instead. A closed output or a full disk is no reason not to serve."""
-    if text.startswith("zkstore "):  # The other line there has the owner's token.
+    """Log the ready line if it cannot be printed. A closed output or a full disk is no reason not to serve."""
+    if text.startswith("zkstore "):  # The other line on stdout has the owner's token, which must not be logged.
         logger.warning("stdout takes nothing (%s). %s", error.strerror, text.partition("\n")[0])
 
 

@@ -28,7 +28,9 @@ async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
 
 
 async def _set_acl(shell: LiveShell, line: CommandLine) -> CommandResult:
-    path, acl, version = check_path(line.word(0)), parse_acl(line.word(1)), line.number("-v", -1)
+    path = check_path(line.word(0))
+    acl = parse_acl(line.word(1))
+    version = line.number("-v", -1)
     if "-R" in line.flags:
         from zkstore.cli.shell import recursive_writes
 
@@ -42,14 +44,18 @@ async def _set_acl(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 
 async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:
-    scheme, credential = line.word(0), data_of(line.words[1]) if len(line.words) > 1 else None
+    scheme = line.word(0)
+    credential = data_of(line.words[1]) if len(line.words) > 1 else None
     await shell.client.add_auth(scheme, credential)
     shell.added_logins.append((scheme, credential or b""))
     return CommandResult()
 
 
 def _without_own_password(shell: Shell, scheme: str, full_id: str) -> str:
-    """Hide a user name that is one of this shell's credentials. whoAmI has no hash by which to recognise that."""
+    """Hide a digest user name that equals one of this shell's credentials, because it may be a bare password.
+
+    A reply to whoAmI has no hash by which such a name could be recognised.
+    """
     user, colon, digest = full_id.partition(":")
     logins = [*shell.settings.auth, *shell.added_logins]
     credentials = {credential.decode(errors="replace").removesuffix(":") for _, credential in logins}
@@ -64,7 +70,7 @@ async def _own_identities(shell: Shell) -> list[Identity]:
 async def _whoami(shell: Shell, line: CommandLine) -> CommandResult:
     identities = await _own_identities(shell)
     lines = ["Auth scheme: User", *(on_a_line(f"{scheme}: {user}") for scheme, user in identities)]
-    # The list is zkCli.sh's, in which a wrong password looks like a login: the digest scheme accepts any.
+    # As in zkCli.sh, the list shows a wrong password as a login, because the digest scheme accepts any password.
     if any(scheme == _SUPER for scheme, _ in identities):
         shell.print_error("you are the user super, and pass every ACL")
     elif (_DIGEST, _SUPER) in identities:
@@ -91,8 +97,8 @@ class MatchedAcl(NamedTuple):
     """The entries of an ACL that apply to this client.
 
     Attributes:
-        entries: those that certainly match.
-        unsure: those that match if the client's password is right.
+        entries: the entries that certainly match.
+        unsure: the entries that match if the client's password is right.
         other_passwords: the client's digest users that the ACL lists with a different password.
     """
 
@@ -161,7 +167,8 @@ def _other_passwords(path: str, matched: MatchedAcl) -> list[str]:
 
 
 def _line(name: str, where: str, matched: MatchedAcl, permission: int, use: str) -> str:
-    granted, perhaps = matched.granting(permission), matched.perhaps_granting(permission)
+    granted = matched.granting(permission)
+    perhaps = matched.perhaps_granting(permission)
     verdict = "no"
     if granted:
         verdict = f"yes, by {on_a_line(', '.join(granted))}"
@@ -190,11 +197,14 @@ def match_acl(acl: tuple[Acl, ...], identities: list[Identity]) -> MatchedAcl:
         return MatchedAcl([Acl(acls.ALL, _SUPER, "")], [], [])
     if not acl:
         return MatchedAcl([Acl(acls.ALL, "", "")], [], [])
+
     users = {identity.id for identity in identities if identity.scheme == _DIGEST}
     certain = [entry for entry in acl if entry.scheme != _DIGEST and _matches(entry, identities)]
     named = [entry for entry in acl if entry.scheme == _DIGEST and _user_of(entry) in users]
-    is_redacted = any(entry.scheme == _DIGEST and entry == acls.redact((entry,))[0] for entry in acl)
+    is_redacted = any(map(_is_redacted, acl))
     possible = [entry for entry in named if not (is_redacted and entry.perms & acls.ADMIN)]
+
+    # The server has shown the ACL, so some entry grants that. If only one entry can, its password is right.
     shown_for = acls.READ if is_redacted else acls.ADMIN
     reasons = [entry for entry in possible if entry.perms & shown_for]
     if len(reasons) == 1 and not any(entry.perms & shown_for for entry in certain):
@@ -206,6 +216,10 @@ def match_acl(acl: tuple[Acl, ...], identities: list[Identity]) -> MatchedAcl:
 
 def _matches(entry: Acl, identities: list[Identity]) -> bool:
     return acls.allows((entry._replace(perms=acls.ALL),), acls.ALL, identities)
+
+
+def _is_redacted(entry: Acl) -> bool:
+    return entry.scheme == _DIGEST and acls.redact((entry,)) == (entry,)
 
 
 def _user_of(entry: Acl) -> str:

@@ -165,12 +165,12 @@ def overview(commands: Mapping[str, Command]) -> str:
     """Return the list of all commands, with their usage and summary."""
     lines = ["zkstore shell -server host:port cmd args"]
     for name, command in sorted(commands.items()):
-        usage, summary = _usage(command), PAGES[name].summary
-        lines += (
-            [f"\t{usage:<{_USAGE_WIDTH}}  {summary}"]
-            if len(usage) <= _USAGE_WIDTH
-            else [f"\t{usage}", f"\t{'':<{_USAGE_WIDTH}}  {summary}"]
-        )
+        usage = _usage(command)
+        summary = PAGES[name].summary
+        if len(usage) > _USAGE_WIDTH:
+            lines.append(f"\t{usage}")
+            usage = ""
+        lines.append(f"\t{usage:<{_USAGE_WIDTH}}  {summary}")
     return "\n".join([*lines, "", "`help get` explains one of them, with an example."])
 
 

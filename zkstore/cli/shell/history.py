@@ -53,7 +53,8 @@ async def get(shell: Shell, line: CommandLine, path: str) -> tuple[bytes | None,
 
 async def stat(shell: Shell, line: CommandLine, path: str) -> Stat | None:
     """Return the Stat at the point given by `--at`."""
-    return (await get(shell, line, path))[1]
+    _, past_stat = await get(shell, line, path)
+    return past_stat
 
 
 async def children(shell: Shell, line: CommandLine, path: str) -> tuple[list[str], Stat]:

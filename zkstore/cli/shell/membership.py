@@ -31,7 +31,8 @@ async def _config(shell: Shell, line: CommandLine) -> CommandResult:
 
 def _client_config(config: str) -> str:
     """Return the version and the client connect string, as in `100000000 host:port,host:port`."""
-    version, addresses = "", []
+    version = ""
+    addresses = []
     for line in config.splitlines():
         name, _, value = line.partition("=")
         if name == "version":
@@ -47,7 +48,8 @@ def _client_config(config: str) -> str:
 
 async def _reconfig(shell: Shell, line: CommandLine) -> CommandResult:
     values = line.values
-    whole, steps = values.keys() & {"-file", "-members"}, values.keys() & {"-add", "-remove"}
+    whole = values.keys() & {"-file", "-members"}
+    steps = values.keys() & {"-add", "-remove"}
     if not whole and not steps:
         raise UsageError(f"reconfig {_RECONFIG_USAGE}")
     version = _version(values["-v"]) if "-v" in values else -1
@@ -58,6 +60,7 @@ async def _reconfig(shell: Shell, line: CommandLine) -> CommandResult:
         )
     if len(whole) == 2:
         raise UsageError("Can't use -file and -members together (conflicting non-incremental modes)")
+
     joining, leaving, members = (
         values[option].lower() if option in values else None for option in ("-add", "-remove", "-members")
     )

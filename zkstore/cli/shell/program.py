@@ -53,6 +53,7 @@ def main(arguments: list[str]) -> int:
         auth=identities_of(options),
         tls=tls,
     )
+
     status = 1
     unwritable: BaseException | None = None
     try:

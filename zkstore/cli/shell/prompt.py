@@ -128,8 +128,10 @@ def open_history() -> tuple[History, str]:
         count = _purge(path)
     except (OSError, RuntimeError):  # RuntimeError: the user has no home directory.
         return InMemoryHistory(), ""
-    notice = f"{path}: removed {count} line{'s' * (count > 1)} with a password that an earlier version had saved"
-    return _History(path), notice if count else ""
+    if not count:
+        return _History(path), ""
+    lines = "line" if count == 1 else "lines"
+    return _History(path), f"{path}: removed {count} {lines} with a password that an earlier version had saved"
 
 
 class _History(FileHistory):

@@ -88,7 +88,9 @@ async def _setquota(shell: Shell, line: CommandLine) -> CommandResult:
     if path == "/" or (path + "/").startswith(f"{_ROOT}/"):
         raise ClientError(f"cannot set a quota for {path}: this path cannot have one; choose another znode")
     await _refuse_nesting(client, path)
-    limits_path, stats_path = f"{_znode(path)}/{_LIMITS}", f"{_znode(path)}/{_STATS}"
+
+    limits_path = f"{_znode(path)}/{_LIMITS}"
+    stats_path = f"{_znode(path)}/{_STATS}"
     quota = QuotaLimits(**{_OPTIONS[option]: limit})
     await _create_parents(client, _znode(path))
     try:
@@ -100,6 +102,7 @@ async def _setquota(shell: Shell, line: CommandLine) -> CommandResult:
     if await client.exists(stats_path) is None:  # An interrupted command may have left only the limits.
         with suppress(NodeExistsError):
             await client.create(stats_path, b"count=0,bytes=0")
+
     stats, _ = await client.get(stats_path)
     warnings = _warnings(quota, _numbers(stats))
     if not await _is_open(client, _ROOT) and await _is_open(client, limits_path):

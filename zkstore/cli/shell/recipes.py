@@ -42,12 +42,20 @@ class _ZnodeCache:
         self.misses = 0
 
     def names(self, path: str) -> Sequence[str] | None:
-        parent, _, name = path.rpartition("/")
-        siblings = self.listings.get(parent or "/", [name]) or []
-        if path not in self.listings and siblings[(at := bisect_left(siblings, name)) : at + 1] == [name]:
+        if path not in self.listings and self._may_exist(path):
             self._to_list.add(path)
             self.misses += 1
         return self.listings.get(path)
+
+    def _may_exist(self, path: str) -> bool:
+        """Return False if the parent's listing has been fetched, and lacks this znode."""
+        parent, _, name = path.rpartition("/")
+        parent = parent or "/"
+        if parent not in self.listings:
+            return True
+        siblings = self.listings[parent] or []
+        at = bisect_left(siblings, name)
+        return at < len(siblings) and siblings[at] == name
 
     def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
         lacking = set(paths) - self._requested
@@ -67,14 +75,17 @@ class _ZnodeCache:
                     self._znodes[path] = None
                 else:
                     data, stat = znode
-                    self._znodes[path] = data and data[: detection.DATA_BYTES_MAX + 1], stat
+                    head = None if data is None else data[: detection.DATA_BYTES_MAX + 1]
+                    self._znodes[path] = head, stat
         self._requested |= self._to_read
-        self._to_list, self._to_read = set(), set()
+        self._to_list = set()
+        self._to_read = set()
 
 
 async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
     """List the znodes below `top` breadth first. Return whether the search stopped at `limit`."""
-    level, left = [top], limit - 1
+    level = [top]
+    left = limit - 1
     while level:
         below: list[str] = []
         for parent in level:
@@ -84,7 +95,8 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
         await source.list(below[:left])
         if len(below) > left:
             return True
-        level, left = below, left - len(below)
+        level = below
+        left = left - len(below)
     return False
 
 
@@ -109,14 +121,17 @@ async def _recognise(
 
 async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
     """Find the `locks` or the `services` at and below a path."""
-    top, limit = check_path(line.word(0, "/")), line.number("--limit", SEARCHED_MAX)
+    top = check_path(line.word(0, "/"))
+    limit = line.number("--limit", SEARCHED_MAX)
     if limit < 1:
         raise UsageError("--limit takes a number greater than zero")
+
     source = _ZnodeCache(shell.client)
     source.listings[top] = sorted(await shell.client.children(top))
     is_cut = await _walk(source, top, limit)
     closed = list(source.closed)
     uses = await _recognise(source, detection.detect_lock if what == "locks" else detection.detect_service)
+
     notices = [] if uses else [f"No {what} are in use at or below {escape_line(top)}."]
     if is_cut:
         notices.append(f"The search stopped after {counted(limit, 'znode')}. Give a deeper path or a higher --limit.")
@@ -124,6 +139,7 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
         notices.append(
             f"It skipped {counted(len(closed), 'znode')} that you may not read, such as {escape_line(closed[0])}."
         )
+
     rows = None if "--all" in line.flags else SHOWN_MAX
     blocks = ("\n".join(_lines(use, rows)) for use in uses)
     value = {what: [_use_value(use) for use in uses], "is_cut": is_cut, "closed": closed}
@@ -144,7 +160,8 @@ def _lines(use: DetectedRecipe, rows: int | None) -> Iterator[str]:
 
 
 def _cells(each: Participant) -> list[str]:
-    state, stat = f"{each.state} ({each.mode})" if each.mode else each.state, each.stat
+    state = f"{each.state} ({each.mode})" if each.mode else each.state
+    stat = each.stat
     if stat is None:
         return [state, "(no permission)", "-", "-", "-"]
     session = hex_text(stat.ephemeral_owner) if stat.ephemeral_owner else "none"
@@ -161,7 +178,8 @@ def _use_value(use: DetectedRecipe) -> dict[str, object]:
 
 
 def _participant_value(each: Participant) -> dict[str, object]:
-    stat, instance = each.stat, each.instance
+    stat = each.stat
+    instance = each.instance
     value: dict[str, object] = {
         "path": each.path,
         "state": each.state,
@@ -169,7 +187,8 @@ def _participant_value(each: Participant) -> dict[str, object]:
         "since_ms": stat.ctime_ms if stat else None,
     }
     if instance is None:
-        return value | {"name": each.name if stat else None, "mode": each.mode or None, "fence": stat and stat.czxid}
+        fence = stat.czxid if stat else None
+        return value | {"name": each.name if stat else None, "mode": each.mode or None, "fence": fence}
     return value | {
         "host": instance.host,
         "port": instance.port,

@@ -66,7 +66,8 @@ class CommandLine(NamedTuple):
             return default
         if not _INTEGER.fullmatch(text):
             raise UsageError(f"{option} takes a number, not {text!r}")
-        number, most = int(text), (1 << bits - 1) - 1
+        number = int(text)
+        most = (1 << bits - 1) - 1
         if not -most - 1 <= number <= most:
             raise UsageError(f"{option} takes a number up to {most}, not {text}")
         return number
@@ -126,33 +127,41 @@ class Command(NamedTuple):
                 rest += reversed(self._split_options(argument))
             else:
                 words.append(argument)
-        note = ""
-        if (
-            len(words) == self.max_words + 1
-            and (pattern := _LEGACY_ARGUMENTS.get(self.legacy_option))
-            and pattern.fullmatch(words[-1])
-        ):
-            word = words.pop()
-            if self.legacy_option in self.flags:
-                flags.add(self.legacy_option)
-            else:
-                values.setdefault(self.legacy_option, word)
-            option = self.legacy_option if self.legacy_option in flags else f"{self.legacy_option} {word}"
-            note = f"{word} is taken for {option}"
+
+        line = self._with_legacy_option(CommandLine(frozenset(flags), values, tuple(words)))
+        self._check_words(line)
+        return line
+
+    def _with_legacy_option(self, line: CommandLine) -> CommandLine:
+        """Turn an extra last word into the option that it stands for in old scripts, and add a note that says so."""
+        option = self.legacy_option
+        pattern = _LEGACY_ARGUMENTS.get(option)
+        if pattern is None or len(line.words) != self.max_words + 1 or not pattern.fullmatch(line.words[-1]):
+            return line
+
+        word = line.words[-1]
+        line = line._replace(words=line.words[:-1])
+        if option in self.flags:
+            return line._replace(flags=line.flags | {option}, note=f"{word} is taken for {option}")
+        values = dict(line.values)
+        values.setdefault(option, word)
+        return line._replace(values=values, note=f"{word} is taken for {option} {word}")
+
+    def _check_words(self, line: CommandLine) -> None:
+        """Raise UsageError if there are too few or too many words, or if text is not UTF-8."""
+        words = line.words
         if not self.min_words <= len(words) <= self.max_words:
             usage = f"{self.name} {self.usage}".rstrip()
             if self.max_words < len(words):
                 usage += f"\n{escape_line(words[self.max_words])!r} is one word too many"
-                usage += "; put quotes around text with spaces" if self.max_words else ""
+                if self.max_words:
+                    usage += "; put quotes around text with spaces"
             raise UsageError(usage)
-        for word in [
-            *values.values(),
-            *words[: self.binary_word],
-            *words[len(words) if self.binary_word is None else self.binary_word + 1 :],
-        ]:
+
+        text_words = [word for index, word in enumerate(words) if index != self.binary_word]
+        for word in (*line.values.values(), *text_words):
             if not _is_text(word):
                 raise UsageError(f"{escape_line(word)} is not UTF-8; only a znode's data may be other bytes")
-        return CommandLine(frozenset(flags), values, tuple(words), note)
 
     def _split_options(self, argument: str) -> list[str]:
         """Split combined options, such as `-sR`, `-sv2` or `-v=2`, into separate words. Raises UsageError."""

@@ -40,6 +40,7 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
         raise UsageError("-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.")
     if ttl_ms is not None and (ephemeral or container):
         raise UsageError("TTLs cannot be used with Ephemeral or Container znodes")
+
     path = line.word(0)
     if not sequential:
         check_path(path)
@@ -60,9 +61,13 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
 
 
 async def _warn_of_inherited_acl(shell: Shell, path: str) -> None:
-    """With zkstore.inheritAcl, a child of a closed root is neither open nor private, which nobody expects."""
+    """Warn if a new child of the root has inherited world:anyone:r through zkstore.inheritAcl.
+
+    Such a znode is neither open nor private, which users do not expect.
+    """
     with suppress(ClientError, RequestError):  # The create has succeeded.
-        if Acl(READ, "world", "anyone") in (await shell.client.get_acl(path))[0]:
+        acl, _ = await shell.client.get_acl(path)
+        if Acl(READ, "world", "anyone") in acl:
             shell.print_error(
                 f"warning: {on_a_line(path)} has inherited world:anyone:r, so other clients can read it and what you"
                 " create below it, but cannot write there. Name its users with setAcl"
@@ -143,7 +148,8 @@ async def subtree(
             below[parent] = [join(parent, name) for name in names]
         children = [child for parent in level for child in below[parent]]
         level = await children_of_each(client, children, watch=watch, closed=closed)
-    paths, rest = [path], [path]
+    paths = [path]
+    rest = [path]
     while rest:
         children = below.get(rest.pop(), [])
         paths += children
@@ -169,7 +175,8 @@ async def children_of_each(
 
 def _batches(paths: list[str]) -> Iterator[list[str]]:
     """Split the paths into batches. A terminal shows the progress; scripts expect only zkCli.sh's output."""
-    progress, count = progress_to_stderr("zkstore shell"), 0
+    progress = progress_to_stderr("zkstore shell")
+    count = 0
     for some in in_batches(paths, lambda path: len(path.encode()), LISTS_AT_ONCE):
         yield some
         count += len(some)
@@ -202,6 +209,7 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
     depth = line.number("--depth", 1 << 30)
     if depth < 0:
         raise UsageError("--depth takes a number from 0 up")
+
     root: dict[str, formatting.DrawnTree] = {}
     closed: list[str] = []
     drawn, level = {path: root}, {path: await shell.client.children(path)}
@@ -211,7 +219,9 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
             for name in names:
                 drawn[parent][name] = below[join(parent, name)] = {}
         depth -= 1
-        drawn, level = below, await children_of_each(shell.client, list(below), closed=closed) if depth else {}
+        drawn = below
+        if depth:
+            level = await children_of_each(shell.client, list(below), closed=closed)
     return CommandResult("\n".join(formatting.tree_lines(path, root)), {path: root}, failure=_refusals(closed))
 
 

@@ -120,30 +120,36 @@ def _advice(load: Row, choices: Choices, width: int) -> list[Line]:
     if client is None or client["kind"] != "session" or _is_delayed(client):
         return []
     parts = ["To slow the busiest:", f"zkstore limit {client['session']} 100 {choices.server_words}".rstrip()]
-    return [Line(text, ("cyan",)) for text in ([" ".join(parts)] if len(" ".join(parts)) <= width else parts)]
+    one_line = " ".join(parts)
+    if len(one_line) <= width:
+        return [Line(one_line, ("cyan",))]
+    return [Line(text, ("cyan",)) for text in parts]
 
 
 # --- the tables -----------------------------------------------------------------------------------
 
 
 def _clients(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
-    rows, is_by_session = load["clients"], choices.group == "session"
+    rows = load["clients"]
+    is_by_session = choices.group == "session"
     if not is_by_session:
         field = "host" if choices.group == "address" else "identity"
         rows = grouped(rows, lambda row: row[field] if row["host"] else None)
     elif width < _WIDE:  # Without the column SERVER, each server's sum of an address would look like the same row.
         rows = grouped(rows, lambda row: (row["kind"], row["session"], row["address"], row["identity"]))
+
     rows = _sorted(rows, choices)
     if is_by_session:  # A sum of many light sessions must not hide the heaviest one.
         rows.sort(key=lambda row: row["kind"] == "others")
     rows = _scrolled(rows, choices, count)
-    names = [_client_name(row, choices.group) + " (limited)" * (is_by_session and _is_delayed(row)) for row in rows]
+    names = [_marked_name(row, choices.group) for row in rows]
+
     if is_by_session and choices.view == "clients" and width < _WIDE:
         cells = [
             (name, row["session"] or "", *_usage(row, load), row["identity"])
             for name, row in zip(names, rows, strict=True)
         ]
-        return _titled(("CLIENT", "SESSION", *_headings(choices), "USER"), cells, "<<>>>>><", width, (0, 7))
+        return _titled(("CLIENT", "SESSION", *_headings(choices), "USER"), cells, "<<>>>>><", width, flexible=(0, 7))
     more = ("session", "identity", "server") if is_by_session and width >= _WIDE else ()
     table = [
         (name, *(row[field] or "" for field in more), *_usage(row, load), _target(row, has_operation=width >= _WIDE))
@@ -151,23 +157,23 @@ def _clients(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
     ]
     first = "CLIENT" if is_by_session else choices.group.upper()
     headings = (first, *map(str.upper, more), *_headings(choices), "MOSTLY")
-    flexible = (0, *([2] if more else []), len(headings) - 1)
+    flexible = [headings.index(name) for name in (first, "IDENTITY", "MOSTLY") if name in headings]
     return _titled(headings, table, "<" * (1 + len(more)) + ">>>>><", width, flexible)
 
 
 def _paths(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
     has_client = width >= _WIDE
-    table = [
-        (
-            row["path"] or "(other paths)",
-            *_usage(row, load),
-            row["operation"] or "",
-            *[row["client"] or ""] * has_client,
-        )
-        for row in _scrolled(_sorted(load["paths"], choices), choices, count)
-    ]
-    headings = ("PATH", *_headings(choices), "MOSTLY", *["BUSIEST CLIENT"] * has_client)
-    return _titled(headings, table, "<>>>>><<", width, (0,))
+    headings = ["PATH", *_headings(choices), "MOSTLY"]
+    if has_client:
+        headings.append("BUSIEST CLIENT")
+
+    table = []
+    for row in _scrolled(_sorted(load["paths"], choices), choices, count):
+        cells = [row["path"] or "(other paths)", *_usage(row, load), row["operation"] or ""]
+        if has_client:
+            cells.append(row["client"] or "")
+        table.append(cells)
+    return _titled(headings, table, "<>>>>><<", width, flexible=(0,))
 
 
 def _slow(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
@@ -175,31 +181,21 @@ def _slow(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
         threshold_ms = max((server.get("slow_ms", 0) for server in load["servers"]), default=0)
         off = "The slow log is off (zkstore.slowRequestMs)."
         return [Line(f"No request took {threshold_ms} ms or longer." if threshold_ms else off)]
-    causes = ("turn", "disk", "quorum", "socket") if width >= _WIDE else ()
-    table = [
-        (
-            _clock(row["time_ms"], "%H:%M:%S"),
-            _milliseconds(row["duration_ms"]),
-            row["cause"],
-            *(str(row[f"{cause}_ms"] or "-") for cause in causes),
-            *[row["server"]] * bool(causes),
-            row["address"],
-            _number(row["bytes"]),
-            _target(row),
-        )
-        for row in _scrolled(load["slow"], choices, count)
-    ]
-    headings = (
-        "WHEN",
-        "TOOK",
-        "CAUSE",
-        *map(str.upper, causes),
-        *["SERVER"] * bool(causes),
-        "CLIENT",
-        "BYTES",
-        "REQUEST",
-    )
-    return _titled(headings, table, "<><" + ">>>><" * bool(causes) + "<><", width, (len(headings) - 1,))
+
+    is_wide = width >= _WIDE
+    causes = ("turn", "disk", "quorum", "socket")
+    table = []
+    for row in _scrolled(load["slow"], choices, count):
+        cells = [_clock(row["time_ms"], "%H:%M:%S"), _milliseconds(row["duration_ms"]), row["cause"]]
+        if is_wide:
+            cells += [str(row[f"{cause}_ms"] or "-") for cause in causes]
+            cells.append(row["server"])
+        table.append([*cells, row["address"], _number(row["bytes"]), _target(row)])
+
+    wide_headings = [*map(str.upper, causes), "SERVER"] if is_wide else []
+    wide_sides = ">>>><" if is_wide else ""
+    headings = ("WHEN", "TOOK", "CAUSE", *wide_headings, "CLIENT", "BYTES", "REQUEST")
+    return _titled(headings, table, f"<><{wide_sides}<><", width, flexible=(len(headings) - 1,))
 
 
 def _hour(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
@@ -210,7 +206,9 @@ def _hour(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
         table.append(
             (_clock(minute["time_ms"]), _number(minute["requests"]), _number(minute["slow_requests"]), *busiest)
         )
-    return _titled(("MINUTE", "REQ/s", "SLOW", "BUSIEST CLIENT", "TIME", "MOSTLY"), table, "<>><><", width, (3, 5))
+    return _titled(
+        ("MINUTE", "REQ/s", "SLOW", "BUSIEST CLIENT", "TIME", "MOSTLY"), table, "<>><><", width, flexible=(3, 5)
+    )
 
 
 def _sorted(rows: Sequence[Row], choices: Choices) -> list[Row]:
@@ -224,11 +222,11 @@ def _scrolled(rows: Sequence[Row], choices: Choices, count: int) -> Sequence[Row
 
 
 def _headings(choices: Choices) -> list[str]:
-    return [f"{heading}{'*' * (name == choices.sort)}" for name, heading in _HEADINGS.items()]
+    return [f"{heading}*" if name == choices.sort else heading for name, heading in _HEADINGS.items()]
 
 
 def _usage(row: Row, load: Row) -> list[str]:
-    return [_share(row, load["total"]), *(_number(row[name]) for name in list(SORTS.values())[1:])]
+    return [_share(row, load["total"]), *(_number(row[name]) for name in SORTS.values() if name != "work_ms")]
 
 
 def _share(row: Row, total: Row) -> str:
@@ -248,9 +246,15 @@ def _client_name(row: Row, group: str = "session") -> str:
     return str(row["address"] if row["kind"] == "session" else f"{row['host']} ({row['kind']})")
 
 
+def _marked_name(row: Row, group: str) -> str:
+    name = _client_name(row, group)
+    return f"{name} (limited)" if group == "session" and _is_delayed(row) else name
+
+
 def _target(row: Row, width: int | None = None, *, has_operation: bool = True) -> str:
     """Return an operation and its path. Where space is short, the path matters more."""
-    operation, path = row["operation"] or "", row["path"] or ""
+    operation = row["operation"] or ""
+    path = row["path"] or ""
     text = f"{operation} {path}".strip()
     if path and (not has_operation or (width is not None and _width(text) > width)):
         text = path
@@ -271,12 +275,14 @@ def _table(rows: Sequence[Sequence[str]], sides: str, width: int, flexible: Sequ
     """Align rows. `sides` has < or > for each column. The widest of the `flexible` columns are cut until all fit."""
     rows = [[escape_line(cell) for cell in row] for row in rows]
     widths = [max(map(_width, column)) for column in zip(*rows, strict=True)]
-    gaps = ["" if not at else " " if sides[at] == ">" and width < _WIDE else "  " for at in range(len(widths))]
+    gaps = [""]  # The first column has no gap before it.
+    gaps += [" " if side == ">" and width < _WIDE else "  " for side in sides[1 : len(widths)]]
     while widths and sum(widths) + sum(map(len, gaps)) > width:
         widest = max(flexible, key=widths.__getitem__)
         if widths[widest] <= _TEXT_MIN:
             break
         widths[widest] -= 1
+
     texts = []
     for row in rows:
         text = ""
@@ -305,7 +311,9 @@ def _start(text: str, width: int) -> str:
 
 
 def _width(text: str) -> int:
-    return len(text) if text.isascii() else sum(1 + (unicodedata.east_asian_width(each) in "WF") for each in text)
+    if text.isascii():
+        return len(text)
+    return sum(2 if unicodedata.east_asian_width(each) in ("W", "F") else 1 for each in text)
 
 
 def _number(value: float) -> str:

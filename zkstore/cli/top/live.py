@@ -77,7 +77,8 @@ class LiveView:
     """Shows the load until the user quits. Keys work even while a server keeps the thread waiting."""
 
     def __init__(self, collector: Collector, choices: Choices) -> None:
-        self._collector, self._choices = collector, choices
+        self._collector = collector
+        self._choices = choices
         self._load = collector.collect(choices.minute_ms)
         self._is_wanted = threading.Event()
         self._screen = Screen()
@@ -91,7 +92,8 @@ class LiveView:
         with _whole_terminal() as keyboard:
             while self._error is None:
                 self._draw()
-                if select.select([keyboard], [], [], _POLL_S)[0]:
+                readable, _, _ = select.select([keyboard], [], [], _POLL_S)
+                if readable:
                     keys = _KEY.findall(os.read(keyboard, 1024).decode(errors="replace"))
                     if not keys or "q" in keys or "\x04" in keys:
                         return
@@ -135,7 +137,7 @@ class LiveView:
 
 @contextmanager
 def _whole_terminal() -> Iterator[int]:
-    """Take over the terminal, and yield the keyboard's descriptor. SIGTERM gives it back too."""
+    """Take over the terminal, and yield the keyboard's descriptor. The terminal is restored even after SIGTERM."""
     keyboard = sys.stdin.fileno()
     saved = termios.tcgetattr(keyboard)
     handler = signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -66,10 +66,14 @@ def main(arguments: list[str]) -> int:
             " `zkstore top HOST:PORT,...`"
         )
         return 1
-    choices = Choices(options.view, options.sort, options.by, options.minute, 0, _server_words(arguments, options))
+
+    choices = Choices(
+        options.view, options.sort, options.by, options.minute, server_words=_server_words(arguments, options)
+    )
     if not (options.once or options.json) and sys.stdin.isatty() and terminal.can_redraw(sys.stdout):
         LiveView(collector, choices).run()
         return 0
+
     load = collector.collect(choices.minute_ms)
     if options.json:
         for name in ("clients", "paths"):
@@ -88,8 +92,12 @@ def _server_words(arguments: list[str], options: argparse.Namespace) -> str:
     """Return the arguments that name the servers and the login, but never a password."""
     words = ["--server", options.server] if options.is_server_named else []
     for at, word in enumerate(arguments):
-        if word == "--tls" or word.partition("=")[0] in (f"--{name}" for name in _ACCESS_OPTIONS):
-            words += arguments[at : at + (1 if "=" in word or word == "--tls" else 2)]
+        name, equals, _ = word.partition("=")
+        is_access_option = name.startswith("--") and name.removeprefix("--") in _ACCESS_OPTIONS
+        if word == "--tls" or (is_access_option and equals):
+            words.append(word)
+        elif is_access_option:
+            words += arguments[at : at + 2]  # The option's value is the next argument.
     return shlex.join(words)
 
 
