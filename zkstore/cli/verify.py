@@ -131,24 +131,24 @@ def _repair(options: argparse.Namespace, report: Report) -> Result:
 
 
 def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
-    landed = done.landed
+    saved = done.landed
     left = done.left_out
-    counts = f"{terminal.counted(landed.znodes, 'znode')}, {terminal.counted(landed.sessions, 'session')}"
-    lines = [f"saved into {options.repair_to}: {counts}, as of zxid {landed.zxid:#x}"]
+    counts = f"{terminal.counted(saved.znodes, 'znode')}, {terminal.counted(saved.sessions, 'session')}"
+    lines = [f"saved into {options.repair_to}: {counts}, as of zxid {saved.zxid:#x}"]
     lines += [f"  {path_text(note.path)}: {note.text}" for note in done.notes]
     if not done.is_verified:
         lines.append("to find wrong znodes, compare it with a backup (zkstore diff)")
     if not left.is_all:
-        known_zxid = max(landed.zxid, left.last_zxid)
+        known_zxid = max(saved.zxid, left.last_zxid)
         lines.append(f"left out: whatever came after {known_zxid:#x}; the end of the log cannot be read")
     if left.first_zxid:
         log = f"{terminal.counted(left.segments, 'segment')} with {terminal.counted(left.txns, 'txn')}"
         readable = f"readable, but not applied: {log}"
-        lines.append(f"left out: everything after {landed.zxid:#x} up to {left.last_zxid:#x}; {readable}")
+        lines.append(f"left out: everything after {saved.zxid:#x} up to {left.last_zxid:#x}; {readable}")
         if left.paths:
             lines += ["they would have changed:", *(f"  {path_text(path)}" for path in left.paths)]
         if left.paths_more:
-            command = f"zkstore inspect {source_words(options.directory, options)} log --from {landed.zxid + 1:#x}"
+            command = f"zkstore inspect {source_words(options.directory, options)} log --from {saved.zxid + 1:#x}"
             lines.append(f"  and {left.paths_more:,} more; see them with: {command}")
     lines.append(f"the history and any limits on clients are not copied; keep {options.directory} to look at them")
     lines.append(
@@ -158,13 +158,13 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
 
 
 def _repaired_value(done: RepairResult) -> dict[str, Any]:
-    landed = done.landed
+    saved = done.landed
     left = done.left_out
     return {
-        "zxid": f"{landed.zxid:#x}",
-        "digest": f"{landed.digest:016x}",
-        "znodes": landed.znodes,
-        "sessions": landed.sessions,
+        "zxid": f"{saved.zxid:#x}",
+        "digest": f"{saved.digest:016x}",
+        "znodes": saved.znodes,
+        "sessions": saved.sessions,
         "is_verified": done.is_verified,
         "notes": [{"path": text_of(note.path), "text": note.text} for note in done.notes],
         "left_out": {

@@ -62,7 +62,8 @@ def is_local(address: Address) -> bool:
 def hosts_of(host: str) -> set[str]:
     """Return a host, and the IP addresses for which it stands."""
     with suppress(OSError, UnicodeError):
-        return {host, *(str(each[4][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))}
+        entries = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        return {host, *(str(socket_address[0]) for *_, socket_address in entries)}
     return {host}
 
 
@@ -71,8 +72,10 @@ def _is_own(host: str) -> bool:
         suppress(OSError),
         socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as probe,
     ):
-        probe.connect((host, 1))  # This sends nothing. Only the route to an own address starts at that address.
-        return bool(probe.getsockname()[0] == host)
+        # A UDP connect sends nothing. The local address equals the target only if the target is on this machine.
+        probe.connect((host, 1))
+        local_host, *_ = probe.getsockname()
+        return bool(local_host == host)
     return False
 
 
@@ -114,6 +117,7 @@ class AdminClient:
         if not names:
             found = filter(None, (server.client_address(is_secure=False) for server in here))
             addresses = {str(address): address for address in sorted(Address(*each) for each in found)}
+
         taken = [port.address for port in map(port_of, here) if port]
         ports: dict[str, AdminPort | str] = {}
         for name in names or addresses:
@@ -124,10 +128,15 @@ class AdminClient:
         return ports
 
     def find_ensembles(self, names: Sequence[str]) -> list[dict[str, AdminPort | str]]:
-        """Like `find`, but group this machine's servers by ensemble. Named ones form one group, local ones first."""
+        """Like `find`, but group this machine's servers by ensemble.
+
+        Named servers form a single group, in which the servers on this machine come first.
+        """
         if names:
-            ports = self.find(names).items()
-            return [dict(sorted(ports, key=lambda item: isinstance(item[1], str) or not item[1].token))]
+            ports = self.find(names)
+            local = {name: port for name, port in ports.items() if isinstance(port, AdminPort) and port.token}
+            return [local | ports]
+
         groups = local_servers.by_ensemble(local_servers.running())
         clients = ([server.client_address(is_secure=False) for server in group] for group in groups)
         named = ([str(Address(*address)) for address in group if address] for group in clients)
@@ -161,7 +170,10 @@ class AdminClient:
 
     def fetch(self, port: AdminPort, path: str, body: str | None = None) -> tuple[int, bytes]:
         """Send one request, and return the response's status and content. Raises AdminError."""
-        login = f"Bearer {port.token}".encode() if port.token else None if port.is_public else self.login
+        if port.token:
+            login: bytes | None = f"Bearer {port.token}".encode()
+        else:
+            login = None if port.is_public else self.login
         headers = {} if login is None else {"Authorization": login.decode("latin-1")}
         try:
             with closing(self._connection(port)) as connection:
@@ -185,7 +197,8 @@ class AdminClient:
         # With a token, the kernel has said who listens there, which proves more than a certificate.
         if (port.token or port.is_public) and tls is None:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+            tls.check_hostname = False
+            tls.verify_mode = ssl.CERT_NONE
         return HTTPSConnection(*port.address, timeout=self.timeout_s, context=tls)
 
 

@@ -1,4 +1,8 @@
-"""Syncs a local server at its client port, because its release or its disk keeps it from using `backup_markers`."""
+"""Makes a local server sync with its leader, through its client port.
+
+This is the fallback for a server that does not answer through `backup_markers`, because it runs an older release or
+cannot write to its disk.
+"""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ _POLL_S: Final = 0.05
 
 
 class CopyPoint(NamedTuple):
-    """What to copy."""
+    """An open source, and the zxid at which to copy it."""
 
     source: Source
     zxid: int
@@ -51,13 +51,15 @@ def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> 
         source = reopen()
         if source.info.end.zxid >= needed_zxid:
             break
-    info, zxid = source.info, source.resolve_or_newest(at)
+    info = source.info
+    zxid = source.resolve_or_newest(at)
     stale = _staleness(source, needed_zxid, synced if isinstance(synced, str) else None)
     if stale is None:
         info.committed_zxid = max(info.committed_zxid, needed_zxid)
         return CopyPoint(source, min(zxid, info.committed_zxid))
+
     info.report.add(Kind.STALE, stale)
-    # Nothing speaks against a server that cannot be asked, so the backups that it has always had go on.
+    # A server that cannot be asked is not known to be behind. Accept it, so that its scheduled backups keep working.
     if synced == _CANNOT_ASK and info.end.zxid >= max(needed_zxid, 1):
         info.report.accepted.add(Kind.STALE)
     return CopyPoint(source, zxid if applied_zxid is None else _without_uncommitted(info, zxid))
@@ -70,7 +72,10 @@ def unknown_lag_text(last_zxid: int, last_time_ms: int | None) -> str:
 
 
 def is_running_member(info: SourceInfo) -> bool:
-    """Return whether a member holds the source. A new member has no ensemble id yet, and a former one keeps it."""
+    """Return whether a running ensemble member holds the source.
+
+    The ensemble id alone does not tell: a new member has none yet, and a former member keeps its id.
+    """
     if not info.holder:
         return False
     with suppress(OSError, ValueError):
@@ -104,7 +109,8 @@ def _sync(data_dir: Path) -> int | str:
     """Have the directory's server sync with its leader. Return the zxid that it has applied then, or why it has not."""
     has_marker = (data_dir / backup_markers.SYNCED).exists()
     if has_marker:
-        before, has_begun = backup_markers.read_synced(data_dir), False
+        before = backup_markers.read_synced(data_dir)
+        has_begun = False
         with backup_markers.sync_requests(data_dir) as ask:
             for _ in _polls():
                 ask()
@@ -116,6 +122,7 @@ def _sync(data_dir: Path) -> int | str:
                     has_begun = True
         if has_begun:
             return NO_QUORUM
+
     from zkstore.control import client_sync  # Imports the client, which a healthy member's backup does not need.
 
     try:
@@ -131,7 +138,10 @@ def _staleness(source: Source, needed_zxid: int, sync_failure: str | None) -> st
     info = source.info
     if info.end.zxid >= needed_zxid:
         zxid = info.committed_zxid  # A deposed leader goes on logging, so the end of its log would look fresh.
-        return sync_failure and f"{sync_failure}. {unknown_lag_text(zxid, source.time_ms_at(zxid) if zxid else None)}"
+        if sync_failure is None:
+            return None
+        last_time_ms = source.time_ms_at(zxid) if zxid else None
+        return f"{sync_failure}. {unknown_lag_text(zxid, last_time_ms)}"
     lag = f"{zxids.lag_text(info.end.zxid, needed_zxid)}. Its disk is slow, full or hangs"
     return f"this server's log is {lag}" if sync_failure is None else f"{sync_failure}. Its log is {lag}"
 

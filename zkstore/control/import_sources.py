@@ -44,6 +44,7 @@ def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
         )
     if not path.is_file():  # A pipe can be read only once.
         return ImportKind.DIRECTORY if path.is_dir() else ImportKind.LINES, path, None
+
     try:
         with compressed_files.opened(path) as content:
             head = content.peek()[:_HEAD_BYTES]
@@ -52,6 +53,7 @@ def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
     if head.startswith((_SNAPSHOT, snappy.MAGIC)) and layout.is_lone_snapshot(path):
         return ImportKind.SNAPSHOT, path, None
     _reject_other_formats(path, head)
+
     text = head.replace(b"\0", b"")  # The file may be UTF-16.
     is_json = text.lstrip(_BEFORE_TEXT).startswith((b"{", b"["))  # An export's data may contain "dataDir", too.
     if path.suffix.lower() in _SUFFIXES or (b"dataDir" in text and not is_json):

@@ -9,15 +9,19 @@ from zkstore.server.load.load_merging import Row, merged
 
 
 class Collector:
-    """Collects through the named servers, or else through this machine's. Raises ConfigError."""
+    """Collects the load from the named servers, or else from the servers on this machine. Raises ConfigError."""
 
     def __init__(self, client: AdminClient, names: Sequence[str]) -> None:
-        self._client, self._names = client, names
+        self._client = client
+        self._names = names
         self.ensembles = client.find_ensembles(names)
         self._has_trouble = False
 
     def collect(self, minute_ms: int | None) -> Row:
-        """Return the ensemble's load in a minute, or in the last seconds. A server that fails only has `trouble`."""
+        """Return the ensemble's load in one minute, or in the last seconds for None.
+
+        The report of a server that cannot be asked has only the field `trouble`.
+        """
         if self._has_trouble:  # A server that has started again has a new token.
             self.ensembles = self._client.find_ensembles(self._names) or self.ensembles
         reports: dict[str, Row] = {}
@@ -27,7 +31,7 @@ class Collector:
         return merged(reports, minute_ms)
 
     def _ask_any(self, ports: dict[str, AdminPort | str], minute_ms: int | None) -> dict[str, Row]:
-        """Return what the first member that answers knows of all. Standalone servers each speak for themselves."""
+        """Return all members' reports from the first member that answers. Standalone servers are asked one by one."""
         alone: dict[str, Row] = {}
         for name, port in list(ports.items()):
             reports = self._ask(port, minute_ms)
@@ -35,7 +39,7 @@ class Collector:
                 return {report.get("name", name): report for report in reports}
             alone[name] = reports[0]
             if "trouble" in reports[0]:
-                ports[name] = ports.pop(name)  # It goes last, so that it does not delay each refresh.
+                ports[name] = ports.pop(name)  # Ask it last from now on, so that it delays no refresh.
         return alone
 
     def _ask(self, port: AdminPort | str, minute_ms: int | None) -> list[Row]:

@@ -38,7 +38,7 @@ from zkstore.server.config.sources import PREFIX
 from zkstore.server.process import UNTIL_STDIN_ENDS
 from zkstore.version import VERSION
 
-logger = logging.getLogger("zkstore.cli.serve.local_ensemble")  # Released configurations name it.
+logger = logging.getLogger("zkstore.cli.serve.local_ensemble")  # Users' log settings may rely on this name.
 logger.setLevel(logging.DEBUG)  # The servers have already filtered their lines by log level.
 
 CLIENT_PORT: Final = 2181
@@ -107,7 +107,10 @@ class LocalServer(NamedTuple):
 
 
 def default_directory() -> str:
-    """Return the folder for a start without --data-dir. Up to 0.6.0, that was the one of `zkstore init`."""
+    """Return the folder for a start without --data-dir.
+
+    Up to 0.6.0 it was `ensemble`, which `zkstore init` uses too. A local ensemble that is there stays in use.
+    """
     is_old = _config_path(Path("ensemble"), 1).exists() and not Path(_DIRECTORY).exists()
     return "ensemble" if is_old else _DIRECTORY
 
@@ -157,6 +160,7 @@ def _write(directory: Path, count: int, first_port: int, claims: ExitStack) -> N
         f"server.{number}={_HOST}:{peer}:{election};{_HOST}:{client}"
         for number, (client, peer, election) in enumerate(zip(clients, peers, elections, strict=True), 1)
     ]
+
     for number in range(count, 0, -1):  # Write 1.cfg last: its presence marks the setup as complete.
         own = directory.absolute() / str(number)
         own.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -359,7 +363,8 @@ class LocalEnsemble:
         shows_token = sys.stdout.isatty() and not owner_token.is_in_container()
         rows: list[tuple[object, ...]] = [("ID", "PID", "CLIENTS", "WEB UI")]
         for server in self._servers:
-            number, link = server.member.server_id, "-"
+            number = server.member.server_id
+            link = "-"
             with suppress(OSError):
                 link = owner_token.read(server.directory / owner_token.LINK_FILE)
             link = link if shows_token else link.partition("?")[0]

@@ -29,7 +29,8 @@ class RunningServer(NamedTuple):
 
     def client_address(self, *, is_secure: bool) -> tuple[str, int] | None:
         """Return the address for local clients, preferring the TLS port if `is_secure`, and otherwise the plain one."""
-        plain, secure = self.addresses.plain, self.addresses.secure
+        plain = self.addresses.plain
+        secure = self.addresses.secure
         address = (secure or plain) if is_secure else (plain or secure)
         if address is None:
             return None
@@ -97,9 +98,10 @@ def tokens_at(host: str, port: int) -> list[str]:
 def owned_at(host: str, port: int) -> list[RunningServer]:
     """Return the servers of the process that listens at a loopback address, if this user may read their tokens."""
     try:
-        hosts = {str(entry[4][0]) for entry in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)}
+        entries = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):  # The later connection attempt reports the invalid name.
         return []
+    hosts = {str(socket_address[0]) for *_, socket_address in entries}
     if not all(map(local_sockets.is_loopback, hosts)):
         return []
     meant = {(each, port) for each in (*hosts, *_WILDCARDS)}

@@ -13,7 +13,7 @@ from zkstore.errors import ConfigError
 
 
 class Member(NamedTuple):
-    """One server, with its connected sessions and those that could move. Both are 0 if it has `trouble`."""
+    """One server, with the numbers of its connected and its movable sessions. Both are 0 if it has `trouble`."""
 
     name: str
     server_id: int
@@ -24,7 +24,7 @@ class Member(NamedTuple):
 
 
 class Ensemble:
-    """An ensemble, as the first of `ports` that answers and has a leader knows it. Raises AdminError."""
+    """An ensemble, reached through the first server in `ports` that answers and has a leader. Raises AdminError."""
 
     def __init__(self, client: AdminClient, ports: Mapping[str, AdminPort | str]) -> None:
         self._client = client
@@ -75,7 +75,8 @@ class Ensemble:
         try:
             if isinstance(port, str):
                 raise AdminError(port)
-            if (member := self.at_address(name) or self.members.get(self._state(port)["myid"])) is None:
+            member = self.at_address(name) or self.members.get(self._state(port)["myid"])
+            if member is None:
                 raise AdminError("it is not a member of this ensemble")
         except AdminError as error:
             raise AdminError(f"{name}: {error}") from None
@@ -103,7 +104,7 @@ def find_next_leader(client: AdminClient, wanted: str, names: Sequence[str]) -> 
         raise ConfigError("name one server to lead, and then the others")
     port = client.find([wanted])[wanted]
     if not names and "://" not in wanted and not isinstance(port, str) and not port.token:
-        with suppress(AdminError):  # If it is in this machine's ensemble, its own HTTP port need not be open.
+        with suppress(AdminError):  # Try a local member first, because the server's HTTP port may be closed.
             ensemble = Ensemble(client, ports_of_one(client, ()))
             if (member := ensemble.at_address(wanted)) is not None:
                 return ensemble, member.server_id

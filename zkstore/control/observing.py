@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -34,7 +34,7 @@ from zkstore.server.config.sources import RawSetting
 from zkstore.storage import directory, history_archive
 from zkstore.storage.lock import holder_of
 
-logger = logging.getLogger("zkstore.cli.observe")  # Released configurations name it.
+logger = logging.getLogger("zkstore.cli.observe")  # Users' log settings may rely on this name.
 
 _SHARED_SETTINGS: Final = re.compile(
     "tick_ms|init_limit|sync_limit|frame_bytes_max|session_timeout_ms_.*|quorum_tls.*"
@@ -69,6 +69,7 @@ def prepare(config: Config, *, is_new: bool, names_http_port: bool) -> Config:
             f"{place.root} holds the data of a zkstore server, not of an observer; nothing was changed."
             f" {_OWN_DIRECTORY}, or move that data aside with --new"
         )
+
     if names_http_port or not config.admin_enabled or config.admin_port != _HTTP_PORTS[0]:
         return config
     own = config.client_port, config.secure_client_port
@@ -121,20 +122,37 @@ def flags_from_file(path: Path) -> list[str]:
         raise ConfigError(
             f"{lines.where}: server.{voters[0].server_id} is the only voter, so it runs standalone. {STANDALONE_ADVICE}"
         )
-    given = _settings_in_scripts(path, given) + given
-    found = ((settings.find(each.key.removeprefix("zookeeper.")), each.value) for each in given)
-    values = [(setting.field, value) for setting, value in found if setting is not None]
-    values = [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client] + values
+
+    flags = {"observe": ",".join(map(_named, voters))}
+    flags |= _copied_settings(_settings_in_scripts(path, given) + given, members)
+    return [word for field, value in flags.items() for word in (f"--{field.replace('_', '-')}", value)]
+
+
+def _setting_values(given: list[RawSetting], members: Sequence[ServerLine]) -> list[tuple[str, str]]:
+    """Return (field, value) for what the server lines imply, and then for the settings, which take precedence."""
+    values = []
+    hosts = {member.client.host for member in members if member.client}
+    if len(hosts) == 1 and not hosts & WILDCARDS:  # All share one bind address, as they do behind per-machine proxies.
+        values.append(("client_host", hosts.pop()))
+    values += [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client]
+    for each in given:
+        setting = settings.find(each.key.removeprefix("zookeeper."))
+        if setting is not None:
+            values.append((setting.field, each.value))
+    return values
+
+
+def _copied_settings(given: list[RawSetting], members: Sequence[ServerLine]) -> dict[str, str]:
+    """Return the voter's settings that the observer takes over, by field. Raises ConfigError."""
+    values = _setting_values(given, members)
     has_plain_port = any(member.client for member in members) or "client_port" in dict(values)
     # If the ensemble has no plain port, the observer must not open one either.
     is_tls_only = "secure_client_port" in dict(values) and not has_plain_port
-    if is_tls_only:  # This refuses a check of clients that the observer cannot make, such as ssl.crl.
+    if is_tls_only:  # Fail if the voters check their clients in a way that the observer cannot, such as ssl.crl.
         of_clients = (each for each in given if re.match(r"(zookeeper\.)?ssl\.", each.key))
         validation.supported_settings(of_clients, [], is_member=False)
-    hosts = {member.client.host for member in members if member.client}
-    if len(hosts) == 1 and not hosts & WILDCARDS:  # All share one bind address, as they do behind per-machine proxies.
-        values = [("client_host", hosts.pop()), *values]
-    flags = {"observe": ",".join(map(_named, voters))}
+
+    flags = {}
     for field, value in values:
         if (
             _SHARED_SETTINGS.fullmatch(field)
@@ -142,7 +160,7 @@ def flags_from_file(path: Path) -> list[str]:
             or (field in _HOSTS and _is_free(value, 0))
         ):
             flags[field] = value
-    return [word for field, value in flags.items() for word in (f"--{field.replace('_', '-')}", value)]
+    return flags
 
 
 def _settings_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetting]:

@@ -20,9 +20,13 @@ _POLL_S: Final = 0.05
 
 @dataclass(slots=True)
 class Row:
-    """One server's numbers of connected sessions. `movable` are those that it could close now.
+    """One server's numbers of sessions.
 
-    `resumed` are those that have come here with their sessions, or None if the server's release does not count them.
+    Attributes:
+        before, after: how many were connected at the start, and how many are connected now.
+        closed: how many connections the server has closed.
+        movable: how many it could close now.
+        resumed: how many clients have resumed their sessions here, or None if the server's release does not count that.
     """
 
     address: str
@@ -39,14 +43,15 @@ def rebalance(
 ) -> tuple[list[Row], list[str]]:
     """Even out the named servers, or else the voters. Return their counts, and the problems. Raises AdminError.
 
-    `announce` gets the number of clients that have to move, before the first does.
+    `announce` gets the number of clients that have to move, before any of them moves.
     """
     rows, findings = _survey(ensemble, named)
     if len(rows) < 2:
         raise AdminError("; ".join(["this needs two servers or more", *findings]))
     if dry_run:
         for row, share in _shares_of(rows):
-            row.closed, row.after = max(0, row.before - share), share
+            row.closed = max(0, row.before - share)
+            row.after = share
     elif _surplus(rows):
         announce(_surplus(rows))
         try:
@@ -60,7 +65,8 @@ def rebalance(
 
 def _survey(ensemble: Ensemble, named: Mapping[str, AdminPort | str]) -> tuple[list[Row], list[str]]:
     """Return a row for each server that takes part, and a line for each other one."""
-    chosen, findings = set(), []
+    chosen = set()
+    findings = []
     if len(named) < 2:
         chosen = {member for member in ensemble.members.values() if member.is_voter}
     else:
@@ -69,12 +75,14 @@ def _survey(ensemble: Ensemble, named: Mapping[str, AdminPort | str]) -> tuple[l
                 chosen.add(ensemble.named(name, port))
             except AdminError as error:
                 findings.append(f"left out: {error}")
+
     rows = []
     for each in sorted(chosen, key=lambda member: member.server_id):
         if each.trouble:
             findings.append(f"left out: server {each.server_id} {each.trouble}")
         else:
-            rows.append(Row(each.name, each.server_id, each.connections, 0, each.connections, each.movable))
+            row = Row(each.name, each.server_id, before=each.connections, after=each.connections, movable=each.movable)
+            rows.append(row)
     return rows, findings
 
 
@@ -84,15 +92,17 @@ def _recount(ensemble: Ensemble, rows: Sequence[Row]) -> None:
         member = found.get(row.server_id)
         if member is None or member.trouble:
             raise AdminError(f"server {row.server_id} {'has left' if member is None else member.trouble}")
-        row.after, row.movable = member.connections, member.movable
+        row.after = member.connections
+        row.movable = member.movable
 
 
 def shares(counts: Sequence[int], movable: Sequence[int]) -> list[int]:
     """Return the most even counts that can be reached, with the fewest moves."""
     result = [count - free for count, free in zip(counts, movable, strict=True)]
     for _ in range(sum(movable)):
-        # Among the servers with the fewest, one that has the client already comes first.
-        result[min(range(len(result)), key=lambda at: (result[at], result[at] >= counts[at]))] += 1
+        # Give the next client to a server with the fewest. In a tie, prefer a server that can keep one of its own.
+        emptiest = min(range(len(result)), key=lambda at: (result[at], result[at] >= counts[at]))
+        result[emptiest] += 1
     return result
 
 
@@ -101,25 +111,28 @@ def _shares_of(rows: Sequence[Row]) -> list[tuple[Row, int]]:
 
 
 def _move_clients(ensemble: Ensemble, rows: Sequence[Row]) -> None:
-    """Move clients in rounds, until they are spread evenly or a round brings that no nearer. Raises AdminError."""
+    """Move clients in rounds, until they are spread evenly or a round makes no progress. Raises AdminError."""
     surplus = _surplus(rows)
     for _ in range(surplus // _ROUND_MAX + _SPARE_ROUNDS):
         if not surplus:
             return
-        total, wanted = sum(row.after for row in rows), _shares_of(rows)
+        total = sum(row.after for row in rows)
+        wanted = _shares_of(rows)
         for row, share in wanted:  # All servers must know their shares before the first client moves.
             _order(ensemble, row, share, counts_resumed=any(each.closed for each in rows))
         for row, share in wanted:
             if row.after > share:
                 fields = _order(ensemble, row, share, _ROUND_MAX)
-                row.after, row.movable = fields["connections"], fields["movable"]
+                row.after = fields["connections"]
+                row.movable = fields["movable"]
                 row.closed += fields["closed"]
+
         until_s = time.monotonic() + _RECONNECT_S
         while sum(row.after for row in rows) < total and time.monotonic() < until_s:
             time.sleep(_POLL_S)
             _recount(ensemble, rows)
         if sum(row.after for row in rows) < total:
-            return  # The others may yet come, and another round would close connections for nothing.
+            return  # The missing clients may still return, and another round would close connections for nothing.
         if sum(max(0, row.after - share) for row, share in wanted) >= surplus:
             return
         surplus = _surplus(rows)
@@ -128,7 +141,7 @@ def _move_clients(ensemble: Ensemble, rows: Sequence[Row]) -> None:
 def _order(
     ensemble: Ensemble, row: Row, share: int, close_max: int = 0, *, counts_resumed: bool = True
 ) -> dict[str, Any]:
-    """Give a server its share. It replies with the sessions that were resumed there under the one before."""
+    """Give a server its share. Its reply counts the sessions that were resumed there under its previous share."""
     fields = ensemble.run("rebalance", {"server_id": row.server_id, "share": share, "close_max": close_max})
     if counts_resumed:
         row.resumed = None if row.resumed is None or "resumed" not in fields else row.resumed + fields["resumed"]
@@ -136,7 +149,7 @@ def _order(
 
 
 def _lift_shares(ensemble: Ensemble, rows: Sequence[Row]) -> None:
-    """Let each server take all clients again. Or else those of a server that fails now would find no room."""
+    """Let each server accept any number of clients again, so that the clients of a failing server find room."""
     for row in rows:
         with suppress(AdminError):  # A share also ends by itself.
             _order(ensemble, row, UNLIMITED_SHARE)

@@ -44,7 +44,8 @@ class RemoteView:
         self._client = client
         first = trio.from_thread.run(first_slice, client.history.slices(zxid))
         assert first.digest is not None and first.crc is not None, "the first slice of a tree has its digest"
-        self.zxid, self.crc = first.zxid, first.crc
+        self.zxid = first.zxid
+        self.crc = first.crc
         # A hidden password is replaced with a random one. No client can resume that session, so it expires.
         self.sessions = {
             number: SessionRecord(timeout_ms, password or secrets.token_bytes(PASSWORD_BYTES))
@@ -129,7 +130,7 @@ class RemoteBackup(NamedTuple):
 class RemoteResult(NamedTuple):
     """A complete backup, and whether it has the real session passwords.
 
-    `unrecorded` is why the server could not be told of it.
+    `unrecorded` is the error that kept the backup from being reported to the server, or None.
     """
 
     written: BackupSummary
@@ -156,7 +157,7 @@ async def _write(
     job: RemoteBackup, file: BinaryIO, complete: Callable[[], None], progress: Callable[[str], None]
 ) -> RemoteResult:
     async with job.client as client:
-        await _facts(client, job)  # A refusal of this request says more than that of a sync.
+        await _facts(client, job)  # Ask this first, because its error is more helpful than a sync's.
         is_synced = await _sync(client)
         history = await _facts(client, job)
         if job.with_history and not history.sees_all:
@@ -165,13 +166,15 @@ async def _write(
                 where=job.servers,
                 advice="Log in as super with --auth-file, or leave out --history",
             )
+
         zxid = None if job.at is None else await client.history.resolve(time_parsing.with_zone(job.at))
         source = RemoteSource(client, job.servers, history)
         report = source.info.report
         if not is_synced:
             stale = f"{committed.NO_QUORUM}. {committed.unknown_lag_text(history.end_zxid, history.last_time_ms)}"
             report.add(Kind.STALE, stale)
-            report.accepted, report.advice = {Kind.STALE} if job.allows_stale else set(), committed.STALE_ADVICE
+            report.accepted = {Kind.STALE} if job.allows_stale else set()
+            report.advice = committed.STALE_ADVICE
         expected = None
         with suppress(errors.RequestError):  # Without the count, the progress report has no total.
             expected = await client.descendant_count("/") + 1
@@ -193,6 +196,7 @@ async def _write(
             if (await client.history.facts()).first_zxid > history.first_zxid:
                 raise errors.MovedOnError(str(error), where=job.servers, advice=backup_writer.PURGE_ADVICE) from error
             raise
+
         await trio.to_thread.run_sync(complete)
         try:
             if job.at is None and not report.findings:
@@ -203,7 +207,10 @@ async def _write(
 
 
 async def _sync(client: Client) -> bool:
-    """Bring the server up to date, or return False if it is read-only. A session proves nothing: it may be local."""
+    """Bring the server up to date, or return False if it is read-only.
+
+    An open session does not show that the server has a quorum, because it may be a local session.
+    """
     try:
         await client.sync()
     except errors.NotReadOnlyError:
@@ -212,7 +219,7 @@ async def _sync(client: Client) -> bool:
 
 
 async def _facts(client: Client, job: RemoteBackup) -> HistoryFacts:
-    """Raises StorageError, which names the one server that has failed."""
+    """Return what the server says about its history. Raises StorageError, which names the server that has failed."""
     try:
         return await client.history.facts()
     except errors.HistoryError as error:

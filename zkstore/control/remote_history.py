@@ -27,7 +27,8 @@ class _Tree:
     """The server's tree at one zxid. It keeps the last slice, because paths are asked for in order."""
 
     def __init__(self, client: Client, zxid: int) -> None:
-        self._client, self.zxid = client, zxid
+        self._client = client
+        self.zxid = zxid
         self._rows: dict[bytes, bytes] = {}
         self._start: bytes | None = None
         self._last: bytes | None = None  # None if the slice reaches the end of the tree.
@@ -46,7 +47,8 @@ class _Tree:
         start = prefix + b"\0"
         while True:
             self._fetch(start)
-            if rows := [row for row in self._rows.items() if row[0] >= start and row[0].startswith(prefix)]:
+            rows = [(path, found) for path, found in self._rows.items() if path >= start and path.startswith(prefix)]
+            if rows:
                 yield rows
             if self._last is None or not self._last.startswith(prefix):
                 return
@@ -58,18 +60,22 @@ class _Tree:
             # No path has the byte 0xFF, so none lies between `after` and `start`.
             after = start[:-1] + (bytes((start[-1] - 1, 0xFF)) if start[-1] else b"")
             piece = trio.from_thread.run(first_slice, self._client.history.slices(self.zxid, after=after))
-            self._rows, self._start = dict(piece.rows), start
-            self._last = None if piece.is_last else piece.rows[-1][0]
+            self._rows = dict(piece.rows)
+            self._start = start
+            self._last = None
+            if not piece.is_last:
+                self._last, _ = piece.rows[-1]
 
 
 class _History(RemoteSource):
-    """A `history.past.History`."""
+    """A `history.past.History` that reads from a running server."""
 
     archive_hint = ""
 
     def __init__(self, client: Client, name: str, history: HistoryFacts) -> None:
         super().__init__(client, name, history)
-        self.info.start, self.info.end = SegmentEnd(history.log_zxid, 0), SegmentEnd(history.end_zxid, 0)
+        self.info.start = SegmentEnd(history.log_zxid, 0)
+        self.info.end = SegmentEnd(history.end_zxid, 0)
 
     def view(self, zxid: int | None = None) -> _Tree:
         return _Tree(self._client, self.info.end.zxid if zxid is None else zxid)
@@ -96,7 +102,8 @@ async def since(client: Client, top: bytes, when: str, until_zxid: int | None) -
     """Plan to undo the changes to a subtree since a zxid, or a time in this machine's zone. Raises ZkStoreError."""
     history = await _open(client)
     if (zxid := time_parsing.zxid_of(when)) is None:
-        time_ms, first_ms = time_parsing.time_ms_of(when, time_parsing.now_ms()), history.info.first_time_ms
+        time_ms = time_parsing.time_ms_of(when, time_parsing.now_ms())
+        first_ms = history.info.first_time_ms
         is_before_all = not history.info.start.zxid and first_ms is not None and time_ms < first_ms
         text = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
         zxid = 0 if is_before_all else await client.history.resolve(text)

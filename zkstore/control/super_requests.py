@@ -67,13 +67,15 @@ async def _make_parent(client: Client, path: str) -> None:
     try:
         await client.create(path, acl=SUPER_ACL)
     except NodeExistsError:
-        if (await client.get_acl(path))[0] != SUPER_ACL:
+        acl, _ = await client.get_acl(path)
+        if acl != SUPER_ACL:
             await client.set_acl(path, SUPER_ACL)
 
 
 async def _request_forgetting(client: Client, name: str, wanted: ForgetTarget, who: str) -> None:
     """Write the request, in one transaction with the random scratch data that belongs to it."""
-    path, scratch = forget_requests.path_of(name).decode(), forget_requests.scratch_of(name).decode()
+    path = forget_requests.path_of(name).decode()
+    scratch = forget_requests.scratch_of(name).decode()
     try:
         await _make_parent(client, FORGOTTEN.decode())
         transaction = client.transaction()
@@ -110,16 +112,19 @@ async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[s
         raise ClientError(
             "the leader already runs release 0.1.0, or Apache ZooKeeper; continue with the other servers"
         ) from None
+
     hindrances: tuple[str, ...] | None = None
     with trio.move_on_after(wait_s):
         while hindrances != ():
             await trio.sleep(_POLL_INTERVAL_S)
-            hindrances = downgrade_request.decode((await client.get(ORDER.decode()))[0]).hindrances
+            data, _ = await client.get(ORDER.decode())
+            hindrances = downgrade_request.decode(data).hindrances
     if hindrances == ():
         outcome = "servers can now go back to release 0.1.0, one at a time; --cancel reverses this"
         if (limits := await client.exists(LIMITS.decode())) and limits.num_children:
             outcome += ". That release ignores what `zkstore limits` lists, so it lets refused addresses in"
         return outcome, ()
+
     hindrances = hindrances or ("no leader has accepted the downgrade in time",)
     if was_requested:  # A rollback may be under way, which relies on that request.
         return "nothing was changed; the earlier request stays until you run --cancel", hindrances

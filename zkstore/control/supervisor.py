@@ -34,9 +34,8 @@ SIGNAL_STATUS_BASE: Final = 128
 
 _CANNOT_RUN, _NOT_FOUND = 126, 127  # the statuses that shells use
 _POLL_INTERVAL_S: Final = 0.05
-_IDLE_POLL_INTERVAL_S: Final = (
-    0.5  # Bounds each wait, because `select` does not count time while the machine is suspended.
-)
+_IDLE_POLL_INTERVAL_S: Final = 0.5
+"""Bounds each wait, because `select` does not count time while the machine is suspended."""
 _CLEANUP_TIMEOUT_S: Final = 10.0
 """How long the children of a signalled command get to clean up, provided that the lock is still held."""
 
@@ -88,7 +87,8 @@ class Supervisor:
     def wait(self) -> CommandOutcome | None:
         """Wait for the command to exit. If the supervisor dies, kill the command and return None."""
         with suppress(OSError, ValueError), self._socket.makefile("rb") as lines:
-            return CommandOutcome(*json.loads(lines.readline())[1])
+            _, fields = json.loads(lines.readline())
+            return CommandOutcome(*fields)
         descendants = Descendants()
         while descendants.signal(signal.SIGKILL):
             time.sleep(_POLL_INTERVAL_S)
@@ -172,7 +172,9 @@ class _SupervisorLoop:
 
     def _terminate_all(self, process: subprocess.Popen[bytes]) -> None:
         def send(number: int) -> bool:
-            return self._descendants.signal(number, *([process.pid] if process.returncode is None else []))
+            if process.returncode is None:
+                return self._descendants.signal(number, process.pid)
+            return self._descendants.signal(number)
 
         cleanup_deadline_s = system.clock_s() + _CLEANUP_TIMEOUT_S
         send(signal.SIGTERM)
@@ -185,8 +187,10 @@ class _SupervisorLoop:
 
     def _poll(self, timeout_s: float) -> None:
         """Wait for a message or for a child to exit, and handle it."""
-        sources = [self._wakeup, *([self._peer.fileno()] if self._is_peer_open else [])]
-        ready = select.select(sources, [], [], max(timeout_s, 0))[0]
+        sources = [self._wakeup]
+        if self._is_peer_open:
+            sources.append(self._peer.fileno())
+        ready, _, _ = select.select(sources, [], [], max(timeout_s, 0))
         if self._wakeup in ready:
             os.read(self._wakeup, 4096)
         if self._peer.fileno() in ready:
@@ -213,6 +217,9 @@ class _SupervisorLoop:
 
     def _reap(self) -> None:
         with suppress(ChildProcessError):
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                if self._process is not None and ended[0] == self._process.pid:
-                    self._process.returncode = os.waitstatus_to_exitcode(ended[1])
+            while True:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+                if not pid:
+                    return
+                if self._process is not None and pid == self._process.pid:
+                    self._process.returncode = os.waitstatus_to_exitcode(status)

@@ -109,5 +109,6 @@ class CopyCheck:
     def _find_obstacle(
         self, access: HistoryAccess, view: FullTree, znodes: Iterable[tuple[bytes, bytes]]
     ) -> bytes | None:
-        current_record, zxid = self._current_record, view.zxid
+        current_record = self._current_record
+        zxid = view.zxid
         return next((path for path, record in znodes if not access.may_copy(zxid, record, current_record(path))), None)

@@ -19,14 +19,17 @@ from zkstore.model.txns import CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn,
 
 
 class DeletedRecords(NamedTuple):
-    """What it takes to put a deletion back. Each record has the highest sequence counter that its path has had since.
+    """The records that are needed to put a deletion back.
+
+    Each record has the highest sequence counter that its path has had since the deletion began.
 
     Attributes:
-        znodes: the deleted znodes. Of a path that was deleted several times, this has the first znode with data.
-        parents: their other ancestors, for the case that those are gone too.
+        znodes: the deleted znodes. If a path was deleted several times, this has its first znode with data.
+        parents: the ancestors that the deletion has left, in case they are gone by now.
         ephemerals: how many ephemerals were deleted, which cannot be put back.
         other_values: the paths that were deleted again with other data, each with the zxid of that delete.
-        now_containers: the paths with a value that were recreated as containers, and get no lasting child back.
+        now_containers: the paths that had a value, have been recreated as containers, and get no child back that would
+            keep them from being deleted.
     """
 
     znodes: dict[bytes, bytes]
@@ -79,7 +82,9 @@ def _deleted_paths(history: History, selection: Selection) -> tuple[int, set[byt
     if not any(reach.first_zxid < first_zxid <= last_zxid <= reach.last_zxid for reach in history.info.reach):
         problem = f"the history does not have all txns from {first_zxid:#x} to {last_zxid:#x}{history.archive_hint}"
         raise StorageError(problem, advice=advice)
-    session_id, paths = None, set[bytes]()
+
+    session_id = None
+    paths = set[bytes]()
     for zxid, txn in history.txns(first_zxid - 1, last_zxid):
         deleted = [part.path for part in parts_of(txn) if isinstance(part, DeleteTxn)]
         if zxid == first_zxid and deleted:
@@ -127,7 +132,8 @@ class _Replay:
                 records[part.path] = _changed(record, part)
 
     def _delete(self, zxid: int, path: bytes, *, is_selected: bool) -> None:
-        record, self._records[path] = self._records[path], None
+        record = self._records[path]
+        self._records[path] = None
         if record is None:
             if is_selected:
                 problem = f"the history does not show what {text_of(path)} held before {zxid:#x}"
@@ -135,11 +141,12 @@ class _Replay:
             return
         stat = records_.stat_of(record)
         if stat.ephemeral_owner:
-            self._ephemerals += is_selected
+            if is_selected:
+                self._ephemerals += 1
             return
         if stat.cversion or path in self._new_children:
             self._note_counter(path, record)
-        if stat.czxid == zxid:  # Nobody has ever seen it.
+        if stat.czxid == zxid:  # One multi has created and deleted it, so no client has seen it.
             return
         if is_selected:
             self._select(zxid, path, record)
@@ -176,15 +183,22 @@ class _Replay:
         return DeletedRecords(self._selected, parents, self._ephemerals, self._other_values, now_containers)
 
     def _would_vanish(self, path: bytes) -> bool:
-        """Curator's recipes recreate their parents as containers. A client cannot tell those from other znodes."""
-        now, then = self._records[path], self._selected[path]
+        """Return whether a restored value would end up in a container, which the server deletes once it is empty.
+
+        Curator's recipes recreate their parents as containers, and a client cannot tell containers from other znodes.
+        """
+        now = self._records[path]
+        then = self._selected[path]
         if now is None or path in self._needed_parents or not records_.data_of(then):
             return False
-        return _extras_of(now).owner == records_.CONTAINER_OWNER != _extras_of(then).owner
+        is_container = _extras_of(now).owner == records_.CONTAINER_OWNER
+        was_container = _extras_of(then).owner == records_.CONTAINER_OWNER
+        return is_container and not was_container
 
 
 def _changed(record: bytes, txn: SetDataTxn | SetAclTxn) -> bytes:
-    stat, extras = records_.stat_of(record), _extras_of(record)
+    stat = records_.stat_of(record)
+    extras = _extras_of(record)
     if isinstance(txn, SetAclTxn):
         return records_.with_extras(record, extras._replace(acl=tuple(Acl(*entry) for entry in txn.acl)))
     stat = stat._replace(version=txn.version, data_length=len(txn.data or b""))

@@ -1,8 +1,8 @@
 """Reads from the log the deletes that can be reverted, and tells which of them are routine.
 
-A job is a znode with a sequential name, or with a kind of name that keeps coming and going below its parent. Deleting
-one is routine, unless it is a step of a recursive delete: the session goes on to delete the parent, or gets NotEmpty.
-What the server deletes by itself, empty containers and TTL znodes, is routine too.
+A znode counts as a job if its name is sequential, or if names like its own keep being created and deleted below its
+parent. Deleting a job is routine, unless it is a step of a recursive delete: the session goes on to delete the parent,
+or gets NotEmpty. The server's own deletes, of empty containers and TTL znodes, are routine too.
 """
 
 from __future__ import annotations
@@ -22,8 +22,12 @@ from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, ErrorTxn, 
 PAUSE_MS: Final = 60_000
 """Two deletes that are further apart do not belong together."""
 
-_ROUNDS_MIN: Final = 10  # How often a name with a changing number or id must come and go to be that of a job.
-_ROUNDS_OF_ONE_NAME_MIN: Final = 50  # Deploys replace a setting now and then, which makes it no job.
+_ROUNDS_MIN: Final = 10
+"""Names that differ only in a number or id count as jobs once they were deleted in this many rounds."""
+
+_ROUNDS_OF_ONE_NAME_MIN: Final = 50
+"""The same for a fixed name. It is higher, so that a setting which each deploy replaces does not count as a job."""
+
 _ID: Final = re.compile(rb"[0-9a-fA-F-]{8,}|[0-9]+")
 
 
@@ -69,7 +73,8 @@ def read(history: History, below: bytes, after_zxid: int, up_to_zxid: int) -> li
                     continue
                 delete = last_by_session[txn.session_id] = Delete(part.path, zxid, txn.time_ms, txn.session_id)
                 if creation:
-                    delete.czxid, delete.is_own = creation.zxid, creation.author == txn.session_id
+                    delete.czxid = creation.zxid
+                    delete.is_own = creation.author == txn.session_id
                 if is_at_or_below(part.path, below):
                     found.append(delete)
             elif isinstance(part, ErrorTxn) and part.code == NotEmptyError.code:
@@ -84,12 +89,16 @@ def read(history: History, below: bytes, after_zxid: int, up_to_zxid: int) -> li
 
 
 def _without_older_ephemerals(history: History, deletes: list[Delete]) -> list[Delete]:
-    """Ask the tree about the znodes whose creates were not read. All of them exist until the first one is deleted."""
+    """Drop the deletes of ephemerals that were created before the txns that were read.
+
+    One past tree is enough to recognise them, because all such znodes exist until the first of them is deleted.
+    """
     older = [each for each in deletes if not each.czxid]
     if not older:
         return deletes
     records = history.view(older[0].zxid - 1).get_many(sorted(each.path for each in older))
     ephemerals = {path for path, record in records.items() if record and stat_of(record).ephemeral_owner}
+
     kept: list[Delete] = []
     last_by_session: dict[int, Delete] = {}
     for each in deletes:
@@ -102,7 +111,11 @@ def _without_older_ephemerals(history: History, deletes: list[Delete]) -> list[D
 
 
 def recurring_names(deletes: Iterable[Delete]) -> set[bytes]:
-    """Return the kinds of name that were deleted in many rounds. A new session or a newer znode begins a round."""
+    """Return the kinds of name (see `_kind_of`) that were deleted in many rounds.
+
+    A delete begins a new round if its session has not deleted that kind before, or if its znode was created after the
+    current round began.
+    """
     recurring: set[bytes] = set()
     rounds = Counter[bytes]()
     began_zxids: dict[bytes, int] = {}
@@ -115,7 +128,7 @@ def recurring_names(deletes: Iterable[Delete]) -> set[bytes]:
             sessions[kind].add(each.session_id)
             if rounds[kind] >= (_ROUNDS_OF_ONE_NAME_MIN if kind == each.path else _ROUNDS_MIN):
                 recurring.add(kind)
-    return {kind for kind in recurring if parent_of(kind) != ROOT}  # A top-level subtree is too much to hide.
+    return {kind for kind in recurring if parent_of(kind) != ROOT}  # Top-level znodes are too important to hide.
 
 
 def _kind_of(path: bytes) -> bytes:

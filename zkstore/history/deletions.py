@@ -1,8 +1,8 @@
 """Groups deletes into deletions, which a user can put back.
 
 A deletion is what one session deleted in one top-level subtree, until it paused for a minute or wrote one of those
-znodes anew. Routine deletes (see `deletes`) form deletions of their own. Putting one back takes each znode from just
-before its own delete (see `deleted_records`), and merges it into the live tree.
+znodes anew. Routine deletes (see `deletes`) form deletions of their own. To put a deletion back, each znode is taken
+from just before its own delete (see `deleted_records`), and merged into the live tree.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class Deletion:
     def __init__(self, deletes: list[Delete], *, is_routine: bool) -> None:
         self.deletes = deletes
         self.is_routine = is_routine
-        self.first, self.last = deletes[0], deletes[-1]
+        self.first = deletes[0]
+        self.last = deletes[-1]
         self.path = common_ancestor(each.path for each in deletes)
 
     @cached_property
@@ -60,7 +61,7 @@ class Deletion:
 
     @property
     def selection(self) -> Selection:
-        """What selects these deletes."""
+        """The `Selection` that names these deletes."""
         return Selection(self.path, self.first.zxid, self.last.zxid)
 
     def below(self, top: bytes) -> Deletion | None:
@@ -76,7 +77,8 @@ class Deletion:
 
     def warning_for(self, zxid: int) -> str:
         """Say what the tree at `zxid` lacks because of this deletion."""
-        path, total = text_of(self.path), len(self.paths)
+        path = text_of(self.path)
+        total = len(self.paths)
         if self.last.zxid <= zxid:
             znodes = "1 znode" if total == 1 else f"{total:,} znodes"
             return f"shortly before, at {self.last.zxid:#x}, another deletion took {znodes} at or below {path}"
@@ -97,7 +99,7 @@ def common_ancestor(paths: Iterable[bytes]) -> bytes:
 def between(history: History, below: bytes, after_zxid: int, up_to_zxid: int, end_zxid: int) -> list[Deletion]:
     """Return the deletions in a subtree that reach into a range of zxids, newest first.
 
-    The log is read beyond the range, though not beyond `end_zxid`, until they are complete. Routine deletions
+    To get each deletion whole, this reads the log beyond the range, though not beyond `end_zxid`. Routine deletions
     may go on for ever, so they are cut to the range.
     """
     found: list[Deletion] = []
@@ -118,9 +120,9 @@ def page_of(found: list[Deletion], count_max: int | None) -> list[Deletion]:
 
 
 def missing_at(history: History, top: bytes, zxid: int) -> list[Deletion]:
-    """Return the deletions because of which the tree at `zxid` has only a part of a subtree that is being deleted.
+    """Return the deletions that explain why the tree at `zxid` has only a part of a subtree that is being deleted.
 
-    Those are the deletions under way, and the ones shortly before them: a recursive delete may have been repeated.
+    These are the deletions under way at `zxid`, and those shortly before, as a recursive delete may have been repeated.
     """
     with ignoring_damage(history), suppress(StorageError):  # An older tree may be unreadable.
         end_zxid = history.info.end.zxid
@@ -152,30 +154,38 @@ def warnings_of(missing: Sequence[Deletion], zxid: int, advice: Callable[[Deleti
 
 
 def _before(current: list[Deletion], earlier: list[Deletion]) -> list[Deletion]:
-    """Return the earlier deletions in the same subtree, except those before the session itself wrote it anew."""
+    """Return the `earlier` deletions in the subtree of the `current` ones.
+
+    If the deleting session had itself recreated that subtree, the deletions before that are left out.
+    """
     top = common_ancestor(each.path for each in current)
     written_zxid = min(each.last.czxid if each.last.is_own and each.last.path == top else 0 for each in current)
     return [part for each in earlier if each.last.zxid > written_zxid and (part := each.below(top))]
 
 
 def _complete(history: History, below: bytes, asked: ZxidRange, bounds: ZxidRange) -> list[Deletion]:
-    """Read ever more of the log around `asked`, until a pause separates its deletions from what was not read."""
+    """Return the whole deletions that reach into `asked`.
+
+    This reads a growing range of the log, until a pause separates those deletions from the txns that were not read.
+    """
     margin_ms = _NEARBY_MS
     first_ms = _time_ms_after(history, asked.first_zxid)
     last_ms = _time_ms_after(history, asked.last_zxid - 1)
     while True:
-        begin_ms, end_ms = first_ms - margin_ms, last_ms + margin_ms
+        begin_ms = first_ms - margin_ms
+        end_ms = last_ms + margin_ms
         after_zxid = _zxid_at(history, begin_ms, ZxidRange(bounds.first_zxid, asked.first_zxid))
         up_to_zxid = _zxid_at(history, end_ms, ZxidRange(asked.last_zxid, bounds.last_zxid))
         grouped = _grouped(deletes_.read(history, top_level_of(below), after_zxid, up_to_zxid))
         parts = filter(None, (each.below(below) for each in grouped))
         found = [each for each in parts if each.last.zxid > asked.first_zxid and each.first.zxid <= asked.last_zxid]
-        if not any(
+        may_be_incomplete = any(
             (after_zxid > bounds.first_zxid and each.first.time_ms - begin_ms <= PAUSE_MS)
             or (up_to_zxid < bounds.last_zxid and end_ms - each.last.time_ms <= PAUSE_MS)
             for each in found
             if not each.is_routine
-        ):
+        )
+        if not may_be_incomplete:
             return list(_with_routine_cut(found, asked))
         margin_ms *= 4
 

@@ -102,12 +102,14 @@ class HistoryFiles:
 
     def view(self, zxid: int) -> View:
         """Return the tree at `zxid`. A zxid between two epochs gives the last tree of the earlier one."""
-        found = self._views.pop(zxid, None) or self._open_view(zxid)
-        self._views[found[1].zxid] = found  # Reinserting keeps the dict in LRU order.
+        cached = self._views.pop(zxid, None)
+        source, view = cached or self._open_view(zxid)
+        self._views[view.zxid] = source, view  # Reinserting keeps the dict in LRU order.
         while len(self._views) > _VIEWS_MAX:
-            self._views.pop(next(iter(self._views)))[0].close()
-        self._check_intact(found[0])
-        return found[1]
+            oldest_source, _ = self._views.pop(next(iter(self._views)))
+            oldest_source.close()
+        self._check_intact(source)
+        return view
 
     def _open_view(self, zxid: int) -> tuple[Source, View]:
         """Open a view. If it turns out to be the same tree as an open view, return that one instead."""
@@ -134,11 +136,13 @@ class HistoryFiles:
 
     def check_intact(self, view: View) -> None:
         """Raise DamageError if what was read from the view may be incomplete."""
-        self._check_intact(self._views[view.zxid][0])
+        source, _ = self._views[view.zxid]
+        self._check_intact(source)
 
     def crc_at(self, view: View) -> int:
         """Return the CRC of the segment that ends at the view's zxid, or 0 if no such segment is known."""
-        source, zxid = self._views[view.zxid][0], view.zxid
+        zxid = view.zxid
+        source, _ = self._views[zxid]
         last = next(source.segments(zxid - 1, zxid), None)
         if last is not None and last.last_zxid == zxid:
             return last.crc

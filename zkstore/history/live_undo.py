@@ -34,10 +34,12 @@ class LiveUndo(NamedTuple):
 
     def of_txn(self, when: str) -> Undo:
         """Plan to undo one txn. Raises ChangedSinceError if one of its znodes was changed later."""
-        history, zxid = CachedHistory(self.trees), self.trees.resolve(when)
+        history = CachedHistory(self.trees)
+        zxid = self.trees.resolve(when)
         paths = undo.paths_of_txn(history, zxid)
-        now, past = self.trees.current(), self.trees.at(zxids.text(zxid - 1))
-        # A refusal names a znode too, so the caller's rights come first.
+        now = self.trees.current()
+        past = self.trees.at(zxids.text(zxid - 1))
+        # Check the caller's rights first, because the errors of the planning name znodes too.
         self._check_visible(now, past, undo.changes_of(now, past, paths))
         planned = planner.plan(undo.changes_of(history.view(zxid), past, paths))
         changes = (refreshing.verified(each, now.get(each.path), _CHANGED_ADVICE) for each in planned.written)
@@ -47,7 +49,8 @@ class LiveUndo(NamedTuple):
     def since(self, when: str) -> Undo:
         """Plan to undo all changes at and below `top`. This reads the log, which is faster than comparing big trees."""
         trees = self.trees
-        now, past = trees.current(), trees.at(when)
+        now = trees.current()
+        past = trees.at(when)
         if not self.requester.is_super:
             self.requester.read_record(now, self.top, trees.current_record)
         undo.check_exists(self.top, now, past, past.zxid)
@@ -65,7 +68,8 @@ class LiveUndo(NamedTuple):
         """Plan to put back the deletion that began right after `when`, or else the subtree as it was then."""
         past = self.trees.at(when)
         self.requester.read_record(past, self.top, self.trees.current_record)
-        history, zxid = CachedHistory(self.trees), self.trees.resolve(when)
+        history = CachedHistory(self.trees)
+        zxid = self.trees.resolve(when)
         selection = self._selection(history, zxid, until) if self.requester.is_super else None
         if selection is None:
             wanted = {path: record for rows in self.trees.at(when).slices(self.top) for path, record in rows}

@@ -26,7 +26,7 @@ from zkstore.model.forgetting import placeholder
 from zkstore.model.path_trie import PathTrie
 from zkstore.model.paths import CONFIG, is_at_or_below, parent_of
 from zkstore.model.record import acl_of, stat_of
-from zkstore.model.txns import MULTI, SET_ACL, CreateTxn
+from zkstore.model.txns import MULTI, SET_ACL, CreateTxn, MultiTxn
 from zkstore.protocol import mirror
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
@@ -37,6 +37,17 @@ from zkstore.replica.mirrors import Gap, Piece
 _PIECE_BYTES: Final = 1 << 20  # A piece ends after this many bytes of segments that concern the mirror.
 _SCAN_BYTES_MAX: Final = 16 << 20  # It also ends after this many bytes of log, to bound the time it takes.
 _RECORDED_ACLS_MAX: Final = 250_000  # Bounds the memory for recorded ACLs.
+
+# An entry begins with these fields (`protocol.mirror`). Only CREATED and SET have data.
+_ENTRY_KIND: Final = 0
+_ENTRY_ZXID: Final = 1
+_ENTRY_PATH: Final = 2
+_ENTRY_DATA: Final = 3
+
+# The positions in a txn's plain fields, which are faster to scan than its record.
+_TXN_KIND: Final = 0
+_TXN_PATH: Final = CreateTxn._fields.index("path")
+_MULTI_CHANGES: Final = MultiTxn._fields.index("changes")
 
 
 def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: HistoryAccess, today: RecordOf) -> Piece:
@@ -56,26 +67,33 @@ def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: His
             break
     if last is None or last.last_zxid > gap.end_zxid:
         raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
+
     may_read = cache(partial(access.has_permission, acls.READ))
     acl_before = partial(past_acls.acl_before, gap, today, may_read)
     builder = EntryBuilder(gap.top, acl_before, may_read, parent=cache(parent_of))
     entries = builder.entries(steps)
     if builder.opened:
         raise StorageError("a new ACL has opened znodes to the client")
-    values = [entry for entry in entries if entry[0] in (mirror.CREATED, mirror.SET)]
-    if any(entry[3] and entry[3] == placeholder(entry[3]) for entry in values):
+    _check_entries(entries, gap, access, today)
+    return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
+
+
+def _check_entries(entries: Sequence[Entry], gap: Gap, access: HistoryAccess, today: RecordOf) -> None:
+    """Raise StorageError if a value has been forgotten, or if the client may not receive all entries."""
+    values = [entry for entry in entries if entry[_ENTRY_KIND] in (mirror.CREATED, mirror.SET)]
+    all_data = (entry[_ENTRY_DATA] for entry in values)
+    if any(data and data == placeholder(data) for data in all_data):
         raise StorageError("values were forgotten")
     checked = values if gap.is_trusted else entries
     if not (gap.is_trusted or access.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
         raise StorageError("znodes are gone since, and with history enabled only this server's own tickets show those")
-    if not access.may_resume((entry[2] for entry in checked), gap.top, today):
+    if not access.may_resume((entry[_ENTRY_PATH] for entry in checked), gap.top, today):
         raise StorageError("znodes were closed to the client since")
-    return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
 
 
 def _znode_still_exists(entry: Entry, today: RecordOf) -> bool:
     # Deletions never pass: a multi can re-create a znode, and then the czxid cannot distinguish old from new.
-    return entry[0] != mirror.DELETED and has_existed_since(entry[1], today(entry[2]))
+    return entry[_ENTRY_KIND] != mirror.DELETED and has_existed_since(entry[_ENTRY_ZXID], today(entry[_ENTRY_PATH]))
 
 
 def _check_ticket(gap: Gap, first: Segment) -> None:
@@ -109,14 +127,20 @@ class AclHistory:
 
         Raises StorageError.
         """
-        zxid, record = gap.after_zxid, today(path)
-        if record is not None and (stat := stat_of(record)).czxid <= zxid and not stat.aversion:
-            return acl_of(record)
+        zxid = gap.after_zxid
+        record = today(path)
+        if record is not None:
+            stat = stat_of(record)
+            if stat.czxid <= zxid and not stat.aversion:
+                return acl_of(record)
+
         if not self._base_zxid <= zxid <= self._read_to:
             self._scan_log(gap)
         recorded = self._recorded.get(path, ())
         if at := bisect_right(recorded, zxid, key=itemgetter(0)):
-            return recorded[at - 1][1]
+            _, acl = recorded[at - 1]
+            return acl
+
         try:
             record = self._files.view(self._base_zxid).get(path)
         except StorageError as error:
@@ -135,11 +159,14 @@ class AclHistory:
             raise StorageError(f"the tree as of {gap.after_zxid:#x} is not kept")
         if not self._base_zxid <= base_zxid <= self._read_to or self._count > _RECORDED_ACLS_MAX:
             self._base_zxid = self._read_to = base_zxid
-            self._recorded, self._count = {}, 0
+            self._recorded = {}
+            self._count = 0
         for segment in self._files.segments(self._read_to, gap.after_zxid):
             for zxid, txn in enumerate(segments_.fields(segment), segment.first_zxid):
-                for part in txn[4] if txn[0] == MULTI else (txn,):
-                    if part[0] == SET_ACL or (part[0] in CREATES and self._affects_acls(CreateTxn._make(part))):
+                parts = txn[_MULTI_CHANGES] if txn[_TXN_KIND] == MULTI else (txn,)
+                for part in parts:
+                    kind = part[_TXN_KIND]
+                    if kind == SET_ACL or (kind in CREATES and self._affects_acls(CreateTxn._make(part))):
                         self._record(zxid, part)
             self._read_to = segment.last_zxid
             if self._count > _RECORDED_ACLS_MAX:
@@ -149,5 +176,5 @@ class AclHistory:
         return create.acl is not None or create.path in self._recorded
 
     def _record(self, zxid: int, part: Sequence[Any]) -> None:
-        self._recorded.setdefault(part[4], []).append((zxid, mirror_entries.acl_set_by(part)))
+        self._recorded.setdefault(part[_TXN_PATH], []).append((zxid, mirror_entries.acl_set_by(part)))
         self._count += 1

@@ -46,6 +46,11 @@ _PLACEHOLDER: Final = records_.make(b"", Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 """A placeholder record for znodes that must exist, but whose contents do not matter."""
 _ZXID: Final = itemgetter(0)
 
+# The positions in a txn's plain fields, which are faster to scan than its record.
+_KIND: Final = 0
+_PATH: Final = 4  # A multi has its changes here, and a closeSession its paths.
+_DATA_OR_ACL: Final = 5
+
 
 class PartialTree:
     """A `TreeAt` for `zxid` that computes only the znodes that are requested."""
@@ -116,7 +121,8 @@ class PartialTree:
     def _names_from_current(self, path: bytes, record: bytes) -> list[bytes] | None:
         """Return the children's names of a znode that has only gained children, or None if some were deleted since."""
         now = self._now()
-        names, today = now.names(path), now.get(path)
+        names = now.names(path)
+        today = now.get(path)
         if today is None or records_.stat_of(today).pzxid > self.zxid:
             names = sorted_in_steps(name for name, child in now.children(path) if records_.czxid_of(child) <= self.zxid)
         return names if len(names) == records_.stat_of(record).num_children else None
@@ -283,7 +289,8 @@ class ZnodeTracer:
         base.prefetch(paths)
         self._incarnations.clear()
         self._current.clear()
-        self._read_to, self.kept_bytes = base.zxid, 0
+        self._read_to = base.zxid
+        self.kept_bytes = 0
         for path in paths:
             self._start(path, base.zxid, base.get(path))
 
@@ -293,10 +300,11 @@ class ZnodeTracer:
         self._current[b"" if path == ROOT else path] = incarnation
 
     def _scan_log(self, zxid: int) -> None:
-        current, read_to = self._current, self._read_to
+        current = self._current
+        read_to = self._read_to
         for segment in self._segments(read_to, zxid):
             for at, fields in enumerate(segments_.fields(segment), segment.first_zxid):
-                path = fields[4]
+                path = fields[_PATH]
                 if type(path) is bytes and path not in current and path[: path.rfind(b"/")] not in current:
                     continue  # Skip early, because most txns concern other znodes.
                 if read_to < at <= zxid:
@@ -304,7 +312,8 @@ class ZnodeTracer:
         self._read_to = zxid
 
     def _record_txn(self, zxid: int, fields: tuple[Any, ...]) -> None:
-        kind, path = fields[0], fields[4]
+        kind = fields[_KIND]
+        path = fields[_PATH]
         if kind == txns.MULTI:
             for part in path:
                 self._record_txn(zxid, part)
@@ -315,13 +324,16 @@ class ZnodeTracer:
             self._record_child_change(zxid, path, 1, fields)
         elif kind == txns.DELETE:
             self._record_child_change(zxid, path, -1)
-        elif (
-            kind in {txns.SET_DATA, txns.SET_ACL}
-            and (incarnation := self._current.get(b"" if path == ROOT else path)) is not None
-        ):
+        elif kind in {txns.SET_DATA, txns.SET_ACL}:
+            incarnation = self._current.get(b"" if path == ROOT else path)
+            if incarnation is None:
+                return
             txn: Any = segments_.txn(fields)
-            (incarnation.add_set_data if kind == txns.SET_DATA else incarnation.add_set_acl)(zxid, txn)
-            self.kept_bytes += _CHANGE_BYTES + len(fields[5] or b"")
+            if kind == txns.SET_DATA:
+                incarnation.add_set_data(zxid, txn)
+            else:
+                incarnation.add_set_acl(zxid, txn)
+            self.kept_bytes += _CHANGE_BYTES + len(fields[_DATA_OR_ACL] or b"")
         elif kind == txns.CREATE_OVERFLOWING:
             raise LookupError("a sequence counter has overflowed")
 

@@ -1,4 +1,7 @@
-"""The interface of a log with its trees. Files provide it, and so does a server, over the network or from within."""
+"""The interface of a log with its past trees.
+
+It is implemented for files, for a server's own history, and for a remote server's history.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from zkstore.storage.lmdb_file.page_file import Rows
 
 
 class PastTree(Protocol):
-    """A part of `offline.inspection.view.View`."""
+    """The part of `offline.inspection.view.View` that queries of the history need."""
 
     @property
     def zxid(self) -> int:
@@ -29,13 +32,13 @@ class PastTree(Protocol):
 
 
 class History(Protocol):
-    """A part of `offline.inspection.source.Source`."""
+    """The part of `offline.inspection.source.Source` that queries of the history need."""
 
     info: SourceInfo
 
     @property
     def archive_hint(self) -> str:
-        """Where older history is, or ""."""
+        """A hint for error messages that says where older history is kept, or ""."""
 
     def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
         """Yield these txns, as far as they are known. Segments without `containing` may be skipped."""
@@ -46,7 +49,7 @@ class History(Protocol):
 
 @contextmanager
 def ignoring_damage(history: History) -> Iterator[None]:
-    """Keep the damage that a search runs into out of the report, because the caller's znodes do not rest on it."""
+    """Keep the damage that a search runs into out of the report, because the caller's result does not depend on it."""
     damage = history.info.report.damage
     known = len(damage)
     try:

@@ -28,15 +28,20 @@ class RecentOrigins:
     def clear(self) -> None:
         """Drop all notes."""
         self._notes = OriginNotes()
-        self._zxids = range(0)  # The txns for which the notes know all that a new search would find.
+        self._zxids = range(0)  # For these txns, a new search would find nothing that the notes lack.
 
     def find(self, source: Source, segments: Sequence[Segment], session_ids: Collection[int]) -> OriginNotes:
         """Return these sessions' origins in adjacent segments, which are given newest first."""
         first_zxid = segments[-1].first_zxid
-        older, is_joined = ([], True) if first_zxid in self._zxids else self._read_older(source, segments[-1])
+        older: list[Segment] = []
+        is_joined = first_zxid in self._zxids
+        if not is_joined:
+            older, is_joined = self._read_older(source, segments[-1])
         if not is_joined:
             self.clear()
-        notes, known = self._notes, self._zxids
+
+        notes = self._notes
+        known = self._zxids
         self._zxids = range(known.start if is_joined else first_zxid, max(known.stop, segments[0].last_zxid + 1))
         for segment in reversed([*segments, *older]):
             source.follow(notes, segment)
@@ -46,8 +51,9 @@ class RecentOrigins:
         return notes
 
     def _read_older(self, source: Source, after: Segment) -> tuple[list[Segment], bool]:
-        """Return the segments before one, newest first, and whether they reach back to those that are known."""
-        older, size = list[Segment](), 0
+        """Return some segments that precede `after`, newest first, and whether they reach the known range of zxids."""
+        older = list[Segment]()
+        size = 0
         for segment in islice(source.segments_back(after.prev_zxid), _OLDER_SEGMENTS_MAX):
             if segment.last_zxid in self._zxids:
                 return older, True

@@ -49,8 +49,9 @@ def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
     zxid = time_parsing.zxid_of(when)
-    if zxid and time_parsing.is_decimal(when) and not end_zxid & ~COUNTER_MAX <= zxid <= end_zxid:
-        source().zxid_of(when)  # It may be a time, or hex.
+    epoch_start_zxid = end_zxid & ~COUNTER_MAX
+    if zxid and time_parsing.is_decimal(when) and not epoch_start_zxid <= zxid <= end_zxid:
+        source().zxid_of(when)  # This raises if the number is no zxid here; it may be meant as a time, or as hex.
     return min(source().resolve(when), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
 
 

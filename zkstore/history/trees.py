@@ -70,8 +70,11 @@ class TreeInMemory:
         stat = records_.stat_of(record)
         version = (stat.czxid, stat.pzxid, stat.cversion, stat.num_children)
         known = self._known.get(path)
-        if known is not None and known[0] == version:
-            return known[1]
+        if known is not None:
+            known_version, known_names = known
+            if known_version == version:
+                return known_names
+
         start = 1 if path == ROOT else len(path) + 1
         names = sorted_in_steps(child[start:] for child in list(self._tree.children.get(path, ())))
         if len(names) > _BATCH_SIZE:
@@ -89,9 +92,13 @@ class TreeInMemory:
                 yield child[start:], record
 
     def slices(self, below: bytes) -> Iterator[Rows]:
-        """Yield the subtree's znodes that exist throughout, and perhaps others. A record is read with its batch."""
+        """Yield a subtree in batches, and read each batch's records when it is yielded.
+
+        A znode that is created or deleted meanwhile may or may not be included.
+        """
         prefix = below + b"/"
-        # A path that is created again moves only out of the first dict. That comes last, so none is yielded twice.
+        # A large table consists of several dicts, and a recreated path can move only out of the first one. That dict
+        # is read last, so that no path is yielded twice.
         for part in parts_of(self._tree.records)[::-1]:
             paths = list(part)
             if below != ROOT:
@@ -155,7 +162,7 @@ class TreeHistory:
         on_damage: Callable[[], None] = lambda: None,
         reopen: Callable[[], Source] | None = None,
     ) -> None:
-        """`current_record` returns the running server's in-memory tree, and is None if there is no server."""
+        """`today` returns the running server's in-memory tree, and is None if there is no server."""
         self.file_lock = threading.Lock()
         self.is_live = today is not None
         self.times_ms: dict[int, int] = {}
@@ -273,7 +280,8 @@ class TreeHistory:
         self._files.close_replaced()
         if not self.is_live:  # There is no server to call `invalidate` after `zkstore forget`.
             forgotten = self.source().info.forgotten
-            self._is_stale, self._forgotten = forgotten != self._forgotten, forgotten
+            self._is_stale = forgotten != self._forgotten
+            self._forgotten = forgotten
         if self._is_stale:
             self._is_stale = False
             self.close()

@@ -64,14 +64,17 @@ class Undo(NamedTuple):
 
 def last_change(source: History, top: bytes) -> int:
     """Return the zxid of the newest txn that changed a znode at or below `top`. Raises StorageError."""
-    start_zxid, up_to_zxid, span = source.info.start.zxid, source.info.end.zxid, _FIRST_SPAN_TXNS
+    start_zxid = source.info.start.zxid
+    up_to_zxid = source.info.end.zxid
+    span = _FIRST_SPAN_TXNS
     while up_to_zxid > start_zxid:  # The log is read forwards, so go back in growing steps.
         after_zxid = max(start_zxid, up_to_zxid - span)
         txns = source.txns(after_zxid, up_to_zxid, containing=top)
         changes = (zxid for zxid, txn in txns if any(is_at_or_below(path, top) for path in paths_of(txn)))
         if newest_zxid := max(changes, default=0):
             return newest_zxid
-        up_to_zxid, span = after_zxid, 4 * span
+        up_to_zxid = after_zxid
+        span = 4 * span
     raise StorageError(f"the history has no change at or below {text_of(top)}{source.archive_hint}")
 
 
@@ -108,7 +111,7 @@ def of_deletion(source: History, selection: deletions.Selection) -> Undo:
 
 
 def missing_from(source: History, plan: planner.Plan, zxid: int) -> list[deletions.Deletion]:
-    """Return the deletions that had taken more by `zxid`, where the plan recreates znodes."""
+    """Return the deletions that had already removed znodes by `zxid`, where a plan recreates znodes."""
     tops = recreated_tops(plan)
     if not tops:
         return []
@@ -131,7 +134,8 @@ def paths_of_txn(source: History, zxid: int) -> list[bytes]:
         if source.info.first_time_ms is None:
             known = f"there is no log here, so nothing is known of what a txn changed{source.archive_hint}"
             raise StorageError(known, advice=_NO_LOG_ADVICE)
-        first, last = zxids.text(source.info.start.zxid + 1), zxids.text(source.info.end.zxid)
+        first = zxids.text(source.info.start.zxid + 1)
+        last = zxids.text(source.info.end.zxid)
         raise StorageError(
             f"there is no txn {zxids.text(zxid)} here; the log holds {first} to {last}{source.archive_hint}"
         )
@@ -160,7 +164,8 @@ def check_exists(top: bytes, now: PastTree | TreeAt, past: PastTree | TreeAt, zx
 
 def changes_of(now: PastTree | TreeAt, past: PastTree | TreeAt, paths: Iterable[bytes]) -> list[RecordChange]:
     """Return the changes that take these znodes from one tree back to another."""
-    return [change for path in paths if _needs_undo(change := RecordChange(path, now.get(path), past.get(path)))]
+    changes = (RecordChange(path, now.get(path), past.get(path)) for path in paths)
+    return [change for change in changes if _needs_undo(change)]
 
 
 def _needs_undo(change: RecordChange) -> bool:

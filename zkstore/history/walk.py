@@ -63,11 +63,17 @@ def visible_changes(
     if event_filter is None or not changes:
         return changes
     if len(changes) == 1:
-        return changes if event_filter.is_visible(zxid, changes[0][1]) else []
+        ((_, path),) = changes
+        return changes if event_filter.is_visible(zxid, path) else []
     # Changes that precede a create in the same txn belong to an earlier znode with that path.
     created_at = {path: index for index, (part, path) in enumerate(changes) if isinstance(part, txns.CreateTxn)}
-    paths = {path for path in {path for _, path in changes} if event_filter.is_visible(zxid, path)}
-    return [each for index, each in enumerate(changes) if each[1] in paths and index >= created_at.get(each[1], 0)]
+    changed_paths = {path for _, path in changes}
+    visible_paths = {path for path in changed_paths if event_filter.is_visible(zxid, path)}
+    return [
+        (part, path)
+        for index, (part, path) in enumerate(changes)
+        if path in visible_paths and index >= created_at.get(path, 0)
+    ]
 
 
 # --- forwards -----------------------------------------------------------------------------------------
@@ -119,12 +125,13 @@ def events(
         # This shortcut must not affect where a response ends, or it would reveal whether hidden znodes contain the
         # bytes of `top`.
         may_concern = top in segment.data or is_at_or_below(CONFIG, top)
-        for zxid, txn in enumerate(segments_.txns(segment) if may_concern else (), segment.first_zxid):
+        decoded = segments_.txns(segment) if may_concern else ()
+        for zxid, txn in enumerate(decoded, segment.first_zxid):
             if not after_zxid < zxid <= end_zxid:
                 continue
             if event_filter is not None:
                 event_filter.advance(txn)
-            watched = [each for each in touched(txn, top) if type(each[0]) in EVENT_TYPES]
+            watched = [(part, path) for part, path in touched(txn, top) if type(part) in EVENT_TYPES]
             for part, path in visible_changes(zxid, watched, event_filter):
                 listed.append((zxid, txn.time_ms, EVENT_TYPES[type(part)], path))
                 size += len(path) + _EVENT_BYTES
@@ -146,7 +153,8 @@ class BackwardScan:
     """
 
     def __init__(self, trees: TreeHistory, before: str, txns_max: int) -> None:
-        self._source, self._origins = trees.source(), trees.origins
+        self._source = trees.source()
+        self._origins = trees.origins
         self._end = trees.end_zxid if not before else trees.resolve(before) - 1
         self._txns_max = txns_max
         self._passed: list[Segment] = []

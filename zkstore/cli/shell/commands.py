@@ -153,7 +153,8 @@ async def run(shell: Shell, words: list[str]) -> CommandResult:
     """Run one command. Raises UsageError, or any of the client's errors."""
     command = _find_command(words[0])
     if help_pages.wants_help(words[1:]):
-        command, words = COMMANDS["help"], ["help", command.name]
+        words = ["help", command.name]
+        command = COMMANDS["help"]
     line = command.parse(words[1:])
     if line.note:
         shell.print_error(line.note)

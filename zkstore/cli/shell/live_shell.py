@@ -97,8 +97,9 @@ class LiveShell(Shell):
 
     async def _run_client(self, task_status: trio.TaskStatus[Client]) -> None:
         """Keep a client open until `close`. This is a separate task because a client is bound to its `async with`."""
-        self._release, self._released, self.watch = trio.Event(), trio.Event(), _NotifyingWatch()
-        release, released, watch = self._release, self._released, self.watch
+        release = self._release = trio.Event()
+        released = self._released = trio.Event()
+        watch = self.watch = _NotifyingWatch()
         client = connect(
             self.servers,
             timeout_ms=self.settings.timeout_ms,
@@ -119,7 +120,11 @@ class LiveShell(Shell):
             released.set()
 
     def _connect_timeout_ms(self) -> float | None:
-        """A script may just have started its server. A person who finds no listener has rather mistyped the port."""
+        """Return how long to try to connect, or None for the client's default.
+
+        A script gets the full time, because it may have just started its server. An interactive user gets less if
+        nothing listens there, because the port is probably mistyped.
+        """
         if self.settings.wait:
             return inf
         is_typed = sys.stderr.isatty() and os.getpgrp() == os.getpid()  # An interactive shell gives each job a group.

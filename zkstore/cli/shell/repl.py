@@ -62,7 +62,9 @@ async def _dispatch(shell: LiveShell, command: list[str], at_terminal: bool) -> 
     if command:
         if is_offline(command):
             return await execute(shell, command)
-        return await _open(shell) or await _interruptible(shell, command)
+        if status := await _open(shell):
+            return status
+        return await _interruptible(shell, command)
     if at_terminal:
         from zkstore.cli.shell.prompt import read_lines  # prompt_toolkit is slow to import.
 
@@ -71,7 +73,9 @@ async def _dispatch(shell: LiveShell, command: list[str], at_terminal: bool) -> 
         await _loop(shell, read_lines(shell), is_script=False)
         return 0  # The user has already seen any errors.
     try:
-        return await _open(shell) or await _loop(shell, read_commands(sys.stdin), is_script=True)
+        if status := await _open(shell):
+            return status
+        return await _loop(shell, read_commands(sys.stdin), is_script=True)
     except UnicodeDecodeError as error:
         terminal.print_error(
             f"zkstore shell: the input begins as {error.encoding} but then changes its encoding; the rest was not run"
@@ -166,7 +170,9 @@ class LineJoiner:
     def flush(self) -> Iterator[str]:
         """Yield the buffered command, if any. At the end of the input, it may have an unclosed quote."""
         if self._parts:
-            text, self._parts, self._quote = "".join(self._parts), [], ""
+            text = "".join(self._parts)
+            self._parts = []
+            self._quote = ""
             # If all line endings are the same, they are the file's convention and not part of a value.
             yield text.replace(next(iter(self._ends)), "\n") if len(self._ends) == 1 else text
 

@@ -212,7 +212,8 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
 
     root: dict[str, formatting.DrawnTree] = {}
     closed: list[str] = []
-    drawn, level = {path: root}, {path: await shell.client.children(path)}
+    drawn = {path: root}
+    level = {path: await shell.client.children(path)}
     while level and depth:
         below: dict[str, dict[str, formatting.DrawnTree]] = {}
         for parent, names in level.items():

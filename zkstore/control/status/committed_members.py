@@ -20,7 +20,7 @@ from zkstore.server.health.facts import Facts
 
 
 class Committed(StrEnum):
-    """The values appear in the output."""
+    """Whether the ensemble has committed the wanted members. The values appear in the output."""
 
     YES = "yes"
     NO = "no"
@@ -28,7 +28,7 @@ class Committed(StrEnum):
 
 
 class Answer(NamedTuple):
-    """`lines` are those that the ensemble has committed, if the caller may see them."""
+    """The answer and its reason. `lines` are the committed server lines, if the caller may see them."""
 
     committed: Committed
     reason: str
@@ -54,6 +54,7 @@ def answer(surveys: Sequence[Survey], wanted: Membership | None) -> Answer:
         reporting = [each for each in reporting if _has_members(each)] or reporting
     if len(reporting) > 1:
         return Answer(Committed.UNKNOWN, "servers of several ensembles run on this machine; name one as HOST:PORT")
+
     (surveyed,) = reporting
     assert surveyed.health is not None
     if surveyed.contradictions:
@@ -78,6 +79,7 @@ def _answer_of(witness: Facts, lines: Sequence[str], wanted: Membership | None) 
         return Answer(Committed.UNKNOWN, "only members of a zkstore ensemble from 0.9.0 on report their lines")
     if len(witness.votings) > 1:
         return Answer(Committed.NO, "the members are changing", lines)
+
     if wanted is None or wanted.by_id.keys() != {*witness.member_ids}:
         is_equal = False
     elif lines:
@@ -92,7 +94,10 @@ def _answer_of(witness: Facts, lines: Sequence[str], wanted: Membership | None) 
 
 
 def _are_equal(wanted: Membership, committed: Membership) -> bool:
-    """A wildcard stands for any address. Client addresses have no bearing on a quorum."""
+    """Compare two memberships. A wildcard matches any address, and client addresses are ignored.
+
+    Client addresses have no bearing on a quorum.
+    """
     for server_id in wanted.by_id.keys() & committed.by_id.keys():
         if wildcard_hosts.lacks_routable_address(wanted, server_id):
             wanted = wildcard_hosts.with_addresses(wanted, server_id, committed.by_id[server_id].addresses)

@@ -9,7 +9,7 @@ from zkstore.server.health.kinds import FaultKind
 
 
 class Kind(Enum):
-    """What only a survey can see. The faults that the servers can see themselves have a `FaultKind`."""
+    """The problems that only a survey can see. Those that the servers can see themselves have a `FaultKind`."""
 
     SILENT = auto()
     UNREACHABLE = auto()

@@ -30,7 +30,7 @@ _RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")
 
 
 class Said(StrEnum):
-    """The English that a survey must recognise, because Apache's words and older releases send nothing else."""
+    """Phrases that a survey looks for in responses, because Apache's servers and older releases send no codes."""
 
     WORD_REFUSED = "not in the whitelist"
     SRVR_WITHOUT_LEADER = "not currently serving"
@@ -130,7 +130,9 @@ def from_report(address: str, report: Fields) -> MemberStatus:
     server.epoch = report.get("facts", {}).get("epoch") if mode != "standalone" else None
     if figures := report.get("figures"):
         _add_figures(server, figures["version"], figures["zxid"], figures["connections"], figures["mntr"])
-        server.digests, server.disk_bytes, server.refused_words = dict(figures["digests"]), figures["disk_bytes"], []
+        server.digests = dict(figures["digests"])
+        server.disk_bytes = figures["disk_bytes"]
+        server.refused_words = []
         server.extension_error = figures.get("extension_error")
     return server
 
@@ -163,7 +165,9 @@ def from_words(address: str, responses: Mapping[str, Fields | None]) -> MemberSt
     if (said := srvr.get("error")) is not None:
         stranger = Finding(Kind.UNREACHABLE, f"no ZooKeeper server: it said {said[:40]!r}")
         return MemberStatus(address, NOT_SERVING if Said.SRVR_WITHOUT_LEADER in said else stranger)
-    stats, sizes = srvr["server_stats"], [dirs.get("datadir_size"), dirs.get("logdir_size")]
+
+    stats = srvr["server_stats"]
+    sizes = [dirs.get("datadir_size"), dirs.get("logdir_size")]
     server = MemberStatus(address, mode=stats["server_state"], warnings=_counted_warnings(mntr))
     _add_figures(server, srvr["version"], stats["last_processed_zxid"], stats["num_alive_client_connections"], mntr)
     server.digests = {each["zxid"]: each["digest"] for each in hashes.get("digests", ())}
@@ -179,24 +183,34 @@ def _add_figures(server: MemberStatus, version: str, zxid: int | None, clients: 
         # The observer itself compares its tree with the leader's after each txn. It does not report whether a mismatch
         # was repaired later, so a mismatch leaves the result unknown.
         server.agrees = True if mntr.get("digests_compared") and not mntr.get("digests_differing") else None
-    server.zxid, server.epoch = zxid, mntr.get("epoch")
+
+    server.zxid = zxid
+    server.epoch = mntr.get("epoch")
     if server.epoch is None and zxid is not None and server.mode != "standalone":
         server.epoch = zxids.epoch_of(zxid)
     server.connections = None if clients is None else clients + 1  # `srvr` counts its own connection.
-    server.sessions, server.voters = mntr.get("global_sessions"), mntr.get("quorum_size")
-    server.history_bytes, server.history_bytes_max = mntr.get("history_used_bytes"), mntr.get("history_budget_bytes")
-    server.history_zxid, server.history_s = mntr.get("history_oldest_zxid"), mntr.get("history_seconds")
-    server.release = release[1] if (release := _RELEASE.search(version)) else None
-    server.version_least, server.version_most = mntr.get("version_least"), mntr.get("version_most")
+    server.sessions = mntr.get("global_sessions")
+    server.voters = mntr.get("quorum_size")
+    server.history_bytes = mntr.get("history_used_bytes")
+    server.history_bytes_max = mntr.get("history_budget_bytes")
+    server.history_zxid = mntr.get("history_oldest_zxid")
+    server.history_s = mntr.get("history_seconds")
+    release = _RELEASE.search(version)
+    server.release = release[1] if release else None
+    server.version_least = mntr.get("version_least")
+    server.version_most = mntr.get("version_most")
     flags = {name: bool(value) for name, value in mntr.items() if value is not None}
-    server.version_held, server.downgrade_ordered = flags.get("version_held"), flags.get("downgrade_ordered")
-    server.ensemble_version, server.can_go_back = mntr.get("ensemble_version"), flags.get("can_go_back")
+    server.version_held = flags.get("version_held")
+    server.downgrade_ordered = flags.get("downgrade_ordered")
+    server.ensemble_version = mntr.get("ensemble_version")
+    server.can_go_back = flags.get("can_go_back")
     server.extension = next((state for state in ExtensionState if f"{state}_zkstore_extension" in mntr), None)
     server.compiled = None if server.extension is None else server.extension is ExtensionState.USED
 
 
 def _symptoms(server: MemberStatus, mntr: Fields) -> Iterator[Finding]:
-    voters, followers = server.voters, mntr.get("synced_followers")
+    voters = server.voters
+    followers = mntr.get("synced_followers")
     if server.mode == "leader" and voters is not None and followers is not None and followers + 1 < voters:
         yield Finding(FaultKind.MISSING, f"it leads, but only {followers + 1} of {voters} voters are in sync")
     if (wait_s := int(mntr.get("zkstore_disk_wait_seconds") or 0)) * 1000 >= LATE_MS:
@@ -222,19 +236,8 @@ def compare(servers: Sequence[MemberStatus], *, may_lack_leader: bool = False) -
     findings = [server.trouble._replace(server=server.address) for server in servers if server.trouble]
     serving = [server for server in servers if server.trouble is None]
     leaders = [server for server in serving if server.mode == "leader"]
-    if len(leaders) > 1:
-        names = ", ".join(f"{each.address} (epoch {each.epoch})" for each in leaders)
-        findings.append(Finding(Kind.SEVERAL_LEAD, f"several servers lead: {names}"))
-    standalone = [server.address for server in serving if server.mode == "standalone"]
-    led_modes = ("observer", "follower") if may_lack_leader else ("observer",)
-    has_unlisted_leader = bool(serving) and all(server.mode in led_modes for server in serving)
-    has_answers = any(server.has_answered for server in servers)  # A silent server may well lead.
-    if has_answers and not leaders and not has_unlisted_leader and (not standalone or len(servers) > 1):
-        findings.append(Finding(Kind.NONE_LEADS, "none of these servers leads"))
-    stale = "has lost its leader, and serves only reads, which may be stale"
-    findings += [Finding(Kind.READ_ONLY, stale, server.address) for server in serving if server.mode == "read-only"]
-    if standalone and len(servers) > 1:
-        findings.append(Finding(Kind.NO_ENSEMBLE, f"no ensemble: {', '.join(standalone)} runs standalone"))
+    findings += _role_findings(servers, leaders, may_lack_leader=may_lack_leader)
+
     for server in serving:
         reference = max(leaders, key=lambda leader: leader.epoch or 0, default=serving[0])
         _compare(server, reference)
@@ -244,13 +247,38 @@ def compare(servers: Sequence[MemberStatus], *, may_lack_leader: bool = False) -
     return findings
 
 
+def _role_findings(
+    servers: Sequence[MemberStatus], leaders: Sequence[MemberStatus], *, may_lack_leader: bool
+) -> Iterator[Finding]:
+    """Yield the ways in which the servers' modes differ from one leader with its learners."""
+    if len(leaders) > 1:
+        names = ", ".join(f"{each.address} (epoch {each.epoch})" for each in leaders)
+        yield Finding(Kind.SEVERAL_LEAD, f"several servers lead: {names}")
+
+    serving = [server for server in servers if server.trouble is None]
+    standalone = [server.address for server in serving if server.mode == "standalone"]
+    is_lone_standalone = len(standalone) == len(servers) == 1
+    led_modes = ("observer", "follower") if may_lack_leader else ("observer",)
+    has_unlisted_leader = bool(serving) and all(server.mode in led_modes for server in serving)
+    has_answers = any(server.has_answered for server in servers)  # A silent server may well lead.
+    if has_answers and not (leaders or has_unlisted_leader or is_lone_standalone):
+        yield Finding(Kind.NONE_LEADS, "none of these servers leads")
+
+    stale = "has lost its leader, and serves only reads, which may be stale"
+    for server in serving:
+        if server.mode == "read-only":
+            yield Finding(Kind.READ_ONLY, stale, server.address)
+    if standalone and not is_lone_standalone:
+        yield Finding(Kind.NO_ENSEMBLE, f"no ensemble: {', '.join(standalone)} runs standalone")
+
+
 def _compare(server: MemberStatus, reference: MemberStatus) -> None:
     common = server.digests.keys() & reference.digests.keys()
     if common:
         server.agrees = server.digests[max(common)] == reference.digests[max(common)]
     if server.zxid is None or reference.zxid is None or reference.mode == "standalone":
         return
-    if reference.mode != "leader":  # It may be just as far behind.
+    if reference.mode != "leader":  # The reference may be just as far behind, so its zxid gives no lag.
         if server.apache_lag_ms is not None and server.apache_lag_ms <= _IN_SYNC_MS_MAX:
             server.lag = 0
     elif server.zxid == reference.zxid:

@@ -9,14 +9,18 @@ from zkstore.server.health.stopping import Verdict, ok_to_stop
 
 
 def verdict(surveyed: Survey, wanted: str) -> Verdict:
-    """Judge ids, hosts or client addresses that are joined by commas. Raises ConfigError if one names no member."""
+    """Decide whether the servers in `wanted` may stop: ids, hosts or client addresses, joined by commas.
+
+    Raises ConfigError unless each of them names exactly one member.
+    """
     health = surveyed.health
     if health is None:
         return Verdict(False, f"not ok to stop {wanted}: no member of a zkstore ensemble from 0.5.0 on has answered")
     ids = {_server_id(surveyed, name.strip()) for name in wanted.split(",")} if health.votings else set()
     is_ok, reason = ok_to_stop(health, ids)
     if is_ok and surveyed.contradictions:
-        is_ok, reason = False, surveyed.contradictions[0]
+        is_ok = False
+        reason = surveyed.contradictions[0]
     return Verdict(is_ok, f"{'ok' if is_ok else 'not ok'} to stop {servers_text(ids) if ids else wanted}: {reason}")
 
 
@@ -28,7 +32,7 @@ def _server_id(surveyed: Survey, name: str) -> int:
     if name.isdecimal():
         ids = {each for each in member_ids if str(each) == name}
     elif name and not ids:
-        # The reports name no hosts to a caller without a login. But the addresses that it has asked do.
+        # Without a login, the reports name no hosts. In that case, match the addresses that were queried.
         ids = members_at(name, surveyed.reports) or members_at(name, {key: {"name": at} for at, key in known})
     if len(ids) != 1:
         problem = "fits several members" if ids else "is not known as a member"

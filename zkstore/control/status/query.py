@@ -34,7 +34,12 @@ _RESPONSE_BYTES_MAX: Final = 16 << 20
 
 
 class Access(NamedTuple):
-    """How to ask. For `probes`, see `facts.PROBE`. `login` asks the servers on other machines for their details."""
+    """How to query servers.
+
+    Attributes:
+        probes: whether to ask for a probe; see `facts.PROBE`.
+        login: the client that asks servers on other machines for their details, or None without a login.
+    """
 
     tls: ssl.SSLContext | None
     timeout_s: float
@@ -43,23 +48,30 @@ class Access(NamedTuple):
 
 
 class Query:
-    """Asks one server. It has `http` if it runs on this machine. `is_closed` means that its client port cannot be used.
+    """Asks one server for its status.
 
     Attributes:
-        tls_files: a local server's own files, by option. They open its TLS port if its HTTP port gives no report.
+        http: the server's HTTP port, if it runs on this machine.
+        is_closed: whether the caller cannot use its client port.
+        tls_files: a local server's own TLS files, by option. They are used if its HTTP port gives no report.
         port_trouble: why its client port has not answered.
         old_members: what a local server of release 0.4.0 knows of the other members.
     """
 
     def __init__(self, at: Address, access: Access, http: AdminPort | None = None, is_closed: bool = False) -> None:
-        self.address, self.access, self.http, self.is_closed = at, access, http, is_closed
+        self.address = at
+        self.access = access
+        self.http = http
+        self.is_closed = is_closed
         self.server = MemberStatus(str(at), ONLY_TLS)
         self.tls_files: Mapping[str, Path] = {}
         self.reports: list[Fields] = []
         self.old_members: list[Fields] = []
         self.port_trouble: Finding | None = None
         self._responses: dict[str, Fields | None] = {}
-        self._report_timeout_s = access.timeout_s + _RELAY_S + access.probes * PROBE_S_MAX
+        self._report_timeout_s = access.timeout_s + _RELAY_S
+        if access.probes:
+            self._report_timeout_s += PROBE_S_MAX
 
     @property
     def own_report(self) -> Fields | None:
@@ -74,6 +86,7 @@ class Query:
             await self._ask_http(self.http)
         if self.is_closed and not self.reports and (own_tls := _own_tls(self.tls_files)):
             await self._ask_health_word(own_tls)
+
         is_current = self.server.release not in (None, *_OLD_RELEASES)
         is_idle = self.server.trouble is not None and self.server.trouble.kind is Kind.NOT_SERVING
         if not self.reports and not self.is_closed and (is_current or is_idle):
@@ -82,6 +95,7 @@ class Query:
                 self.server.symptoms.append(Finding(Kind.SILENT, _NO_REPORT))
             if self.reports and self.access.login is not None:
                 await trio.to_thread.run_sync(self._ask_details, self.access.login)
+
         if own := self.own_report:
             if self.server.trouble or "warnings" in own:
                 self.server = from_report(str(self.address), own)
@@ -90,7 +104,10 @@ class Query:
             self.server.symptoms.clear()
 
     async def ask_words(self, *words: str) -> None:
-        """Set `server` by four-letter words alone, for which a server waits for no other. The first is `srvr`."""
+        """Set `server` from four-letter words, of which the first must be `srvr`.
+
+        A server answers these words without waiting for other members.
+        """
         suffix = ""
         try:
             with trio.fail_after(self.access.timeout_s):
@@ -116,8 +133,12 @@ class Query:
             return dict(json.loads(body))
 
         with trio.move_on_after(self._report_timeout_s), suppress(*_FAILURES):
-            query = PUBLIC if http.is_public else PROBE if self.access.probes else ""
-            fields = await ask(f"health?{query}=true" if query else "health")
+            if http.is_public:
+                fields = await ask(f"health?{PUBLIC}=true")
+            elif self.access.probes:
+                fields = await ask(f"health?{PROBE}=true")
+            else:
+                fields = await ask("health")
             if fields.get("is_recovering"):
                 self.server.trouble = Finding(Kind.STARTING, _STARTING)
             else:
@@ -127,45 +148,56 @@ class Query:
             if self.port_trouble and self.port_trouble.kind is Kind.SILENT:
                 self.server.symptoms.append(Finding(Kind.SILENT, _HANGS))
             return
+
         with trio.move_on_after(2 * self.access.timeout_s), suppress(*_FAILURES):  # An older release has no report.
             self._responses |= {word: await ask(word) for word in WORDS if self._responses.get(word) is None}
             self.server = from_words(str(self.address), self._responses)
             self.server.warnings = (await ask("warnings"))["warnings"]
             own_id = (await ask("zabstate"))["myid"]
             members = (await ask("top?servers=all&minute=0"))["servers"]
-            self.server.server_id, self.old_members = own_id, [each for each in members if "name" in each]
+            self.old_members = [each for each in members if "name" in each]
+            self.server.server_id = own_id
 
     async def _ask_health_word(self, tls: ssl.SSLContext | None) -> None:
         tokens = local_servers.tokens_at(*self.address)[:4] if is_local(self.address) else []
-        line = " ".join([WORD, *tokens, *[PROBE] * self.access.probes])
+        line = " ".join([WORD, *tokens])
+        if self.access.probes:
+            line += f" {PROBE}"
         with trio.move_on_after(self._report_timeout_s), suppress(*_FAILURES):
             self.reports = _checked(json.loads(await _send_word(self.address, tls, f"{line}\n"))["servers"])
 
     def _ask_details(self, login: AdminClient) -> None:
-        """Take what the server tells the user at its HTTP port, unless another server answers there."""
+        """Fetch the fuller reports that a login gets at the HTTP port, unless another server answers there."""
         (port,) = login.find([str(self.address)]).values()
         with suppress(*_FAILURES):
-            if (fields := login.ask(port, "health")) == WRONG_PASSWORD:
+            fields = login.ask(port, "health")
+            if fields == WRONG_PASSWORD:
                 self.server.warnings = [*(self.server.warnings or ()), {"kind": "login", "message": fields}]
             if isinstance(fields, str):
                 return
             detailed = _checked(fields["servers"])
-            if len({each["facts"].get("run_id") for each in (*self.reports, *detailed) if each["is_own"]}) == 1:
-                if self.access.probes:  # Only the first reports know who has missed the probe.
-                    first = {each["server_id"]: each for each in self.reports}
-                    detailed = [
-                        {key: each[key] for key in each.keys() - {"facts"}} | first.pop(each["server_id"])
-                        for each in detailed
-                        if each["server_id"] in first
-                    ] + [*first.values()]
-                self.reports = detailed
+            run_ids = {each["facts"].get("run_id") for each in (*self.reports, *detailed) if each["is_own"]}
+            if len(run_ids) == 1:
+                self.reports = _with_details(self.reports, detailed) if self.access.probes else detailed
+
+
+def _with_details(probed: list[Fields], detailed: list[Fields]) -> list[Fields]:
+    """Add details to the reports of a probe. They keep their own facts, which say who has missed the probe."""
+    remaining = {each["server_id"]: each for each in probed}
+    merged = []
+    for each in detailed:
+        if each["server_id"] in remaining:
+            details = {key: value for key, value in each.items() if key != "facts"}
+            merged.append(details | remaining.pop(each["server_id"]))
+    return [*merged, *remaining.values()]
 
 
 def _own_tls(files: Mapping[str, Path]) -> ssl.SSLContext | None:
     """Return a context with a local server's own certificate, if that is a readable PEM file without a password."""
     # The kernel has said who listens there, which proves more than a certificate.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     try:
         context.load_cert_chain(files["cert"], files.get("key"), password="")
     except (KeyError, OSError):
@@ -176,7 +208,9 @@ def _own_tls(files: Mapping[str, Path]) -> ssl.SSLContext | None:
 def _checked(reports: list[Fields]) -> list[Fields]:
     """Raise one of `_FAILURES` unless the reports can be judged, and one is the server's own."""
     judge_reports(reports).fields()
-    [_] = [each["facts"] for each in reports if each["is_own"]]
+    own_facts = [each["facts"] for each in reports if each["is_own"]]
+    if len(own_facts) != 1:
+        raise ValueError("exactly one report must be the server's own")
     return reports
 
 

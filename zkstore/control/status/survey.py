@@ -39,7 +39,8 @@ class Survey(NamedTuple):
 
     Attributes:
         findings: all problems, including the faults of `health`.
-        health, reports: the judgement, and what it rests on, by server id. None and empty if no server has reported.
+        health: the judgement of the ensemble, or None if no server has reported.
+        reports: the health reports on which that judgement rests, by server id.
     """
 
     servers: list[MemberStatus]
@@ -49,7 +50,7 @@ class Survey(NamedTuple):
 
     @property
     def contradictions(self) -> list[str]:
-        """What makes the judgement doubtful."""
+        """The findings that cast doubt on `health`: cloned servers, and trees that differ."""
         clones = [each.text for each in self.findings if each.kind is Kind.CLONE]
         differing = [each.server for each in self.findings if each.kind is Kind.TREE_DIFFERS]
         return clones + [f"the tree of {name} differs from the leader's" for name in differing]
@@ -57,7 +58,8 @@ class Survey(NamedTuple):
 
 def survey_all(named: Sequence[Address], access: Access) -> list[Survey]:
     """Survey the named servers, or else each ensemble and each standalone server on this machine."""
-    here, is_secure = local_servers.running(), access.tls is not None
+    here = local_servers.running()
+    is_secure = access.tls is not None
     groups = [{address: server_at(address, here) for address in named}] if named else _local_groups(here, is_secure)
     return [trio.run(survey, group, access, not named) for group in groups or [{DEFAULT_ADDRESS: None}]]
 
@@ -77,46 +79,79 @@ def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[A
 
 
 async def survey(group: Mapping[Address, RunningServer | None], access: Access, shows_all: bool = False) -> Survey:
-    """Query all addresses concurrently. Each has its server if that runs here. `shows_all` adds the other members."""
-    queries = [
-        Query(at, access, port_of(here), not access.tls and _is_tls_port(here, at.port)) if here else Query(at, access)
-        for at, here in group.items()
-    ]
-    for query, here in zip(queries, group.values(), strict=True):
-        query.tls_files = dict(here.addresses.tls_files) if here else {}
-    if shows_all and group == {DEFAULT_TLS_ADDRESS: None} and access.tls is None:
-        # The HTTP port tells anybody on this machine the servers' states, but proposes no txn for them.
-        http = None if access.probes else AdminPort(Address("localhost", DEFAULT_PORT), is_secure=True, is_public=True)
-        queries = [Query(DEFAULT_TLS_ADDRESS, access, http, is_closed=True)]
+    """Query all addresses concurrently, and compare the responses.
+
+    `group` maps each address to the server that listens there on this machine, or to None. With `shows_all`, the result
+    also has rows for the ensemble's other members.
+    """
+    queries = _queries_for(group, access, shows_all=shows_all)
     await _run_all(queries)
     old_members = {each["server_id"]: each for query in queries for each in query.old_members}
     reports = _merged(each for each in queries if each.server.server_id is not None or len(queries) == 1)
     with trio.move_on_after(access.timeout_s):
         await _identify(queries, reports)
+
     servers = [_completed(each.server, reports) for each in queries]
-    late = local_servers.running() if None in group.values() else []  # A server may have started after the search.
-    for server, (at, known) in zip(servers, group.items(), strict=True):
-        if here := known or server_at(at, late):
-            server.data_dir, server.pid = str(here.data_dir), here.pid
+    _add_processes(servers, group)
     if shows_all and any(each.server_id is not None for each in servers):
         rows, of_upgraded = await _other_members(queries, reports or old_members)
         servers += rows
         reports = reports or {key: old_members.get(key, {}) | each for key, each in of_upgraded.items()}
+
     found = Survey(servers, [], judge_reports(list(reports.values())) if reports else None, reports)
     found.findings.extend(_findings(found, queries, may_lack_leader=shows_all))
-    if all(each.mode != "leader" for each in servers):  # Then only the reports know the lags.
-        lags = lags_of(reports.values())
-        for server in servers:
-            server.lag = server.lag if server.server_id is None else lags.get(server.server_id, server.lag)
-    are_silent = all(each.trouble and each.trouble.kind is Kind.SILENT for each in servers)
-    if are_silent and access.tls is None and not any(each.http for each in queries):
+    _add_reported_lags(servers, reports)
+    if access.tls is None and _may_need_tls(servers, queries):
         found.findings.append(Finding(Kind.SILENT, _TRY_TLS))
     return found
 
 
+def _queries_for(group: Mapping[Address, RunningServer | None], access: Access, *, shows_all: bool) -> list[Query]:
+    if shows_all and group == {DEFAULT_TLS_ADDRESS: None} and access.tls is None:
+        # The HTTP port shows the servers' states to any local user. But it runs no probe for them, as that is a txn.
+        http = None if access.probes else AdminPort(Address("localhost", DEFAULT_PORT), is_secure=True, is_public=True)
+        return [Query(DEFAULT_TLS_ADDRESS, access, http, is_closed=True)]
+
+    queries = []
+    for address, local in group.items():
+        if local is None:
+            query = Query(address, access)
+        else:
+            is_closed = not access.tls and _is_tls_port(local, address.port)
+            query = Query(address, access, port_of(local), is_closed=is_closed)
+            query.tls_files = dict(local.addresses.tls_files)
+        queries.append(query)
+    return queries
+
+
+def _add_processes(servers: Sequence[MemberStatus], group: Mapping[Address, RunningServer | None]) -> None:
+    """Set the data directory and the process id of each server that runs on this machine."""
+    late = local_servers.running() if None in group.values() else []  # A server may have started after the search.
+    for server, (address, known) in zip(servers, group.items(), strict=True):
+        if local := known or server_at(address, late):
+            server.data_dir = str(local.data_dir)
+            server.pid = local.pid
+
+
+def _add_reported_lags(servers: Sequence[MemberStatus], reports: Mapping[int, Fields]) -> None:
+    """Take the lags from the reports if the leader has no row with which to compare the others."""
+    if any(server.mode == "leader" for server in servers):
+        return
+    lags = lags_of(reports.values())
+    for server in servers:
+        if server.server_id is not None:
+            server.lag = lags.get(server.server_id, server.lag)
+
+
+def _may_need_tls(servers: Sequence[MemberStatus], queries: Sequence[Query]) -> bool:
+    are_silent = all(each.trouble and each.trouble.kind is Kind.SILENT for each in servers)
+    return are_silent and not any(each.http for each in queries)
+
+
 def _is_tls_port(server: RunningServer, port: int) -> bool:
-    plain, secure = server.addresses.plain, server.addresses.secure
-    return secure is not None and port == secure[1] and (plain is None or port != plain[1])
+    _, plain_port = server.addresses.plain or ("", None)
+    _, secure_port = server.addresses.secure or ("", None)
+    return port == secure_port and port != plain_port
 
 
 def _merged(queries: Iterable[Query]) -> dict[int, Fields]:
@@ -141,7 +176,10 @@ async def _identify(queries: Sequence[Query], reports: Mapping[int, Fields]) -> 
     """Find the ids of the servers that have not reported for themselves. This may wait for DNS."""
     taken = {each.server.server_id for each in queries}
     free = {server_id: each for server_id, each in reports.items() if server_id not in taken}
-    for server in (each.server for each in queries if free and not each.reports and each.server.server_id is None):
+    if not free:
+        return
+    unknown = [each.server for each in queries if not each.reports and each.server.server_id is None]
+    for server in unknown:
         ids = await trio.to_thread.run_sync(members_at, server.address, free, abandon_on_cancel=True)
         server.server_id = ids.pop() if len(ids) == 1 else None
 
@@ -150,12 +188,14 @@ def members_at(name: str, reports: Mapping[int, Fields]) -> set[int]:
     """Return the members that a host or a client address may stand for. Raises ConfigError."""
     wanted = connect_string.parse(name).addresses[0]
     has_port = name.endswith(f":{wanted.port}")
-    hosts = {
-        server_id: host
-        for server_id, each in reports.items()
-        if (host := each.get("host") or (_address_of(each) or Address("", 0)).host)
-        and (not has_port or (_address_of(each) or wanted).port == wanted.port)
-    }
+    hosts = {}
+    for server_id, report in reports.items():
+        address = _address_of(report)
+        host = report.get("host") or (address.host if address else "")
+        has_other_port = has_port and address is not None and address.port != wanted.port
+        if host and not has_other_port:
+            hosts[server_id] = host
+
     if same := {server_id for server_id, host in hosts.items() if host == wanted.host}:
         return same
     meant = hosts_of(wanted.host) if hosts else set()
@@ -178,7 +218,7 @@ async def _other_members(
 ) -> tuple[list[MemberStatus], dict[int, Fields]]:
     """Return the rows of the members that were not asked, and any reports that they give.
 
-    An older release passes no figures on, so then their client ports are asked.
+    An older release does not relay the other members' figures. In that case, this asks their client ports.
     """
     shown = {each.server.server_id for each in asked}
     rows = {key: from_report(_name_of(each), each) for key, each in known.items() if key not in shown}
@@ -195,7 +235,7 @@ async def _other_members(
 
 
 def _completed(server: MemberStatus, reports: Mapping[int, Fields]) -> MemberStatus:
-    """Return a server's row, with the figures that another member has passed on if its whitelist withholds them."""
+    """Return a server's row. If its whitelist withholds figures, use those that another member has relayed."""
     report = {} if server.server_id is None else reports.get(server.server_id, {})
     if server.refused_words and "figures" in report:
         return replace(from_report(server.address, report), server_id=server.server_id)
@@ -214,12 +254,29 @@ def _clones(queries: Sequence[Query]) -> Iterator[Finding]:
 
 
 def _findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool) -> Iterator[Finding]:
-    health, servers = found.health, found.servers
+    health = found.health
+    servers = found.servers
     symptoms = [symptom._replace(server=each.address) for each in servers for symptom in each.symptoms]
     if health is None:
         yield from (*compare(servers, may_lack_leader=may_lack_leader), *symptoms)
         return
-    # A fault says what the comparison would say of a server's state, and adds the cause.
+
+    yield from _unexplained_findings(servers, health, queries)
+
+    for server_id, kind, cause, cure in health.faults:
+        if server_id is None:
+            name = ""
+        else:
+            name = member_text(found, server_id) if health.votings else servers[0].address
+        yield Finding(kind, cause, name, cure)
+    yield from (*_clones(queries), *symptoms)
+    yield from _port_findings(queries)
+
+
+def _unexplained_findings(
+    servers: Sequence[MemberStatus], health: Health, queries: Sequence[Query]
+) -> Iterator[Finding]:
+    """Compare the servers, but leave out the findings that a fault in `health` already reports with their cause."""
     at_fault = {fault.server_id for fault in health.faults}
     silent = {each.server.address for each in queries if each.port_trouble and not each.reports}
     explained = {each.address for each in servers if each.server_id in at_fault or not health.votings} - silent
@@ -228,18 +285,20 @@ def _findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool)
             continue
         if finding.kind is Kind.TREE_DIFFERS or finding.server not in explained:
             yield finding
-    for server_id, kind, cause, cure in health.faults:
-        name = "" if server_id is None else member_text(found, server_id) if health.votings else servers[0].address
-        yield Finding(kind, cause, name, cure)
-    yield from (*_clones(queries), *symptoms)
+
+
+def _port_findings(queries: Sequence[Query]) -> Iterator[Finding]:
+    """Yield a finding for each server that has reported, but whose client port has failed for no known reason."""
     for query in queries:
-        if (trouble := query.port_trouble) and query.own_report and "refusal" not in query.own_report["facts"]:
+        trouble = query.port_trouble
+        if trouble and query.own_report and "refusal" not in query.own_report["facts"]:
             text = f"it runs, but its client port has failed this command ({trouble}); {_CHECK_PORT}"
             yield Finding(trouble.kind, text, str(query.address))
 
 
 def member_text(found: Survey, server_id: int) -> str:
     """Name a member by its id, and by its address if that is known."""
-    who, shown = f"server {server_id}", (each.address for each in found.servers if each.server_id == server_id)
+    who = f"server {server_id}"
+    shown = (each.address for each in found.servers if each.server_id == server_id)
     name = next(shown, None) or _name_of(found.reports.get(server_id, {"server_id": server_id}))
     return who if name == who else f"{who} ({name})"

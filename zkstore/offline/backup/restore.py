@@ -38,7 +38,13 @@ def restore(
 
 
 class RepairResult(NamedTuple):
-    """The result of a repair: what was salvaged, and what was lost. For the last two fields, see `rescue.Rescued`."""
+    """The result of a repair.
+
+    Attributes:
+        landed: the new data directory.
+        left_out: the txns that are lost.
+        notes, is_verified: as in `rescue.Rescued`.
+    """
 
     landed: NewDirectory
     left_out: LostTxns
