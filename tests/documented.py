@@ -24,7 +24,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -82,18 +82,45 @@ _OWN_NETWORK = ("unshare", "--map-root-user", "--net")
 
 
 def run(markdown: str, directory: Path) -> None:
-    """Run all blocks of a page below `directory`."""
+    """Run all blocks of a page below `directory`, and compare their output with what the page states."""
+    text, outputs = _script(markdown)
+    shown = _run_script(text, directory, os.environ)
+    for number, (stated, is_excerpt) in outputs.items():
+        output = shown[number]
+        assert matches(stated, output, is_excerpt=is_excerpt), f"The page shows:\n{stated}\nThe output is:\n{output}"
+
+
+def results(markdown: str, directory: Path, environ: Mapping[str, str], wrapper: str) -> list[str]:
+    """Run a page in `environ`, and return the lines of its output that are the same on every run.
+
+    These come from the Python programs, which run as `python WRAPPER FILE`, and from blocks whose whole output is
+    stated. For an excerpt, one line says whether it was found. Tests and other commands only have to succeed.
+    """
+    text, outputs = _script(markdown, wrapper)
+    shown = _run_script(text, directory, environ)
+    lines = []
+    for number, (_, language, source) in enumerate(_BLOCK.findall(markdown)):
+        stated, is_excerpt = outputs.get(number, ("", False))
+        is_program = language == "python" and not _has_tests(source.splitlines())
+        if is_excerpt:
+            lines.append(f"block {number} shows its excerpt: {matches(stated, shown[number], is_excerpt=True)}")
+        elif stated or is_program:
+            lines += [_steady(line) for line in shown[number].splitlines()]
+    return lines
+
+
+def _run_script(text: str, directory: Path, environ: Mapping[str, str]) -> dict[int, str]:
+    """Run a page's script, which must succeed, and return the output of each block by its number."""
     if subprocess.run([*_OWN_NETWORK, "true"], capture_output=True, check=False).returncode:
         pytest.skip("needs a network of its own, which the system does not grant (unshare)")
     script = directory / "page.sh"
-    text, outputs = _script(markdown)
     require(*set(re.findall(r"\b(curl|nc|openssl|rclone) ", text)))
     script.write_text(text)
     empty = directory / "empty"
     empty.mkdir()
     if "data/samples/" in text:
         shutil.copytree(CHECKOUT / "data/samples", empty / "data/samples")
-    environ = {**os.environ, "HOME": str(directory), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    environ = {**environ, "HOME": str(directory), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     done = subprocess.run(
         [*_OWN_NETWORK, shutil.which("bash") or "bash", str(script)],
         cwd=empty,
@@ -106,9 +133,7 @@ def run(markdown: str, directory: Path) -> None:
     shown = {int(path.stem): path.read_text() for path in directory.glob("*.shown")}
     last = shown[max(shown)] if shown else ""
     assert done.returncode == 0, f"{done.stderr[-3000:]}\nThe last block's output:\n{last[-3000:]}"
-    for number, (stated, is_excerpt) in outputs.items():
-        output = shown[number]
-        assert matches(stated, output, is_excerpt=is_excerpt), f"The page shows:\n{stated}\nThe output is:\n{output}"
+    return shown
 
 
 def paste(shell: str, blocks: list[str], directory: Path) -> list[str]:
@@ -160,7 +185,7 @@ def _steady(text: str) -> str:
     return _VARYING.sub("_", " ".join(text.split()))
 
 
-def _script(markdown: str) -> tuple[str, dict[int, tuple[str, bool]]]:
+def _script(markdown: str, wrapper: str = "") -> tuple[str, dict[int, tuple[str, bool]]]:
     """Return the bash script for a page, and by block number each stated output and whether it is an excerpt."""
     parts, outputs = [_BEGIN], {}
     end_of_run = None
@@ -173,7 +198,7 @@ def _script(markdown: str) -> tuple[str, dict[int, tuple[str, bool]]]:
         if language == "sh":
             commands = [_command(line, f"{number}-{each}") + rest for each, (line, rest) in enumerate(_commands(lines))]
         elif language == "python":
-            commands = _program(lines, f"test_{number}.py")
+            commands = _program(lines, f"test_{number}.py", wrapper)
         else:
             continue
         parts += ["{ :", *commands, f'}} > "$_kept/{number}.shown" 2>&1']
@@ -181,10 +206,14 @@ def _script(markdown: str) -> tuple[str, dict[int, tuple[str, bool]]]:
     return "\n".join(parts) + "\n", outputs
 
 
-def _program(lines: list[str], name: str) -> list[str]:
+def _has_tests(lines: list[str]) -> bool:
+    return any(line.startswith("def test_") for line in lines)
+
+
+def _program(lines: list[str], name: str, wrapper: str) -> list[str]:
     saved = re.fullmatch(r"# (\S+\.py)", lines[0])
     commands = [f"cat > {saved[1] if saved else name} <<'END_OF_BLOCK'", *lines, "END_OF_BLOCK"]
-    runner = "-m pytest -q -n0 -p no:cacheprovider" if any(line.startswith("def test_") for line in lines) else "-u"
+    runner = "-m pytest -q -n0 -p no:cacheprovider" if _has_tests(lines) else f"-u {wrapper}"
     return commands if saved else [*commands, f"python {runner} {name}"]
 
 

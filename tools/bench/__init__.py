@@ -8,7 +8,8 @@ request_path        the CPU time of a request in the replica alone, for tuning
 bystander           how long a light client waits beside the `heavy_loads` of others
 fanout              how long a watch event takes to reach many clients
 lag                 replication lag between two servers
-client_benchmark    zkstore's client against kazoo
+client_benchmark    zkstore's client against kazoo, or against an earlier release
+programs            runs ordinary client programs on this code or a release, each under `program_probe`
 mirror_benchmark    the client's mirror against kazoo's and Curator's TreeCache
 observer_benchmark  `zkstore observe` on an Apache ensemble
 observer_pace       `zkstore observe` behind a fake leader that is faster than a real ensemble

@@ -6,6 +6,8 @@ Each value is measured in a new process, and the clients take turns. The table s
 
 Under asyncio and trio, 100 tasks share one session; with threads, 100 threads do. kazoo is measured with 100 threads
 and with 100 `get_async` calls in flight. The last column compares with the faster of the two.
+
+With `--release COMMIT`, it compares the CPU time of the ordinary `programs` with that on an earlier release instead.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import multiprocessing
 import resource
 import statistics
 import sys
+import tempfile
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -26,6 +29,8 @@ from typing import Any, Final, NamedTuple
 import anyio
 from kazoo.client import KazooClient
 
+from tools.bench import programs
+from tools.harness import old_releases
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import RunningServer, ServerUnderTestError
 from zkstore.client import connect, connect_blocking
@@ -147,14 +152,21 @@ def table(loads: Sequence[ClientTrial], results: dict[tuple[str, ClientTrial], l
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Print the table. Return 2 if the server does not start."""
-    parser = argparse.ArgumentParser(description="Compare zkstore's client with kazoo.")
+    """Print the table. Return 2 if the server does not start, or a program cannot run."""
+    parser = argparse.ArgumentParser(description="Compare zkstore's client with kazoo, or with an earlier release.")
     parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement (default: 3)")
     parser.add_argument("--rounds", type=int, default=3, help="how often each rate is measured (default: 3)")
     parser.add_argument("--clients", type=int, default=1000, help="clients opened to measure memory (default: 1000)")
+    parser.add_argument(
+        "--release",
+        metavar="COMMIT",
+        help="instead, compare the CPU time of data/programs/ with this commit; only --rounds applies",
+    )
     options = parser.parse_args(arguments)
     if min(options.seconds, options.rounds, options.clients) <= 0:
         parser.error("--seconds, --rounds and --clients must be above 0")
+    if options.release:
+        return _compare_with_release(options.release, options.rounds)
     loads = (
         ClientTrial("read", 1, "reads/s, 1 in flight"),
         ClientTrial("read", 100, "reads/s, 100 in flight"),
@@ -186,6 +198,18 @@ def main(arguments: Sequence[str]) -> int:
         print(f"client_benchmark: {error}", file=sys.stderr)
         return 2
     print(table(loads, results))
+    return 0
+
+
+def _compare_with_release(release: str, rounds: int) -> int:
+    try:
+        with tempfile.TemporaryDirectory() as kept:
+            code = old_releases.code_of(release, Path(kept))
+            for line in programs.cpu_table(release, code, rounds):
+                print(line, flush=True)
+    except (old_releases.NoHistoryError, programs.ProgramFailedError) as error:
+        print(f"client_benchmark: {error}", file=sys.stderr)
+        return 2
     return 0
 
 
