@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from collections.abc import Iterator
@@ -13,8 +14,9 @@ from typing import Any
 import pytest
 
 from zkstore.errors import DamageError, StorageError
+from zkstore.storage import lmdb_version
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.lmdb_env import Environment
+from zkstore.storage.lmdb_env import Environment, lmdb_error
 from zkstore.storage.lmdb_file import structure
 from zkstore.storage.tree_image import ImageMark
 
@@ -159,3 +161,20 @@ def test_nothing_is_mapped_that_others_could_write_to(env: Environment, tmp_path
     mapped = [line for line in Path("/proc/self/maps").read_text().splitlines() if str(tmp_path) in line]
     assert mapped
     assert all(" r--s " in line for line in mapped)
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize(
+    ("code", "advice"), [(errno.EINVAL, "mmap.*local"), (errno.ENODEV, "mmap.*local"), (errno.EIO, "Check the disk")]
+)
+def test_a_file_system_without_mmap_is_not_taken_for_a_bad_disk(
+    code: int, advice: str, is_new: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_arguments: object, **_options: object) -> None:
+        raise lmdb_error(code)
+
+    if not is_new:
+        Environment(tmp_path, (DATABASE,)).close()
+    monkeypatch.setattr(lmdb_version, "open_environment", refuse)
+    with pytest.raises(StorageError, match=advice):
+        Environment(tmp_path, (DATABASE,))

@@ -65,7 +65,8 @@ def _as_text(report: dict[str, Any]) -> str:
     if report["failure"]:
         return str(report["failure"])
     if report["found"]:
-        return f"damage was found and repaired ({', '.join(report['found'])}); check the machine's disk and memory"
+        parts = ", ".join(report["found"])
+        return f"damage was found and repaired ({parts}); unless somebody deleted files, check the disk and memory"
     return "all files are intact"
 
 

@@ -120,7 +120,7 @@ class Environment:
             )
             failpoints.release_after_crash(self._env.close)
         except lmdb.Error as error:
-            raise from_lmdb_error(error, path) from error
+            raise _from_opening_error(error, path) from error
         try:
             self._page_bytes = int(self._env.stat()["psize"])
             if not checks_pages:
@@ -361,6 +361,17 @@ def lmdb_error(code: int) -> lmdb.Error:
     """Return the exception that LMDB raises for this errno."""
     kind = {errno.ENOSPC: lmdb.DiskError, errno.ENOMEM: lmdb.MemoryError}.get(code, lmdb.Error)
     return kind(f"mdb_env: {os.strerror(code)}")
+
+
+def _from_opening_error(error: lmdb.Error, where: Path) -> StorageError:
+    """Like `from_lmdb_error`, but recognise the errors of a file system that cannot map files into memory."""
+    if str(error).endswith((os.strerror(errno.EINVAL), os.strerror(errno.ENODEV))):
+        return StorageError(
+            f"LMDB cannot open its file, probably because this file system has no shared mmap ({error})",
+            where=where,
+            advice="Keep the data on a local disk or volume, not in a virtual machine's shared folder",
+        )
+    return from_lmdb_error(error, where)
 
 
 def from_lmdb_error(error: lmdb.Error, where: Path) -> StorageError:

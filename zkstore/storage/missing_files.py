@@ -17,7 +17,7 @@ from zkstore.storage.durable_files import make_directory, storage_errors
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.store import Store
 
-_GONE: Final = "It was deleted, moved or cut short while it was in use"
+_GONE: Final = "It was deleted, moved or cut short while it was in use (to empty a server, stop it first)"
 
 
 def any_missing(store: Store) -> bool:

@@ -51,4 +51,4 @@ class ScrubStatus:
             yield f"the {place} is damaged, and not repaired yet; keep this server running, and see its log"
         if not places and self._seen_count and now_ms - self._seen_ms < _WARNING_MS:
             parts = ", ".join(part for part, count in counts.items() if count)
-            yield f"damage was found and repaired ({parts}); check the machine's disk and memory"
+            yield f"damage was found and repaired ({parts}); unless somebody deleted files, check the disk and memory"
