@@ -152,9 +152,9 @@ def verdict(reached: bool | None) -> str:
     return {True: "reached", False: "NOT reached", None: "–"}[reached]
 
 
-def ratio_text(ratio: float | None) -> str:
-    """Format a ratio with two decimals."""
-    return "–" if ratio is None else f"{ratio:.2f}"
+def ratio_text(ratio: float | None, decimals: int = 2) -> str:
+    """Format a ratio, or a dash if there is none."""
+    return "–" if ratio is None else f"{ratio:.{decimals}f}"
 
 
 def load_table(rows: Sequence[LoadRow], theirs: str = "Apache") -> str:

@@ -45,8 +45,8 @@ def test_a_run_replaces_the_results_of_the_manuals_page_and_nothing_else(tmp_pat
     assert tail == before[before.index("\n\n## Real programs") :]
     words = " ".join(text.split())
     assert "| regions: one writer | 62 | 63.0 | 64.0 |" in words
-    assert "| regions: insert 6x16 | 30 | 20 | 1.50 |" in words
-    assert "with three servers on `large 12x1` (0.50)." in words
+    assert "| regions: insert 6x16 | 30 | 20 | 1.5 |" in words
+    assert "with three servers on `large 12x1` (0.5)." in words
     assert "| `kill -9` | 0.2 s | 0.5 s | 0 % | 100 % |" in words
 
 

@@ -21,6 +21,7 @@ from tools.harness.servers.ensemble_under_test import SERVERS
 LOADS = [each for each in workloads.LOADS if not each.is_tls]  # TLS needs other servers, and their own warm-up.
 _DISTANCE_ROUNDS_MAX = 4  # Delays make those rows steadier.
 _NOISE = 1.1
+_DECIMALS = 1  # Many ratios vary by a tenth within one run, so a second decimal would be noise.
 _LOSSES_MAX = 3
 _RESULTS = re.compile(r"(?<=^## Results\n\n).*?(?=\n\n## )", re.MULTILINE | re.DOTALL)
 
@@ -54,13 +55,17 @@ def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
     """Format the section as Markdown."""
     labels = {each.name: each.name for each in LOADS}
     rows = [row for each in results.values() for row in each]
-    rates = [[row.name, *summary.cells(row)] for row in rows if isinstance(row, LoadRow) and row.name not in labels]
+    rates = [
+        [row.name, *summary.cells(row, _DECIMALS)]
+        for row in rows
+        if isinstance(row, LoadRow) and row.name not in labels
+    ]
     values = [row for row in rows if isinstance(row, ValueRow)]
     near = {servers: [row for row in each if row.name in labels] for servers, each in results.items()}
     return "\n\n".join(
         [
             textwrap.fill(f"{conditions}.", summary.LINE_WIDTH),
-            summary.text(near, theirs, labels),
+            summary.text(near, theirs, labels, _DECIMALS),
             textwrap.fill(repeat_text(near), summary.LINE_WIDTH),
             "With [slow disks and distance](#slow-disks-and-distance):",
             report.latency_table([row for row in values if row.limit is not None], theirs),

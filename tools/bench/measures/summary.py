@@ -35,7 +35,7 @@ def measure(plan: MeasurePlan, work: Path, *, is_quick: bool) -> dict[int, Rows]
     return {servers: workloads.measure_each(plan, work, servers, loads) for servers in SIZES}
 
 
-def text(results: Mapping[int, Rows], theirs: str, labels: Mapping[str, str] = LABELS) -> str:
+def text(results: Mapping[int, Rows], theirs: str, labels: Mapping[str, str] = LABELS, decimals: int = 2) -> str:
     """Format the table as Markdown. If there is a baseline, a sentence on the loads where it is ahead follows."""
     head = ["cycles/s"]
     lines = [[label] for label in labels.values()]
@@ -44,23 +44,28 @@ def text(results: Mapping[int, Rows], theirs: str, labels: Mapping[str, str] = L
         loads = {row.name: row for row in rows if isinstance(row, LoadRow)}
         head += [f"zkstore, {SIZES[servers]}", theirs, "ratio"]
         for line, name in zip(lines, labels, strict=True):
-            line += cells(loads[name])
-        means += ["", "", report.ratio_text(workloads.mean(workloads.ratios(rows)))]
+            line += cells(loads[name], decimals)
+        means += ["", "", report.ratio_text(workloads.mean(workloads.ratios(rows)), decimals)]
     if not workloads.ratios(results[1]):
         return report.table(head, lines)
-    return f"{report.table(head, [*lines, means])}\n\n{textwrap.fill(ahead_text(results, theirs), LINE_WIDTH)}"
+    ahead = textwrap.fill(ahead_text(results, theirs, decimals), LINE_WIDTH)
+    return f"{report.table(head, [*lines, means])}\n\n{ahead}"
 
 
-def cells(row: LoadRow) -> list[str]:
+def cells(row: LoadRow, decimals: int = 2) -> list[str]:
     """Return both servers' cycles per second, and their quotient. A cycle of a plain load is one request."""
-    return [*(f"{rate:,.0f}" if rate else "–" for rate in row.rates()), report.ratio_text(row.ratio())]
+    return [*(f"{rate:,.0f}" if rate else "–" for rate in row.rates()), report.ratio_text(row.ratio(), decimals)]
 
 
-def ahead_text(results: Mapping[int, Rows], theirs: str) -> str:
+def ahead_text(results: Mapping[int, Rows], theirs: str, decimals: int) -> str:
     """Name every measured load on which the baseline is faster, whether the table shows it or not."""
     parts = []
     for servers, rows in results.items():
-        behind = [f"`{row.name}` ({ratio:.2f})" for row in rows if (ratio := row.ratio()) is not None and ratio < 1]
+        behind = []
+        for row in rows:
+            ratio = row.ratio()
+            if ratio is not None and ratio < 1:
+                behind.append(f"`{row.name}` ({report.ratio_text(ratio, decimals)})")
         if behind:
             parts.append(f"with {SIZES[servers]} on {', '.join(behind)}")
     if not parts:
