@@ -38,8 +38,9 @@ from zkstore.replica.member import Member
 from zkstore.server.config.settings import SETTINGS
 
 README = Path(__file__).parents[1] / "README.md"
-_HAS_WRITTEN = "until grep -q Created writer.log; do sleep 0.1; done"
-_PROOF = r"\b([1-9]\d*) writes were acknowledged, and \1 of them are there"
+_PROOF = r"(?m)written while server 3 was down\r?$"
+_PAGES_ABOUT_VERSIONS = ("changes", "upgrade", "formats", "compatibility", "performance")
+"""The last two say on which release each figure was measured."""
 
 
 @pytest.mark.heavy
@@ -55,6 +56,16 @@ def test_what_a_page_shows_works_as_it_stands(topic: str, tmp_path: Path) -> Non
     documented.run(page, tmp_path)
 
 
+@pytest.mark.heavy
+@pytest.mark.interop
+@pytest.mark.parametrize("topic", ["concepts", "basics"])
+def test_a_reader_can_repeat_each_example_of_the_tutorial_and_then_the_whole_page(topic: str, tmp_path: Path) -> None:
+    page = manual.page(topic)
+    each_twice, examples = re.subn(r"(?ms)^```python\n.*?^```text\n.*?^```\n", r"\g<0>\n\g<0>", page)
+    assert examples == page.count("```python")
+    documented.run(each_twice + page, tmp_path)
+
+
 @pytest.mark.thorough
 @pytest.mark.interop
 def test_what_the_readme_shows_to_programmers_works_as_it_stands(tmp_path: Path) -> None:
@@ -67,9 +78,7 @@ def test_what_the_readme_shows_to_programmers_works_as_it_stands(tmp_path: Path)
 @pytest.mark.interop
 def test_the_readmes_killed_leader_logs_its_recovery_and_its_catch_up(tmp_path: Path) -> None:
     (section,) = [part for part in README.read_text().split("\n## ") if part.startswith("Kill the leader")]
-    # A reader waits for a few seconds. A test waits until the new leader has committed a write.
-    written = "until zkstore shell --server $servers create -s /mark-; do sleep 0.1; done"
-    documented.run(section.replace("$pid; sleep 3", f"$pid; {written}; {_HAS_WRITTEN}"), tmp_path)
+    documented.run(section, tmp_path)
     logs = "".join(path.read_text() for path in tmp_path.glob("*.err"))
     assert re.search(r"clients are served again after \d+ ms. Cause: ", logs)
     assert re.search(r"recovered .* after a crash", logs)
@@ -81,7 +90,7 @@ def test_the_readmes_killed_leader_logs_its_recovery_and_its_catch_up(tmp_path: 
 @pytest.mark.interop
 @pytest.mark.parametrize("shell", ["bash --norc", "zsh -f"])
 def test_each_block_of_the_readme_works_when_it_is_pasted_whole(shell: str, tmp_path: Path) -> None:
-    text = README.read_text().replace("; kill $writer", f"; {_HAS_WRITTEN}; kill $writer")
+    text = README.read_text()
     install, _, *blocks, _ = re.findall(r"(?ms)^```sh\n(.*?)^```", text)  # The tests, and `observe`, need more.
     (tmp_path / "worker.py").write_text(re.findall(r"(?ms)^```python\n(.*?)^```", text)[0])
     serve = f"{install.rpartition('&& ')[2].strip()} > demo.log 2>&1 &\n.venv/bin/zkstore status --wait 2m\n"

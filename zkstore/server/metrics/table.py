@@ -218,7 +218,7 @@ _OWN: Final = (
            lambda server: server.requests.segment_txns),
     Metric("zkstore_ensemble_version", GAUGE, "the ensemble's format version; see zkstore manual upgrade",
            lambda server: server.member.members.ensemble_version),
-    Metric("zkstore_can_go_back", GAUGE, "1 if servers can be rolled back to release 0.1.0", _can_go_back),
+    Metric("zkstore_can_go_back", GAUGE, "1 if servers can be rolled back to the first release", _can_go_back),
     Metric("zkstore_extension", GAUGE, f"1, labelled with the C extension's state: {', '.join(native.ExtensionState)}",
            lambda server: {native.load().state.value: 1}, label="state"),
     Metric("zkstore_memory_used_ratio", GAUGE, "memory in use; at 1, writes that grow the tree are refused",
